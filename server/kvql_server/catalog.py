@@ -194,6 +194,8 @@ class Catalog:
         """Maps the storage of each namespace with the option ``max_keys`` or ``max_bytes`` to its limits."""
         self.public: set[str] = set()
         """The names of all public namespaces. Some may have been dropped already."""
+        self.newest = 0
+        """The revision of the newest record that was ever read. So no right that a statement has used is newer."""
         self._decoded: dict[str, tuple[int, Any]] = {}
 
     def follow_options(self, name: str, record: Namespace) -> None:
@@ -297,6 +299,7 @@ class Catalog:
             return record
         record = decode(entry.value, kind)
         if revision > 0:
+            self.newest = max(self.newest, revision)
             if len(self._decoded) >= self.CACHE_MAX:
                 self._decoded.clear()
             self._decoded[key] = (revision, record)

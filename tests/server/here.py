@@ -32,10 +32,11 @@ class Here(NamedTuple):
 
 @contextlib.asynccontextmanager
 async def serving(*names: str) -> AsyncIterator[Here]:
-    """Run a service with these users. Each has the password ``word``."""
+    """Run a service with these users. Each has the password ``word``. The user ``admin`` is an administrator."""
     engine, settings = MemoryEngine(), Settings()
     executor = Executor(engine, settings=settings)
-    await users.apply(engine, [users.Listed(name, hash_password("word"), ()) for name in names])
+    listed = [users.Listed(name, hash_password("word"), ("ADMIN",) if name == "admin" else ()) for name in names]
+    await users.apply(engine, listed)
     tokens = Tokens(engine, executor.catalog, settings.token_lifetime_s, settings.refresh_lifetime_s)
     await tokens.load()
     service = Service(engine, executor, tokens, settings)

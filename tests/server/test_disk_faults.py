@@ -12,7 +12,7 @@ import os
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -196,31 +196,77 @@ def test_unsynced_pairs_are_invisible_during_a_slow_sync(folder: Path) -> None:
     judge_after(folder, written, None)
 
 
-async def test_a_get_waits_only_for_the_commits_that_it_shows(here: Here, monkeypatch: pytest.MonkeyPatch) -> None:
-    """While others write all the time, there is always a commit that is not on the disk yet."""
-    metadata = await metadata_of(here.stub, "ann")
+class StoppedDisk:
+    """A server with the pair ``old``. No later commit reaches the disk before ``synced`` is set."""
 
-    def ask(statement: str) -> asyncio.Task[pb.ExecuteReply]:
-        return asyncio.ensure_future(here.stub.Execute(command(statement, "shop"), metadata=metadata))
+    def __init__(self, here: Here) -> None:
+        self.here = here
+        self.synced = asyncio.Event()
+        self.revision = 0
+        self._metadata: dict[str, Any] = {}
 
-    await ask("CREATE NAMESPACE shop")
-    on_disk = (await ask("PUT old 1")).responses[-1].done.revision
-    synced = asyncio.Event()
+    def ask(self, statement: str, user: str = "ann", **fields: Any) -> asyncio.Task[pb.ExecuteReply]:
+        request = command(statement, "shop")
+        request.MergeFrom(pb.Request(**fields))
+        return asyncio.ensure_future(self.here.stub.Execute(request, metadata=self._metadata[user]))
 
-    async def sync(revision: int) -> None:
-        if revision > on_disk:
-            await synced.wait()
+    async def begin(self, monkeypatch: pytest.MonkeyPatch, *statements: str) -> None:
+        self._metadata = {user: await metadata_of(self.here.stub, user) for user in ("ann", "bob", "admin")}
+        await self.ask("CREATE NAMESPACE shop")
+        for statement in statements:
+            await self.ask(statement, "admin")
+        self.revision = (await self.ask("PUT old 1")).responses[-1].done.revision
+        monkeypatch.setattr(self.here.engine, "synced", self._sync)
 
-    monkeypatch.setattr(here.engine, "synced", sync)
-    write = ask("PUT new 2")
-    await until(lambda: here.engine.status()["revision"] > on_disk)
-    done = (await asyncio.wait_for(ask("GET old"), WAIT_S)).responses[-1].done
-    assert (done.row_count, done.revision) == (1, on_disk)
-    others = [ask("GET new"), ask("GET missing"), ask("COUNT")]
-    await asyncio.wait([write, *others], timeout=0.2)
-    assert not any(one.done() for one in (write, *others))
-    synced.set()
-    await asyncio.wait([write, *others])
+    async def _sync(self, revision: int) -> None:
+        if revision > self.revision:
+            await self.synced.wait()
+
+    async def check_waiting(self, write: asyncio.Task[pb.ExecuteReply], *others: asyncio.Task[pb.ExecuteReply]) -> None:
+        await asyncio.wait([write, *others], timeout=0.2)
+        assert not any(one.done() for one in (write, *others))
+        self.synced.set()
+        await asyncio.wait([write, *others])
+
+
+@pytest.fixture
+async def disk() -> AsyncIterator[StoppedDisk]:
+    async with serving("ann", "bob", "admin") as here:
+        yield StoppedDisk(here)
+
+
+@pytest.mark.parametrize("key", [{}, {"repeat_key": b"k", "repeat_sequence": 1}, {"idempotency_key": b"k"}], ids=str)
+async def test_a_get_waits_only_for_the_commits_that_it_shows(
+    disk: StoppedDisk, monkeypatch: pytest.MonkeyPatch, key: dict[str, Any]
+) -> None:
+    """While others write all the time, there is always a commit that is not on the disk yet. With a key, it also
+    writes to the namespace that contains the rights."""
+    await disk.begin(monkeypatch)
+    write = disk.ask("PUT new 2", **key)
+    await until(lambda: disk.here.engine.status()["revision"] > disk.revision)
+    done = (await asyncio.wait_for(disk.ask("GET old"), WAIT_S)).responses[-1].done
+    assert (done.row_count, done.revision) == (1, disk.revision)
+    await disk.check_waiting(write, disk.ask("GET new"), disk.ask("GET missing"), disk.ask("COUNT"))
+
+
+@pytest.mark.parametrize(
+    ("before", "grant"),
+    [
+        ((), "GRANT READ ON NAMESPACE shop TO bob"),
+        ((), "GRANT READ ON NAMESPACE * TO bob"),
+        (("CREATE ROLE staff", "GRANT READ ON NAMESPACE shop TO staff"), "GRANT staff TO bob"),
+        (("CREATE ROLE staff", "GRANT staff TO bob"), "GRANT READ ON NAMESPACE * TO staff"),
+    ],
+)
+async def test_a_get_waits_for_the_grant_that_allows_it(
+    disk: StoppedDisk, monkeypatch: pytest.MonkeyPatch, before: tuple[str, ...], grant: str
+) -> None:
+    await disk.begin(monkeypatch, *before)
+    write = disk.ask(grant, "admin")
+    await until(lambda: disk.here.engine.status()["revision"] > disk.revision)
+    get = disk.ask("GET old", "bob")
+    await disk.check_waiting(write, get)
+    assert get.result().responses[-1].done.row_count == 1
 
 
 @needs_strace

@@ -13,7 +13,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server import rules
 from kvql_server.auth import WRITE
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
+from kvql_server.engines.base import Entry
 from kvql_server.expressions.runtime import time_of
 from kvql_server.request import expiry
 from kvql_server.request.context import Call
@@ -126,10 +126,11 @@ async def _get_each(transaction: Transaction, call: Call, keys: Sequence[str]) -
 
 
 def _shown(transaction: Transaction, call: Call, newest: int) -> int:
-    """Return the newest revision that a result of GET shows. ``newest`` is that of its pairs. The server can send the
-    result when this revision is on the disk, and need not wait for later commits."""
-    rights = None if call.principal.local else transaction.changed(SYSTEM_NAMESPACE)
-    return transaction.revision if rights is None else max(newest, rights)
+    """Return the newest revision that a result of GET shows: ``newest``, which is that of its pairs, or that of the
+    user's rights. The server can send the result when this revision is on the disk, and need not wait for later ones."""
+    if call.principal.local:
+        return transaction.revision
+    return min(transaction.revision, max(newest, call.access.catalog.newest))
 
 
 async def has(transaction: Transaction, call: Call) -> Result:
