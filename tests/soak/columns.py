@@ -23,9 +23,9 @@ SMALL: dict[Any, dict[str, Any]] = {
     decoding: {"LENGTH_MAX": 300},
     frame: {"PAGE": 7, "CHANGES": 5, "STEP": 9, "_CHECKED": 10, "_COPIED": 40},
     row_index: {"STEP": 9},
-    masks: {"BLOCK_ROWS": 50, "_MANY_VALUES": 5, "PAGE": 7},
+    masks: {"BLOCK_ROWS": 50, "_MANY_VALUES": 5, "_COMPARED_MAX": 2, "PAGE": 7},
     totals: {"_SMALL": 2_000},
-    columnar: {"_MOST": 1, "_FEW_READ": 0},
+    columnar: {"_MOST": 1, "_FEW_READ": 0, "ROWS_AT_ONCE": 11, "_KEYS_AT_ONCE": 13},
 }
 
 
@@ -107,6 +107,7 @@ class Statements:
             "a LIKE 'x%'", "a ~ '^x'", "'user1' LIKE a", f"u {r.choice(['LIKE', 'NOT LIKE'])} '{self._pattern('%')}'",
             f"{r.choice('ua')} {r.choice(['~', '!~'])} '{self._pattern('.*')}'", "u ^= 'a_'", "u IN ('%1', 'a_2', 'x')",
             f"a NOT IN ('x', '{text}')", f"u <> '{text}'", "a IN ('x', 'z')", "b IN (1, 2, NULL)", "b BETWEEN 1 AND 3",
+            "c IN (1, 0.5, 2.25, 0.00001)", "b NOT IN (1, 2.0)", f"b IN (5, 0, 2.5, 3, {10**30})", "b IN (0.5)",
             f"d.city = '{text}'", "d.city = 'Wien'", "zz = 1", "upper(a) = 'X'", "a = u", "key > 'k3'", "value.b = 2",
             "b = 1 / 0", "c / b > 1", "a", "a IS DISTINCT FROM 'x'",
         ])  # fmt: skip

@@ -6,7 +6,7 @@ statement reads the pairs.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 import numpy as np
@@ -31,7 +31,10 @@ PAGE_PAIRS: Final = 1024
 _MOST: Final = 5
 """Columns find the pairs only if they are at most one in five. Otherwise it is faster to read all pairs in turn."""
 _FEW_READ: Final = 10_000
-_KEYS_AT_ONCE: Final = 4096
+_KEYS_AT_ONCE: Final = 2048
+ROWS_AT_ONCE: Final = 32_768
+"""The number of rows for which an aggregate is computed at a time. This takes about 0.3 ms. With several aggregates,
+it is a quarter."""
 _RESULTS_AT_ONCE: Final = 16
 """The number of groups for which the aggregates are computed at a time. This takes about half a millisecond."""
 _PAUSE_S: Final = 0.001
@@ -44,6 +47,23 @@ class Selected:
         self.view = view
         self.parts: list[tuple[Block, Array]] = []
         self.count = 0
+
+    def rows(self, most: int) -> Iterator[Rows]:
+        """Yield the rows, at most so many at a time. Let other requests run after each part, which may be empty."""
+        for block, mask in self.parts:
+            yield from _in_parts(Rows(block.start, np.flatnonzero(mask)), most)
+
+    def keep(self, rows: Array) -> None:
+        """Keep only the rows with these numbers."""
+        mask = np.zeros(self.view.size, np.bool_)
+        mask[rows] = True
+        self.parts = [(block, mask[block.start : block.end]) for block, _ in self.parts]
+        self.count = len(rows)
+
+
+def _in_parts(rows: Rows, most: int) -> Iterator[Rows]:
+    for at in range(0, len(rows.numbers) or 1, most):
+        yield Rows(rows.start, rows.numbers[at : at + most])
 
 
 class Top(NamedTuple):
@@ -116,7 +136,7 @@ class Columns:
         if mask is not None:
             for leaf in mask.leaves:
                 await leaf.prepare(view, self._work)
-        for block in blocks(view):
+        for block in blocks(view, mask):
             await turn()
             rows = view.alive[block.start : block.end] if mask is None else mask.true(block)
             selected.parts.append((block, rows))
@@ -190,30 +210,30 @@ class Columns:
         """Keep only those rows that can be among the first ones. Rows with equal numbers are all kept."""
         columns = selected.view.columns
         missing = {path: columns[path] for path in self._read}
-        column, best = columns.get(top.path), np.empty(0, np.int64)
+        column = columns.get(top.path)
         if not isinstance(column, Numbers) or any(has_odd(other) for other in missing.values()):
             raise Unusual
+        values, best = column.values.array, np.empty(0, np.int64)
+        reaches, last = np.greater_equal if top.descending else np.less_equal, None
         for block, mask in selected.parts:
-            await self._work.turn()
-            rows = Rows(block, np.flatnonzero(mask))
-            real = rows.of(column.scales.array) < NO_FIELD
-            if not top.descending and not real.all():
-                raise Unusual  # NULL comes first
-            missing = {path: other for path, other in missing.items() if not has_field(other, rows)}
-            best = np.concatenate((best, rows.of(column.values.array)[real]))
-            if len(best) > top.limit:
-                at = len(best) - top.limit if top.descending else top.limit - 1
-                best.partition(at)
-                best = best[at:] if top.descending else best[: at + 1]
-        if missing or len(best) < top.limit:
-            raise Unusual
-        last = best.min() if top.descending else best.max()
-        compare, selected.count = np.greater_equal if top.descending else np.less_equal, 0
-        for at, (block, mask) in enumerate(selected.parts):
             part = slice(block.start, block.end)
-            mask = mask & compare(column.values.array[part], last) & (column.scales.array[part] < NO_FIELD)
-            selected.parts[at] = block, mask
-            selected.count += int(np.count_nonzero(mask))
+            if column.has_empty and not top.descending and (mask & (column.scales.array[part] >= NO_FIELD)).any():
+                raise Unusual  # NULL comes first
+            # few rows are better than the last one so far
+            better = mask if last is None or missing else mask & reaches(values[part], last)
+            for rows in _in_parts(Rows(block.start, np.flatnonzero(better)), ROWS_AT_ONCE):
+                await self._work.turn()
+                missing = {path: other for path, other in missing.items() if not has_field(other, rows)}
+                best = np.concatenate((best, rows.numbers[rows.of(column.scales.array) < NO_FIELD] + rows.start))
+                if len(best) >= top.limit:
+                    numbers, at = values.take(best), len(best) - top.limit if top.descending else top.limit - 1
+                    last = np.partition(numbers, at)[at]
+                    best = best[reaches(numbers, last)]
+                if len(best) * _MOST > selected.view.size:
+                    raise Unusual  # so many rows are equal that it is faster to read all pairs
+        if missing or last is None:
+            raise Unusual
+        selected.keep(best)
         self._note(self._read)
 
     def distinct(self, items: Sequence[Item]) -> bool:
@@ -229,36 +249,27 @@ class Columns:
         """Keep only the pair with the smallest key for each combination of values."""
         view, first = selected.view, dict[int, int]()
         columns = {path: view.columns[path] for path in self._read}
-        groups, missing, names = Keys([columns[path] for path in self._read], view.size), columns, view.keys
-        for block, mask in selected.parts:
-            rows = np.flatnonzero(mask)
-            for at in range(0, len(rows), _KEYS_AT_ONCE):
-                await self._work.turn()
-                some = rows[at : at + _KEYS_AT_ONCE]
-                missing = {path: column for path, column in missing.items() if not has_field(column, Rows(block, some))}
-                for group, row in zip(groups.groups(block, some).tolist(), (some + block.start).tolist(), strict=True):
-                    best = first.get(group)
-                    if best is None or names[row] < names[best]:
-                        first[group] = row
+        groups, missing, names = Keys([columns[path] for path in self._read]), columns, view.keys
+        for rows in selected.rows(_KEYS_AT_ONCE):
+            await self._work.turn()
+            missing = {path: column for path, column in missing.items() if not has_field(column, rows)}
+            for group, row in zip(groups.groups(rows).tolist(), (rows.numbers + rows.start).tolist(), strict=True):
+                best = first.get(group)
+                if best is None or names[row] < names[best]:
+                    first[group] = row
         if any(missing):  # the path of the whole value is empty
             raise Unusual  # the user gets a notice that no pair has the field
         for group in first:
             groups.values(group)
-        rows = np.array(list(first.values()), np.int64)
-        for at, (block, mask) in enumerate(selected.parts):
-            mask = np.zeros(len(mask), np.bool_)
-            mask[rows[(rows >= block.start) & (rows < block.end)] - block.start] = True
-            selected.parts[at] = block, mask
-        selected.count = len(rows)
+        selected.keep(np.array(list(first.values()), np.int64))
         self._note(self._read)
 
     async def _pairs(self, selected: Selected) -> list[Any]:
         pairs: list[Any] = []
         keys, entries = selected.view.keys, selected.view.entries
-        for block, mask in selected.parts:
-            rows = (np.flatnonzero(mask) + block.start).tolist()
-            async for some in self._work.pieces(rows, PAGE_PAIRS):
-                pairs += [(keys[row], entries[row]) for row in some]
+        for rows in selected.rows(PAGE_PAIRS):
+            await self._work.turn()
+            pairs += [(keys[row], entries[row]) for row in (rows.numbers + rows.start).tolist()]
         return pairs
 
     async def _in_pages(self, pairs: list[Any], order: Order) -> AsyncIterator[Page]:
@@ -302,11 +313,13 @@ class Columns:
         try:
             with frame.in_use():
                 selected = await self._selected(frame, [*self._keys, *arguments])
-                view = selected.view
-                totals = Totals(view.columns, view.size, self._keys, grouping.aggregates, self._arguments)
-                for block, mask in selected.parts:
-                    await self._work.turn()
-                    totals.add(block, mask)
+                totals = Totals(selected.view.columns, self._keys, grouping.aggregates, self._arguments)
+                if totals.reads_fields:
+                    for found in selected.rows(ROWS_AT_ONCE if len(arguments) < 2 else ROWS_AT_ONCE // 4):
+                        await self._work.turn()
+                        totals.add(found)
+                else:
+                    totals.add_count(selected.count)
                 rows: list[Any] = []
                 async for some in self._work.pieces(totals.groups, _RESULTS_AT_ONCE):
                     results = [totals.result(group) for group in some]

@@ -1,4 +1,4 @@
-"""Compute the condition of WHERE on columns, for some ten thousand rows at a time.
+"""Compute the condition of WHERE on columns, for many thousand rows at a time.
 
 Comparisons of numbers are done by numpy. All other conditions run the same generated code as for pairs, but only once
 for each different value of a field. So the rules of the language are not implemented twice.
@@ -54,7 +54,14 @@ from kvql_server.query.searches import SEARCHES, pattern_of
 from kvql_server.request.context import Work
 
 FALSE, TRUE, NULL, UNUSUAL = range(4)
-BLOCK_ROWS: Final = 1 << 15
+BLOCK_ROWS: Final = 1 << 17
+"""The number of rows for which a single comparison is computed at a time. This takes up to 0.2 ms."""
+_BLOCK_STEPS: Final = 8
+"""A condition with more operators, constants and names than this has smaller blocks."""
+_BLOCKS_MAX: Final = 16
+"""The largest factor by which blocks get smaller."""
+_COMPARED_MAX: Final = 8
+"""The maximum number of values with which each row is compared. With more, it is faster to look the row up."""
 _CANDIDATES_MAX: Final = 1_000
 _VALUES_AT_ONCE: Final = 128
 _MANY_VALUES: Final = 1_000
@@ -125,8 +132,8 @@ class Leaf:
         self._states: Array
         self._matches: Array
         """For each row of a column of texts: whether the text matches ``pattern``."""
-        self._hashes: Array
-        """The hashes of the constants, if the operator compares them with a column of texts."""
+        self._wanted: Array
+        """The constants of IN as scaled numbers, or the hashes of constant texts. They are sorted."""
         self._constants: list[Any] = []
         """The constants with which the operator compares the field. Empty if it does something else."""
         self._op: int = self._operator.op
@@ -168,9 +175,21 @@ class Leaf:
         elif isinstance(column, Hashes):
             if not self._finds_texts:
                 raise Unusual
-            self._hashes = hashes_of(self._constants)
-        elif not self._is_plain or self._is_converted or self._op not in _NUMERIC:
+            self._wanted = np.sort(hashes_of(self._constants))
+        elif not self._compares_numbers:
             raise Unusual
+        elif self._op == pb.OP_IN:
+            wanted: list[int] = []
+            async for some in work.pieces(self._constants, _VALUES_AT_ONCE):
+                scaled = [Fraction(constant) * 10**column.scale for constant in some]
+                wanted += [int(one) for one in scaled if one.denominator == 1 and abs(one) <= SCALED_MAX]
+            self._wanted = np.sort(np.array(wanted, np.int64))
+
+    @property
+    def _compares_numbers(self) -> bool:
+        """Whether numpy can compute the condition for a field with numbers."""
+        has_numbers = {int, Decimal}.issuperset(map(type, self._constants))
+        return self._is_plain and not self._is_converted and self._op in _NUMERIC and has_numbers
 
     @property
     def _finds_texts(self) -> bool:
@@ -241,9 +260,9 @@ class Leaf:
             return self._found(column, block, active)
         codes, states = column.codes.array[rows], self._states
         self._note(active, codes, column.numbers.get(ABSENT))
-        if (states == UNUSUAL).any() and (active & (states == UNUSUAL)[codes]).any():
+        if UNUSUAL in states and (active & _having(codes, states == UNUSUAL)).any():
             raise Unusual
-        return Tests((states == TRUE)[codes], (states == NULL)[codes] if (states == NULL).any() else None)
+        return Tests(_having(codes, states == TRUE), _having(codes, states == NULL) if NULL in states else None)
 
     def _note(self, active: Array, stored: Array, absent: int | None) -> None:
         """Remember whether the field was read, and whether a row has it. Otherwise the user would get a notice.
@@ -254,15 +273,11 @@ class Leaf:
 
     def _compared(self, values: Array, scale: int) -> Array:
         """Compare scaled numbers with the constants."""
-        if not all(type(constant) in (int, Decimal) for constant in self._constants):
-            raise Unusual
         if self._op == pb.OP_BETWEEN:
             low, high = self._constants
             result = _compared(pb.OP_GE, values, scale, low) & _compared(pb.OP_LE, values, scale, high)
         elif self._op == pb.OP_IN:
-            result = np.zeros(len(values), np.bool_)
-            for constant in self._constants:
-                result |= _compared(pb.OP_EQ, values, scale, constant)
+            result = _among(values, self._wanted)
         else:
             return _compared(self._op, values, scale, self._constants[0])
         return ~result if self._operator.flags & NEGATED else result
@@ -276,9 +291,8 @@ class Leaf:
                 raise Unusual  # the user gets a notice that the row was skipped
             true = self._matches[block.start : block.end] & (hashes > HASH_ODD)
         else:
-            true, wanted = np.zeros(len(hashes), np.bool_), self._hashes
-            # ``isin`` takes five times as long for a single hash
-            rows = np.flatnonzero((hashes == wanted if len(wanted) == 1 else np.isin(hashes, wanted)) & active)
+            true = _among(hashes, self._wanted) & active
+            rows = np.flatnonzero(true)
             if len(rows) > _CANDIDATES_MAX:
                 raise Unusual
             if len(rows):
@@ -292,6 +306,24 @@ class Leaf:
         if self._is_negated:
             true = ~(true | null)
         return Tests(true, null)
+
+
+def _having(codes: Array, wanted: Array) -> Array:
+    """Return for each row whether ``wanted`` is true for its code."""
+    few = np.flatnonzero(wanted)
+    return wanted.take(codes) if len(few) > _COMPARED_MAX else _among(codes, few)
+
+
+def _among(values: Array, wanted: Array) -> Array:
+    """Return for each value whether it is in ``wanted``, which must be sorted."""
+    found: Array
+    if len(wanted) > _COMPARED_MAX:
+        found = wanted.take(wanted.searchsorted(values), mode="clip") == values
+        return found
+    found = np.zeros(len(values), np.bool_)
+    for one in wanted.tolist():
+        found |= values == one
+    return found
 
 
 def _compared(op: int, values: Array, scale: int, constant: int | Decimal) -> Array:
@@ -328,6 +360,7 @@ class Mask:
     def __init__(self, scope: Scope, now: int, where: pb.Expression) -> None:
         self._scope = scope
         self._now = now
+        self.steps = len(where.steps)
         self.leaves: list[Leaf] = []
         waiting: list[tuple[int, int, list[Any]]] = []
         for at, step in enumerate(where.steps):
@@ -420,7 +453,9 @@ def field_of(scope: Scope, expression: pb.Expression) -> tuple[Path, bool]:
     return paths.pop(), is_converted
 
 
-def blocks(view: View) -> Iterator[Block]:
-    """Divide a view into blocks of rows that take less than a millisecond."""
-    for start in range(0, view.size, BLOCK_ROWS):
-        yield Block(view, start, min(start + BLOCK_ROWS, view.size))
+def blocks(view: View, mask: Mask | None) -> Iterator[Block]:
+    """Divide a view into blocks of rows, for each of which the condition takes less than a millisecond."""
+    parts = 1 if mask is None else min(math.ceil(mask.steps / _BLOCK_STEPS), _BLOCKS_MAX)
+    size = math.ceil(BLOCK_ROWS / parts)
+    for start in range(0, view.size, size):
+        yield Block(view, start, min(start + size, view.size))

@@ -32,26 +32,40 @@ from kvql_server.expressions.grouping import Aggregate
 from kvql_server.expressions.library.aggregates import make
 from kvql_server.expressions.library.operators import divide_decimal
 from kvql_server.expressions.library.ordering import group_key
-from kvql_server.query.masks import Block, Unusual, value_of
+from kvql_server.query.masks import Unusual, value_of
 
 GROUPS_MAX: Final = 65_536
 NUMERIC: Final = frozenset({"sum", "avg", "min", "max"})
 _FOUND_MAX: Final = 1 << 22
 _SMALL: Final = 2**34
-"""The sum of as many numbers as a block has is exact in floating point if all are below this."""
+"""The sum of 500 million numbers fits into 64 bits if all are below this."""
 _LOW: Final = 2**32 - 1
 
 
 class Rows(NamedTuple):
-    """The rows of a block that satisfy the condition, and the number of the group to which each belongs."""
+    """Some rows that satisfy the condition. Their ``numbers`` are counted from the row ``start``."""
 
-    block: Block
-    rows: Array
-    groups: Array = np.empty(0, np.int64)
+    start: int
+    numbers: Array
 
     def of(self, array: Array) -> Array:
         """Return these rows of a column."""
-        return array[self.block.start : self.block.end][self.rows]
+        return array[self.start :].take(self.numbers)
+
+
+class Groups(NamedTuple):
+    """The number of the group to which each of some rows belongs, and how many of these rows each group has."""
+
+    numbers: Array
+    counts: Array
+
+    @classmethod
+    def of(cls, numbers: Array, size: int) -> Groups:
+        return cls(numbers, np.array([len(numbers)]) if size == 1 else np.bincount(numbers, minlength=size))
+
+    def only(self, kept: Array) -> Groups:
+        """Return the groups of those rows for which ``kept`` is true."""
+        return self.of(self.numbers[kept], len(self.counts))
 
 
 # ── the groups ────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -60,50 +74,47 @@ class Rows(NamedTuple):
 class Key:
     """One expression of GROUP BY, which must be a field. ``values`` has the value of each group."""
 
-    def __init__(self, column: Column, size: int) -> None:
+    def __init__(self, column: Column) -> None:
         self._column = column
         if isinstance(column, Codes):
             self.values, self._numbers = _merged([_shown(stored) for stored in column.numbers])
         elif isinstance(column, Numbers):
-            values, scales = column.values.array[:size], column.scales.array[:size]
-            real = scales < NO_FIELD
-            written = np.flatnonzero(np.bincount(scales[real]))
-            if len(written) != 1:
+            if column.scale_min != column.scale:
                 raise Unusual  # 2 and 2.0 are one group, and which of them it shows depends on the order of the pairs
-            self._first = int(values[real].min())
-            last = int(values[real].max())
-            if last - self._first >= GROUPS_MAX:
+            self._first = column.low
+            if column.high - column.low >= GROUPS_MAX:
                 raise Unusual
-            self.values = [None, *[number(v, int(written[0])) for v in range(self._first, last + 1)]]
+            self.values = [None, *[number(v, column.scale) for v in range(column.low, column.high + 1)]]
         else:
             raise Unusual
 
-    def groups(self, block: Block, rows: Array) -> Array:
+    def groups(self, rows: Rows) -> Array:
         """Return for each row the index of its value in ``values``."""
-        column, part = self._column, slice(block.start, block.end)
+        column = self._column
         if isinstance(column, Codes):
-            return self._numbers[column.codes.array[part][rows]]
+            codes = rows.of(column.codes.array)
+            return codes.astype(np.int64) if len(self.values) == len(self._numbers) else self._numbers.take(codes)
         assert isinstance(column, Numbers)
-        is_real = column.scales.array[part][rows] < NO_FIELD
-        return np.where(is_real, column.values.array[part][rows] - (self._first - 1), 0)
+        indexes = rows.of(column.values.array) - (self._first - 1)
+        return np.where(rows.of(column.scales.array) < NO_FIELD, indexes, 0) if column.has_empty else indexes
 
 
 class Keys:
     """The expressions of GROUP BY or DISTINCT. Each combination of their values has a number. It is 0 if there are no
-    expressions. ``size`` is the number of rows of the view."""
+    expressions."""
 
-    def __init__(self, columns: Sequence[Column], size: int) -> None:
-        self._keys = [Key(column, size) for column in columns]
+    def __init__(self, columns: Sequence[Column]) -> None:
+        self._keys = [Key(column) for column in columns]
         self._sizes = [len(key.values) for key in self._keys]
         self.count = prod(self._sizes)
         if self.count > GROUPS_MAX:
             raise Unusual
 
-    def groups(self, block: Block, rows: Array) -> Array:
+    def groups(self, rows: Rows) -> Array:
         """Return for each row the number of its group."""
-        groups = np.zeros(len(rows), np.int64)
-        for key, size in zip(self._keys, self._sizes, strict=True):
-            groups = groups * size + key.groups(block, rows)
+        groups = self._keys[0].groups(rows) if self._keys else np.zeros(len(rows.numbers), np.int64)
+        for key in self._keys[1:]:
+            groups = groups * len(key.values) + key.groups(rows)
         return groups
 
     def values(self, group: int) -> tuple[Any, ...]:
@@ -144,13 +155,8 @@ def number(value: int, scale: int) -> int | Decimal:
 # ── the aggregates ────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def _counted(groups: Array, size: int) -> Array:
-    """Return how many rows each of ``size`` groups has. ``groups`` has the group of each row."""
-    return np.array([len(groups)]) if size == 1 else np.bincount(groups, minlength=size)
-
-
 class Total:
-    """Computes one aggregate for all groups. Call ``add`` for each block, and then ``result`` for each group."""
+    """Computes one aggregate for all groups. Call ``add`` with all rows, in parts, and then ``result`` for each group."""
 
     def __init__(self, aggregate: Aggregate, column: Column | None, size: int) -> None:
         self._name = aggregate.name
@@ -169,43 +175,38 @@ class Total:
         if self._name in ("min", "max"):
             self._low[:] = 2 * SCALED_MAX if self._name == "min" else -2 * SCALED_MAX
 
-    def add(self, rows: Rows) -> None:
-        column, groups, size = self._column, rows.groups, len(self.counts)
+    def add(self, rows: Rows, groups: Groups) -> None:
+        column = self._column
         if isinstance(column, Codes):
             codes = rows.of(column.codes.array)
-            absent, null = column.numbers.get(ABSENT, -1), column.numbers.get(None, -1)
-            groups = groups[(codes != absent) & (codes != null)]
+            groups = groups.only((codes != column.numbers.get(ABSENT, -1)) & (codes != column.numbers.get(None, -1)))
         elif isinstance(column, Numbers):
-            scales = rows.of(column.scales.array)
-            real = scales < NO_FIELD
-            whole = real.all()
-            groups = groups if whole else groups[real]
-            if self._name != "count":
-                values = rows.of(column.values.array)
-                self._add(groups, values if whole else values[real], scales if whole else scales[real], column.top)
+            if column.has_empty:
+                real = rows.of(column.scales.array) < NO_FIELD
+                rows, groups = Rows(rows.start, rows.numbers[real]), groups.only(real)
+            if self._name in ("min", "max"):
+                self._compare(groups.numbers, rows.of(column.values.array), rows.of(column.scales.array))
+            elif self._name != "count":
+                self._sum(column, rows, groups)
         elif column is not None:
             raise Unusual
-        self.counts += _counted(groups, size)
+        self.counts += groups.counts
 
-    def _add(self, groups: Array, values: Array, scales: Array, top: int) -> None:
-        size = len(self.counts)
-        if self._name in ("min", "max"):
-            self._compare(groups, values, scales)
-            return
-        if top < _SMALL and size == 1:
+    def _sum(self, column: Numbers, rows: Rows, groups: Groups) -> None:
+        values = rows.of(column.values.array)
+        if column.top >= _SMALL:
+            np.add.at(self._low, groups.numbers, values & _LOW)
+            np.add.at(self._high, groups.numbers, values >> 32)
+        elif len(self._low) == 1:
             self._low += values.sum()
-        elif top < _SMALL:
-            self._low += np.bincount(groups, values, size).astype(np.int64)
         else:
-            self._low += np.bincount(groups, values & _LOW, size).astype(np.int64)
-            self._high += np.bincount(groups, values >> 32, size).astype(np.int64)
-        self._note(groups, scales)
+            np.add.at(self._low, groups.numbers, values)
+        # a sum has as many digits after the point as its longest number, which most groups have had after a few rows
+        if self._scale and groups.counts[~self._written[:, -1]].any():
+            self._note(groups.numbers, rows.of(column.scales.array))
 
     def _note(self, groups: Array, scales: Array) -> None:
-        width = self._scale + 1
-        if self._scale:
-            found = np.bincount(groups * width + scales, minlength=width * len(self.counts))
-            self._written |= found.reshape(-1, width) > 0
+        self._written.reshape(-1)[groups * (self._scale + 1) + scales] = True
 
     def _compare(self, groups: Array, values: Array, scales: Array) -> None:
         """Find the smallest or largest number of each group, and remember how it was written."""
@@ -241,16 +242,16 @@ class Different:
     """Computes an aggregate that ignores duplicates, such as ``count(DISTINCT city)``. It has the same methods as
     :class:`Total`."""
 
-    def __init__(self, aggregate: Aggregate, column: Column, groups: int, size: int) -> None:
+    def __init__(self, aggregate: Aggregate, column: Column, groups: int) -> None:
         self._aggregate = aggregate
-        self._key = Key(column, size)
+        self._key = Key(column)
         if aggregate.condition or aggregate.name == "string_agg" or groups * len(self._key.values) > _FOUND_MAX:
             raise Unusual
         self._found = np.zeros((groups, len(self._key.values)), np.bool_)
         """For each group and each value of the field: whether a row of the group has this value."""
 
-    def add(self, rows: Rows) -> None:
-        self._found[rows.groups, self._key.groups(rows.block, rows.rows)] = True
+    def add(self, rows: Rows, groups: Groups) -> None:
+        self._found[groups.numbers, self._key.groups(rows)] = True
 
     def result(self, group: int) -> Any:
         values = [self._key.values[at] for at in np.flatnonzero(self._found[group]).tolist()]
@@ -271,14 +272,13 @@ class Totals:
     def __init__(
         self,
         columns: dict[Path, Column],
-        size: int,
         keys: Sequence[Path],
         aggregates: Sequence[Aggregate],
         arguments: Sequence[Path | None],
     ) -> None:
-        self._keys = Keys([columns[path] for path in keys], size)
+        self._keys = Keys([columns[path] for path in keys])
         self._is_grouped = bool(keys)
-        self._reads_fields = bool(keys) or any(path is not None for path in arguments)
+        self.reads_fields = bool(keys) or any(path is not None for path in arguments)
         """Whether there is more to compute than ``count(*)`` of all rows."""
         self._counts = np.zeros(self._keys.count, np.int64)
         self._totals = list[Total | Different]()
@@ -286,26 +286,23 @@ class Totals:
             column = None if path is None else columns[path]
             has_texts = aggregate.name in ("min", "max") and isinstance(column, Codes)
             if column is not None and (aggregate.distinct or has_texts):
-                self._totals.append(Different(aggregate, column, self._keys.count, size))
+                self._totals.append(Different(aggregate, column, self._keys.count))
             else:
                 self._totals.append(Total(aggregate, column, self._keys.count))
         self.unseen = {path: columns[path] for path in (*keys, *arguments) if path}
         """The fields that no row has so far."""
 
-    def add(self, block: Block, mask: Array) -> None:
-        """Add the rows of a block for which ``mask`` is true."""
-        if not self._reads_fields:
-            count = np.count_nonzero(mask)
-            for counts in (self._counts, *[total.counts for total in self._totals if isinstance(total, Total)]):
-                counts += count
-            return
-        rows = np.flatnonzero(mask)
-        groups = self._keys.groups(block, rows)
-        self._counts += _counted(groups, len(self._counts))
-        selected = Rows(block, rows, groups)
+    def add_count(self, count: int) -> None:
+        """Add so many rows. This is enough if the query reads no fields."""
+        for counts in (self._counts, *[total.counts for total in self._totals if isinstance(total, Total)]):
+            counts += count
+
+    def add(self, rows: Rows) -> None:
+        groups = Groups.of(self._keys.groups(rows), len(self._counts))
+        self._counts += groups.counts
         for total in self._totals:
-            total.add(selected)
-        self.unseen = {path: column for path, column in self.unseen.items() if not has_field(column, selected)}
+            total.add(rows, groups)
+        self.unseen = {path: column for path, column in self.unseen.items() if not has_field(column, rows)}
 
     @property
     def groups(self) -> list[int]:

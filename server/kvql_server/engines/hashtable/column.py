@@ -88,7 +88,7 @@ class Numbers:
     """Stores numbers as integers with a common scale: 1.5 and 2 are 15 and 20 with scale 1. So results are exact.
     ``room`` is the number of rows for which it has memory at once."""
 
-    __slots__ = ("has_empty", "scale", "scales", "top", "values")
+    __slots__ = ("has_empty", "high", "low", "scale", "scale_min", "scales", "values")
 
     def __init__(self, room: int = 0) -> None:
         self.values = Growing(np.int64, room)
@@ -97,37 +97,53 @@ class Numbers:
         self.has_empty = False
         """Whether any row has no number."""
         self.scale = 0
-        self.top = 0
-        """No number is larger than this, without its sign."""
+        self.scale_min = NO_FIELD
+        """The smallest number of digits after the point with which a number was written; ``NO_FIELD`` if there is no
+        number."""
+        self.low, self.high = SCALED_MAX, -SCALED_MAX
+        """The smallest and the largest number, with the common scale."""
 
     @property
     def size(self) -> int:
         return self.scales.size
+
+    @property
+    def top(self) -> int:
+        """The largest number, without its sign."""
+        return max(0, self.high, -self.low)
 
     def add(self, values: Sequence[Any]) -> None:
         try:
             whole, scales = _parsed(b"\n".join([*values, b""]))
         except TypeError:  # the values are not of the type ``msgspec.Raw``
             whole, scales = _converted(values)
-        low, high = int(scales.min()), int(scales.max())
-        if high >= NO_FIELD:
-            self.has_empty = True
-            real = scales[scales < NO_FIELD]
-            low, high = (int(real.min()), int(real.max())) if len(real) else (self.scale, 0)
-        scale = max(self.scale, high)
-        top = max(int(whole.max()), -int(whole.min())) * 10 ** (scale - low)
-        top = max(top, self.top * 10 ** (scale - self.scale))
-        if top > SCALED_MAX or scale > _DIGITS_MAX:
-            raise Unfit
-        if scale > self.scale and self.size:
-            older = self.values.array * 10 ** (scale - self.scale)  # a new array: readers may have the old one
-            self.values = Growing(np.int64)
-            self.values.add(older)
-        self.top, self.scale = top, scale
-        if low < scale:
-            whole = whole * (_TENS[scale - np.minimum(scales, scale)] if low < high else 10 ** (scale - low))
+        real: Array | slice = slice(None)
+        if scales.max() >= NO_FIELD:
+            self.has_empty, real = True, scales < NO_FIELD
+        if len(written := scales[real]):
+            whole = self._scaled(whole, scales, int(written.min()), int(written.max()))
+            self.low, self.high = min(self.low, int(whole[real].min())), max(self.high, int(whole[real].max()))
         self.values.add(whole)
         self.scales.add(scales)
+
+    def _scaled(self, whole: Array, scales: Array, fewest: int, most: int) -> Array:
+        """Return new numbers with the common scale, and raise this scale if they need it. They were written with
+        ``fewest`` to ``most`` digits after the point."""
+        scale = max(self.scale, most)
+        factor = 10 ** (scale - self.scale)
+        top = max(int(whole.max()), -int(whole.min())) * 10 ** (scale - fewest)
+        if max(top, self.top * factor) > SCALED_MAX or scale > _DIGITS_MAX:
+            raise Unfit
+        if factor > 1 and self.low <= self.high:
+            older = self.values.array * factor  # a new array: readers may have the old one
+            self.values = Growing(np.int64)
+            self.values.add(older)
+            self.low, self.high = self.low * factor, self.high * factor
+        self.scale, self.scale_min = scale, min(self.scale_min, fewest)
+        if fewest == scale:
+            return whole
+        scaled: Array = whole * (_TENS[scale - np.minimum(scales, scale)] if fewest < most else 10 ** (scale - most))
+        return scaled
 
     @property
     def nbytes(self) -> int:
