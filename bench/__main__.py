@@ -91,8 +91,10 @@ def main(names: list[str]) -> int:
     _compile()
     for name in chosen:
         measure, note = ROWS[name]
+        before = record.cpu_ticks()
         figures = measure()
-        print(record.table(figures), flush=True)
+        note += record.steal(before)
+        print(record.table(figures), note, sep="\n", flush=True)
         record.append(name, figures, note)
     return 0
 

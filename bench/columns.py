@@ -10,12 +10,14 @@ import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import kvql
 import kvql.aio
-from bench.measure import Figure, compare
+from bench import beside
+from bench.measure import Figure, compare, seconds
 from kvql.values import Json
 from tests.servers import PASSWORD, Server
 
@@ -26,6 +28,7 @@ WRITTEN = 1_000
 """The number of documents that 64 writers change in a tenth of a second. A server adds changes to its columns as
 often."""
 _WARM_S = 3.0
+_REPEATED_S = 5.0
 ROUNDS = 5
 _CITIES = ["Berlin", "Paris", "London", "Madrid", "Rome", "Wien", "Praha", "Oslo", "Lisboa", "Dublin", "Sofia", "Riga"]
 _FIELDS = {"status": "VARCHAR", "city": "VARCHAR", "total": "DECIMAL(18, 2)", "email": "VARCHAR"}
@@ -90,15 +93,18 @@ def _ask(connection: Any) -> Callable[[str], object]:
 
 async def _write(url: str, ca: str) -> None:
     """Change documents in 64 tasks, one at a time in each, until the process is killed."""
+    choices = random.Random(5)
+    # to make each document anew would take more time than to write it, on the same cores as the server
+    texts = [document(-1, choices) for _ in range(20_000)]
     async with kvql.aio.connect(url, password=PASSWORD, ca=ca, autocommit=True) as connection:
 
-        async def task(number: int) -> None:
-            choices = random.Random(number)
+        async def task() -> None:
             while True:
-                ((key, value),) = _pairs([choices.randrange(DOCUMENTS)], choices.randrange(DOCUMENTS))
-                await connection.execute("UPSERT ? ?", [key, Json.parse(value)])
+                number = choices.randrange(DOCUMENTS)
+                value = Json(choices.choice(texts).replace("-1", str(number)))
+                await connection.execute("UPSERT ? ?", [f"order{number:07d}", value])
 
-        await asyncio.gather(*[task(number) for number in range(WRITERS)])
+        await asyncio.gather(*[task() for _ in range(WRITERS)])
 
 
 def _begin_to_write(url: str, ca: str) -> None:
@@ -119,18 +125,36 @@ def _writers(server: Server) -> Iterator[None]:
         process.join()
 
 
-def _beside_writers(folder: Path, peers: dict[str, Any]) -> list[Figure]:
-    """Start a server for the store in ``folder``, and ask it while 64 tasks write."""
+def _on_a_server(folder: Path, peers: dict[str, Any]) -> list[Figure]:
+    """Start a server for the store in ``folder``. Ask it for the first time, and then while 64 tasks write."""
     server = Server(folder).start()
     try:
-        with server.connect("orders") as connection:
-            ask = _ask(connection)
-            for question in _QUESTIONS.values():
-                ask(question)  # builds the columns
+        with server.connect("orders") as connection, beside.gets(server) as reader:
+            ask, out = _ask(connection), list[Figure]()
+
+            def gets(title: str, work: Callable[[], object]) -> None:
+                out.append(Figure(f"GET beside {title}, p99", beside.p99(beside.during(reader, work)), "ms"))
+
+            def first() -> None:
+                for what, question in _QUESTIONS.items():
+                    out.append(Figure(f"{what}, for the first time on a server", seconds(ask, question) * 1000, "ms"))
+
+            gets("these first questions", first)
+            for what, question in _QUESTIONS.items():
+                gets(what, partial(_repeat, ask, question))
             with _writers(server):
-                return _rounds(f", beside {WRITERS} writers", ROUNDS, time.perf_counter, ask, peers)
+                out += _rounds(f", beside {WRITERS} writers", ROUNDS, time.perf_counter, ask, peers)
+                for what, question in _QUESTIONS.items():
+                    gets(f"{what} and {WRITERS} writers", partial(_repeat, ask, question))
+            return out
     finally:
         server.stop()
+
+
+def _repeat(ask: Callable[[str], object], question: str) -> None:
+    end_s = time.monotonic() + _REPEATED_S
+    while time.monotonic() < end_s:
+        ask(question)
 
 
 class _Sqlite:
@@ -219,4 +243,4 @@ def measure() -> list[Figure]:
             put(_pairs(changed, 3))
             out += rounds(f", first after {UPDATES:,} updates", 1) + rounds(f", after {UPDATES:,} updates", ROUNDS)
             out += rounds(f", each time after {WRITTEN:,} more", ROUNDS, write)
-        return out + _beside_writers(folder, peers)
+        return out + _on_a_server(folder, peers)

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 import os
-import statistics
 import time
 from collections.abc import Callable, Iterator
 from multiprocessing.connection import Connection
@@ -74,7 +73,7 @@ def measure() -> list[Figure]:
                     wall[-1][name] = seconds(way)
                     cpu[-1][name] = time.process_time() - began
                     pipe.send(True)
-                    waits[-1][name] = statistics.quantiles(pipe.recv(), n=100)[98]
+                    waits[-1][name] = beside.p99(pipe.recv())
             grown = peers.rss_bytes(os.getpid()) - before
     return [
         compare("SELECT by a JSON field", "s", wall, more_is_better=False),

@@ -33,6 +33,23 @@ def machine() -> str:
     return f"{os.cpu_count()} × {model}{memory}, {platform.system()}"
 
 
+def cpu_ticks() -> tuple[int, int]:
+    """Return how long this virtual machine has waited for its host, and how long it has computed. Only Linux reports
+    this."""
+    stat = Path("/proc/stat")
+    if not stat.exists():
+        return 0, 0
+    user, nice, system, _, _, irq, softirq, steal = map(int, stat.read_text().split()[1:9])
+    return steal, user + nice + system + irq + softirq
+
+
+def steal(before: tuple[int, int]) -> str:
+    """Return a sentence on how much time the host took away since ``cpu_ticks`` returned ``before``. Above 1 %, the
+    99th percentiles mostly show the host."""
+    waited, computed = (now - then for now, then in zip(cpu_ticks(), before, strict=True))
+    return f" Steal time: {waited / computed:.1%}." if computed else ""
+
+
 def versions() -> str:
     """Return the versions of Python, the packages and the other databases."""
     parts = [f"Python {platform.python_version()}"]

@@ -32,11 +32,6 @@ TEXT = "; ".join(f"SELECT a{n}, b{n} FROM documents WHERE c{n} > {n} AND d{n} = 
 Load = Callable[[Server], None]
 
 
-def _gets(url: str, ca: str, pipe: Connection) -> None:
-    with kvql.connect(url, password=PASSWORD, ca=ca, autocommit=True) as connection:
-        beside.measure(pipe, lambda number: connection.execute("GET ?", [f"k{number % 1000}"]).fetchall())
-
-
 def _alone(_: Server) -> None:
     time.sleep(SECONDS)
 
@@ -126,12 +121,10 @@ def measure() -> list[Figure]:
     with TemporaryDirectory() as name:
         server = Server(Path(name)).start()
         try:
-            with server.connect("small") as connection:
-                connection.executemany("PUT ? ?", ((f"k{n}", n) for n in range(1000)))
             with server.connect("documents") as connection:
                 documents = ((f"d{n}", {"city": f"c{n % 50}", "age": n % 90}) for n in range(DOCUMENTS))
                 connection.executemany("PUT ? ?", documents)
-            with beside.running(_gets, f"{server.url}/small", str(server.ca)) as reader:
+            with beside.gets(server) as reader:
                 for what, load in CASES.items():
                     rounds = [_round(server, reader, load) for _ in range(ROUNDS)]
                     figures += _figures(what, rounds)
@@ -143,11 +136,7 @@ def measure() -> list[Figure]:
 def _round(server: Server, reader: Connection, load: Load) -> list[float]:
     if load is _delete:
         _fill(server)
-    reader.send(True)
-    load(server)
-    reader.send(True)
-    times: list[float] = reader.recv()
-    return times
+    return beside.during(reader, lambda: load(server))
 
 
 def _figures(what: str, rounds: list[list[float]]) -> list[Figure]:
@@ -156,6 +145,6 @@ def _figures(what: str, rounds: list[list[float]]) -> list[Figure]:
 
     return [
         Figure(f"GET beside {what}, p50", of(statistics.median), "ms"),
-        Figure("… p99", of(lambda times: statistics.quantiles(times, n=100)[98]), "ms"),
+        Figure("… p99", of(beside.p99), "ms"),
         Figure("… max", of(max), "ms"),
     ]
