@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import os
 from collections.abc import Coroutine, Iterator
 from contextlib import aclosing, closing
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -21,6 +23,7 @@ from kvql_server.engines.undo import PAGE_CHANGES as PAGE_UNDONE
 from kvql_server.executor import Executor, Lane, Pages, Watching, Work, step
 from kvql_server.request import scheduler
 from kvql_server.request.scheduler import FREE_ROUNDS, Scheduler
+from kvql_server.service.lanes import is_long
 from kvql_server.text import in_turns
 from kvql_server.watching.events import SORTED
 from kvql_server.write_set import PAGE_WRITES
@@ -119,6 +122,57 @@ def test_a_cancelled_request_does_not_delay_others() -> None:
 
     rounds.run(cancelled())
     assert [name for _, name in rounds.turns] == ["cancelled", "last"]
+
+
+@pytest.mark.parametrize("delay", range(2 * FREE_ROUNDS))
+@pytest.mark.parametrize("others", [0, 3])
+def test_an_answer_is_sent_before_the_next_turn(delay: int, others: int) -> None:
+    """A short request is carried out in any round, and a long one arrives right after it."""
+    rounds, is_ready = Rounds(), asyncio.Event()
+    turns: list[int] = []
+
+    async def short() -> None:
+        for _ in range(delay):
+            await asyncio.sleep(0)
+        turns.append(len(rounds.turns))
+        is_ready.set()
+        rounds.scheduler.answer_first()
+        await rounds.turn("new", first=True)
+
+    async def send() -> None:
+        await is_ready.wait()
+        turns.append(len(rounds.turns))
+
+    rounds.run(send(), short(), *[rounds.turn("long") for _ in range(others)])
+    assert turns[0] == turns[1]
+
+
+def test_other_threads_get_the_core_for_half_the_time_at_most(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each turn takes a millisecond, and another program keeps the core for eleven."""
+    rounds, now_ms, offers = Rounds(), 0, 0
+
+    def offer() -> None:
+        nonlocal now_ms, offers
+        now_ms, offers = now_ms + 11, offers + 1
+
+    async def long() -> None:
+        nonlocal now_ms
+        for _ in range(100):
+            await rounds.turn("long")
+            now_ms += 1
+
+    monkeypatch.setattr(os, "sched_yield", offer)
+    monkeypatch.setattr(scheduler, "time", SimpleNamespace(monotonic=lambda: now_ms / 1000))
+    rounds.run(long())
+    assert 9 <= offers <= 11
+
+
+def test_the_writes_of_many_tasks_wait_for_a_turn() -> None:
+    def run_of(count: int) -> pb.Request:
+        return pb.Request(write=pb.WriteCommand(keys=[f"k{n}" for n in range(count)], each=True))
+
+    assert is_long(run_of(64))
+    assert not is_long(run_of(2))
 
 
 # ── requests ──────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -8,15 +8,18 @@ however many long ones there are.
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from collections import deque
 from typing import Final
 
 from kvql_server.request.threads import Threads
 
-TURN_S: Final = 0.0007
+TURN_S: Final = 0.0004
 """The time, in seconds, after which a long request begins no further piece of work. With the last piece, a turn takes
-about a millisecond. Shorter turns would make long requests slower: with 0.0005, a GROUP BY takes a quarter longer."""
+up to a millisecond. Shorter turns would make long requests slower."""
+_AWAY_S: Final = 0.001
+"""The time, in seconds, for which other threads may use the core of the event loop after each turn."""
 FREE_ROUNDS: Final = 4
 """The number of rounds of the event loop between the turns (milliseconds of computing) of long requests. A short
 request needs three: it is received, carried out and answered."""
@@ -26,7 +29,17 @@ class Scheduler:
     """Decides which long request may compute next. Between two pieces of work, a request calls ``goes_on``, and if that
     returns False, also ``wait``."""
 
-    __slots__ = ("_counts", "_ends_s", "_first", "_later", "_later_is_next", "_rounds", "threads")
+    __slots__ = (
+        "_answers",
+        "_counts",
+        "_ends_s",
+        "_first",
+        "_keeps_core_s",
+        "_later",
+        "_later_is_next",
+        "_rounds",
+        "threads",
+    )
 
     def __init__(self) -> None:
         self.threads = Threads()
@@ -40,16 +53,27 @@ class Scheduler:
         """The number of rounds of the event loop since a long request last computed."""
         self._counts = False
         """Whether a loop is running that counts the rounds of the event loop."""
+        self._answers = False
+        """Whether the answer to a short request is sent in the next round."""
+        self._keeps_core_s = 0.0
+        """The time, in seconds, until which the event loop does not offer its core to other threads."""
 
     def goes_on(self, now_s: float) -> bool:
         """Return whether a long request may go on computing now, or must wait because others may want to run."""
         if now_s >= self._ends_s:
-            if self._counts:
+            if self._counts or self._answers:
                 return False
             self._ends_s = now_s + TURN_S
         self._rounds = 0
         self._count()
         return True
+
+    def answer_first(self) -> None:
+        """Begin no turn before the tasks that are ready now have run. Call this after waking the task that sends the
+        answer to a short request."""
+        if not self._answers:
+            self._answers = True
+            asyncio.get_running_loop().call_soon(setattr, self, "_answers", False)
 
     async def rest(self, seconds: float) -> None:
         """Let other requests run for this time."""
@@ -67,6 +91,8 @@ class Scheduler:
         (self._first if first else self._later).append(waiter)
         self._count()
         await waiter
+        if self._answers:
+            await asyncio.sleep(0)
         self._ends_s = time.monotonic() + TURN_S
         self._rounds = 0
 
@@ -77,10 +103,20 @@ class Scheduler:
 
     def _next_round(self) -> None:
         self._rounds += 1
+        if self._rounds == 1 and (self._first or self._later):
+            self._offer_core()
         if self._rounds >= FREE_ROUNDS and not self._give():
             self._counts = False
             return
         asyncio.get_running_loop().call_soon(self._next_round)
+
+    def _offer_core(self) -> None:
+        """Let threads run that wait for this core, such as those in which gRPC receives and sends messages. Otherwise
+        the system may let them wait for several turns. If they keep it long, the event loop then keeps it as long."""
+        before_s = time.monotonic()
+        if before_s >= self._keeps_core_s:
+            os.sched_yield()
+            self._keeps_core_s = 2 * time.monotonic() - before_s - _AWAY_S
 
     def _give(self) -> bool:
         """Let the next waiting request compute for a millisecond. Returns False if no request is waiting."""

@@ -18,11 +18,10 @@ from kvql_server.engines.base import Page
 from kvql_server.engines.foreign import ForeignEntry
 from kvql_server.expressions import Builder
 from kvql_server.request.context import Call, Work
-from kvql_server.request.scheduler import TURN_S
 
 T = TypeVar("T")
 
-PIECE_S: Final = TURN_S / 2
+PIECE_S: Final = 0.00035
 _PIECE_COST: Final = round(PIECE_S * 2e9)
 """The estimated cost of one piece of work, after which other requests can run. All costs in this module are in units of
 half a nanosecond."""

@@ -15,12 +15,14 @@ from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.executor import Lane, Work
 from kvql_server.request.sessions import OpenSession
-from kvql_server.statements.keys import AT_ONCE_MAX, PUTS_AT_ONCE_MAX
-from kvql_server.statements.runs import PUT
+from kvql_server.statements.keys import AT_ONCE_MAX
 
 _AT_ONCE_BYTES_MAX: Final = 16 * 1024
 """The size of a request, in bytes, above which some writes must let other requests run in between. These are INSERT,
 writes with expressions, and many writes with one idempotency key."""
+_FEW_WRITES: Final = 16
+"""The number of pairs that a request may write without waiting for a turn. With JSON values, this takes half a
+millisecond."""
 _MANY: Final = 1024
 
 
@@ -31,8 +33,8 @@ def is_long(request: pb.Request) -> bool:
         return False
     if COMMANDS[command].long or request.standalone:
         return True
-    puts = command == "write" and request.write.each and request.write.mode == PUT
-    if len(getattr(getattr(request, command), "keys", ())) > (PUTS_AT_ONCE_MAX if puts else AT_ONCE_MAX):
+    is_run = command == "write" and request.write.each
+    if len(getattr(getattr(request, command), "keys", ())) > (_FEW_WRITES if is_run else AT_ONCE_MAX):
         return True
     if command == "write":
         # a write is slow if it computes expressions, or if each of its pairs is a commit of its own, as with an

@@ -90,8 +90,7 @@ class Session(OpenSession):
     # ── life ──────────────────────────────────────────────────────────────────────────────────────────────────
 
     async def run(self) -> None:
-        """Serve the session until the client or the server ends it. Transactions that are still open are then rolled
-        back."""
+        """Serve the session until the client or the server ends it. Then roll back its open transactions."""
         self._task = asyncio.current_task()
         writer = asyncio.create_task(self._write())
         writer.add_done_callback(self._writer_ended)
@@ -217,6 +216,8 @@ class Session(OpenSession):
                 turn_ends_s = time.monotonic() + TURN_S
         forget_many(self._lanes)
         self._wake_writer.set()
+        if self._filling_bytes:
+            self._scheduler.answer_first()
 
     def ask_for_token(self) -> None:
         """Ask the client for a new access token."""
@@ -271,8 +272,7 @@ class Session(OpenSession):
     # ── carrying out ──────────────────────────────────────────────────────────────────────────────────────────
 
     async def _run_lane(self, state: LaneState) -> None:
-        """Carry out the waiting requests of one lane (a sequence of requests that run in order), one after the
-        other."""
+        """Carry out the waiting requests of one lane, one after the other."""
         try:
             while state.waiting:
                 next_one = state.waiting.popleft()
