@@ -210,6 +210,11 @@ class StoppedDisk:
         request.MergeFrom(pb.Request(**fields))
         return asyncio.ensure_future(self.here.stub.Execute(request, metadata=self._metadata[user]))
 
+    def select(self, statement: str) -> asyncio.Task[Any]:
+        """Wait for the first message of a stream of rows."""
+        call = self.here.stub.Select(command(statement, "shop"), metadata=self._metadata["ann"])
+        return asyncio.ensure_future(call.read())
+
     async def begin(self, monkeypatch: pytest.MonkeyPatch, *statements: str) -> None:
         self._metadata = {user: await metadata_of(self.here.stub, user) for user in ("ann", "bob", "admin")}
         await self.ask("CREATE NAMESPACE shop")
@@ -267,6 +272,20 @@ async def test_a_get_waits_for_the_grant_that_allows_it(
     get = disk.ask("GET old", "bob")
     await disk.check_waiting(write, get)
     assert get.result().responses[-1].done.row_count == 1
+
+
+@pytest.mark.parametrize("value", ["value", "1 / (value - 2)"])
+@pytest.mark.parametrize("condition", ["", "WHERE value < 0"])
+async def test_a_query_sends_nothing_before_its_pairs_are_on_the_disk(
+    disk: StoppedDisk, monkeypatch: pytest.MonkeyPatch, value: str, condition: str
+) -> None:
+    """It computes meanwhile. But rows, their number and an error would all show the new pair."""
+    await disk.begin(monkeypatch)
+    write = disk.ask("PUT new 2")
+    await until(lambda: disk.here.engine.status()["revision"] > disk.revision)
+    first = disk.select(f"SELECT key, sum({value}) FROM shop {condition} GROUP BY key")
+    await disk.check_waiting(write, first)
+    assert first.result().rows_header.names == ["key", "sum"]
 
 
 @needs_strace

@@ -12,7 +12,7 @@ import grpc
 from kvql import errors
 from kvql.commands import COMMANDS
 from kvql.errors import Error
-from kvql.result import Result
+from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server import text
 from kvql_server.answers import (
@@ -134,21 +134,20 @@ class SingleCall(OpenSession):
                 hint = "use Session or Execute"
                 raise errors.error(errors.NOT_SUPPORTED, "Select carries out one statement that reads", hint=hint)
             asked = one.request
+            await work.turn()
             result = await self._carry_out(one)
         except Error as e:
             self._note(asked, e)
             await self._service.durable(work.revision)
             raise
-        await self._service.durable(work.revision)
         assert result.columns is not None
         settings, context, identifier = self._service.settings, self._context, self._request.id
         pages = result.rows if isinstance(result.rows, Pages) else _one_page(result.rows)
+        # the first rows are computed while the disk syncs what they show
+        begun = asyncio.create_task(self._begin(result.columns))
         try:
             held = COPIES * settings.rows_chunk_bytes
             work.take(held)  # count the memory of the rows that wait until the client reads them
-            first = pb.Response(id=identifier)
-            first.rows_header.CopyFrom(header(result.columns))
-            await context.write(first)
             count = 0
             async for page in pages:
                 for chunk in chunks(page, settings.rows_chunk_bytes):
@@ -158,14 +157,26 @@ class SingleCall(OpenSession):
                     if size > held:
                         work.take(size - held)
                         held = size
+                    await begun
                     await write_in_time(context, response, work)
                     count += len(chunk)
             last = pb.Response(id=identifier, last=True)
             fill_done(last, result, count, 0)
+            await begun
             await context.write(last)
+        except Error:
+            await begun  # an error may show what a pair contains
+            raise
         finally:
+            if not (begun.cancel() or begun.cancelled()):
+                begun.exception()  # otherwise asyncio would log that nobody has seen it
             if isinstance(result.rows, Pages):
                 result.rows.close()
+
+    async def _begin(self, columns: tuple[ResultColumn, ...]) -> None:
+        """Wait until the commits that the query reads are on the disk, and then send the names of its columns."""
+        await self._service.durable(self._work.revision)
+        await self._context.write(pb.Response(id=self._request.id, rows_header=header(columns)))
 
     @property
     def lanes(self) -> Sequence[Lane]:

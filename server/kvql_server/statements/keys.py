@@ -127,7 +127,7 @@ async def _get_each(transaction: Transaction, call: Call, keys: Sequence[str]) -
 
 def _shown(transaction: Transaction, call: Call, newest: int) -> int:
     """Return the newest revision that a result of GET shows: ``newest``, which is that of its pairs, or that of the
-    user's rights. The server can send the result when this revision is on the disk, and need not wait for later ones."""
+    user's rights. The server can send the result as soon as this revision is on the disk."""
     if call.principal.local:
         return transaction.revision
     return min(transaction.revision, max(newest, call.access.catalog.newest))
