@@ -9,6 +9,7 @@ from typing import Any
 from kvql_server.conflicts import duplicate_error
 from kvql_server.engines import base
 from kvql_server.engines.base import Conflict, Duplicate, Engine, Entry, IndexUnchanged, NoDuplicates, Put, Snapshot
+from kvql_server.engines.errors import NotLoaded
 from kvql_server.engines.index import Definition, Found, Index, Search
 from kvql_server.engines.unique import Check
 from kvql_server.reach import Range, Reach
@@ -34,8 +35,10 @@ class _Uses:
 class IndexUse:
     """The part of a transaction that uses indexes and columns."""
 
-    __slots__ = ("_uses",)
+    __slots__ = ("_uses", "missed_columns")
 
+    missed_columns: bool
+    """Whether a statement got no columns only because they are not loaded yet. A new transaction will soon get them."""
     _uses: _Uses | None
     """None until the transaction uses an index, because most never do."""
     _engine: Engine
@@ -63,7 +66,11 @@ class IndexUse:
         if self.writes.of(namespace) or namespace in self.writes.cleared or namespace in self._reaches:
             return None
         frame_of = getattr(self._snapshot, "frame", None)  # only the engine ``hashtable`` has columns
-        return None if frame_of is None else frame_of(namespace)
+        try:
+            return None if frame_of is None else frame_of(namespace)
+        except NotLoaded:
+            self.missed_columns = True
+            return None
 
     async def find(self, namespace: str, search: Search) -> Found | None:
         """Find pairs by an index. Read them with ``look_up``. The result includes the writes of this transaction. If

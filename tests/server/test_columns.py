@@ -6,13 +6,14 @@ import asyncio
 import random
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 from kvql_server.auth import LOCAL
-from kvql_server.engines.hashtable import column
+from kvql_server.engines.hashtable import column, frames
 from kvql_server.engines.hashtable.column import Hashes, Texts
 from kvql_server.engines.hashtable.decoding import LENGTH_MAX
 from kvql_server.engines.hashtable.frame import PAGE
@@ -434,3 +435,25 @@ with kvql.connect(sys.argv[1], autocommit=True) as c:
         command = [sys.executable, "-c", script, str(tmp_path / way), way]
         printed = subprocess.run(command, capture_output=True, text=True, check=True).stdout
         assert printed == f"False {loaded} [(0, {MANY // 10}), (1, {MANY // 10})]\n"
+
+
+def test_a_server_waits_for_numpy_instead_of_reading_all_pairs(
+    store: TimedStore, answers: list[bool], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A thread imports it. Meanwhile, the other statements go on."""
+    may_end, load = threading.Event(), frames._import
+    monkeypatch.setattr(frames, "_import", lambda: may_end.wait(WAIT_S) and load())
+    for name, value in {"in_thread": True, "has_begun": False, "has_ended": False, "made": None}.items():
+        monkeypatch.setattr(frames._Import, name, value)
+
+    async def count() -> Any:
+        waiting = asyncio.create_task(_begin(store, COUNT))
+        await asyncio.sleep(0)
+        assert len(await _all(await _begin(store, "SELECT key FROM main WHERE key ^= 'k1'"))) > 1_000
+        store("UPDATE main SET n = 3 WHERE n = 4")
+        may_end.set()
+        return await _all(await waiting)
+
+    assert asyncio.run(count()) == without_columns(store, COUNT)
+    assert answers == [True]
+    assert not store.engine.status()["open_snapshots"]

@@ -21,7 +21,7 @@ import kvql
 SMALL: dict[Any, dict[str, Any]] = {
     column: {"CODES_MAX": 25, "PAGE_BYTES_MAX": 200, "_SEARCHED": 15, "_REPEATED_MIN": 20},
     decoding: {"LENGTH_MAX": 300},
-    frame: {"PAGE": 7, "CHANGES": 5, "STEP": 9, "_CHECKED": 10, "_COPIED": 40},
+    frame: {"PAGE": 7, "_TIDIED": 3, "CHANGES": 5, "STEP": 9, "_CHECKED": 10, "_COPIED": 40},
     row_index: {"STEP": 9},
     masks: {"BLOCK_ROWS": 50, "_MANY_VALUES": 5, "_COMPARED_MAX": 2, "PAGE": 7},
     totals: {"_SMALL": 2_000},

@@ -7,6 +7,10 @@ class EngineError(Exception):
     """The base class of all errors of an engine. The message is for operators: what failed, where, and what to do."""
 
 
+class NotLoaded(Exception):
+    """A namespace can get columns, but the modules for them are still being imported. Ask again soon."""
+
+
 class StoreFull(EngineError):
     """The disk is full. Nothing was written, and reads still work (SQLSTATE 53100)."""
 

@@ -114,6 +114,7 @@ class Steps(NamedTuple):
 
 _ROLLBACK: Final = pb.TransactionCommand.ROLLBACK
 _WRITE_NOTHING: Final = (pb.MODE_EXPLAIN, pb.MODE_DRY_RUN)
+_LOADING_S: Final = 0.02
 TRIES_FREE: Final = 4
 """The number of conflicts with other commits after which a statement blocks other writes to its namespace, so that it
 can finish."""
@@ -336,17 +337,23 @@ class Executor:
         return result
 
     async def _read(self, call: Call, statement: Statement) -> Result:
-        transaction = Transaction(self.engine, call.principal.name, tracked=False, read_only=True)
-        revision = transaction.revision
-        try:
-            result = await statement(transaction, call)
-            if not call.principal.local:
-                await self._check_rights(transaction, call, result)
-            result.revision = revision = result.revision or revision
-            return result
-        finally:
-            call.work.saw(revision)
-            transaction.close()
+        while True:
+            transaction = Transaction(self.engine, call.principal.name, tracked=False, read_only=True)
+            revision = transaction.revision
+            try:
+                result = await statement(transaction, call)
+                if not call.principal.local:
+                    await self._check_rights(transaction, call, result)
+                result.revision = revision = result.revision or revision
+            finally:
+                call.work.saw(revision)
+                transaction.close()
+            if not (transaction.missed_columns and call.work.scheduler is not None and type(result.rows) is Pages):
+                return result
+            # begin again: to wait for the columns takes a tenth of a second, and to read all pairs may take many
+            result.rows.close()
+            await call.work.scheduler.rest(_LOADING_S)
+            call.work.check()
 
     async def _check_rights(self, transaction: Transaction, call: Call, result: Result) -> None:
         """Raise an error if the user has lost a right that a long query has used. A write needs no such check, because

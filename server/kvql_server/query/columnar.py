@@ -120,12 +120,8 @@ class Columns:
         if frame.revision > revision:
             raise Unusual  # meanwhile another statement needed newer rows
         view, paths = View(frame, self._transaction.time), sorted(self._tested.union(more), key=str)
-        for _ in frame.build(paths):
-            await turn()
         searched = {leaf.path for leaf in self._mask.leaves if leaf.pattern is not None} if self._mask else ()
-        for path in searched:
-            frame.want_texts(path)
-        for _ in frame.build(paths) if searched else ():
+        for _ in frame.build(paths, searched):
             await turn()
         for path in paths:
             column = frame.columns[path]

@@ -156,7 +156,7 @@ def number(value: int, scale: int) -> int | Decimal:
 
 
 class Total:
-    """Computes one aggregate for all groups. Call ``add`` with all rows, in parts, and then ``result`` for each group."""
+    """Computes one aggregate for all groups. Call ``add`` for all rows, and then ``result`` for each group."""
 
     def __init__(self, aggregate: Aggregate, column: Column | None, size: int) -> None:
         self._name = aggregate.name

@@ -10,7 +10,7 @@ This module imports numpy, so import it only for large scans.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from copy import copy
 from itertools import islice
@@ -32,7 +32,9 @@ if TYPE_CHECKING:
     from kvql_server.engines.hashtable.table import Table
 
 PAGE: Final = 1024
-"""The number of rows that are decoded at a time. This takes about half a millisecond."""
+"""The number of rows that are decoded at a time. This takes up to a millisecond."""
+_TIDIED: Final = 256
+"""The same for the upkeep of the store, which decodes the fields of all columns."""
 CHANGES: Final = 1024
 """The number of changes for which rows are added at a time. This takes about half a millisecond."""
 _COPIED: Final = 16_384
@@ -242,11 +244,14 @@ class Frame:
 
     # ── columns ───────────────────────────────────────────────────────────────────────────────────────────────
 
-    def build(self, paths: Sequence[Path]) -> Iterator[None]:
-        """Decode these fields in all rows that do not have them yet. If a field does not fit into any column, its
-        column is None afterwards. Other requests may run at each ``yield``, and may do the same."""
+    def build(self, paths: Sequence[Path], searched: Collection[Path] = (), page: int = 0) -> Iterator[None]:
+        """Decode these fields in all rows that do not have them yet, ``page`` or ``PAGE`` rows at a time. If a field
+        does not fit into any column, its column is None afterwards. The columns of ``searched`` also store the texts.
+        Other requests may run at each ``yield``, and may do the same."""
         self.want(paths)
         while True:
+            for path in searched:
+                self._want_texts(path)
             sizes = {path: column.size for path in paths if (column := self.columns[path]) is not None}
             if len(sizes) < len(paths) or not sizes:
                 return
@@ -254,7 +259,7 @@ class Frame:
             if start == len(self.keys):
                 return
             # stop where the next column begins: from there on, one decoder serves both
-            end = min([start + PAGE, *[size for size in sizes.values() if size > start]])
+            end = min([start + (page or PAGE), *[size for size in sizes.values() if size > start]])
             self._add([path for path, size in sizes.items() if size == start], self.entries[start:end])
             yield
 
@@ -264,8 +269,8 @@ class Frame:
             if path not in self.columns:
                 self.columns[path] = Numbers(len(self.keys)) if is_decodable(path) else None
 
-    def want_texts(self, path: Path) -> None:
-        """Let the column of a field also store its texts, if nearly all of them differ. Then call :meth:`build`."""
+    def _want_texts(self, path: Path) -> None:
+        """Let the column of a field also store its texts, if nearly all of them differ. It begins again at row 0."""
         column = self.columns.get(path)
         if type(column) is Hashes and path not in self._long:
             self.columns[path] = Texts(len(self.keys), column.hashes.array)
@@ -274,7 +279,8 @@ class Frame:
         """Do what the next statement would have to do, up to this revision, and free memory. Call this only if no
         statement uses the frame. Other requests may run at each ``yield``."""
         yield from self.catch_up(revision)
-        yield from self.build([path for path, column in self.columns.items() if column is not None and column.size])
+        begun = [path for path, column in self.columns.items() if column is not None and column.size]
+        yield from self.build(begun, page=_TIDIED)
         while self._dead:
             self._free_dead()
             yield

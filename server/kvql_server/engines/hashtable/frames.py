@@ -12,6 +12,8 @@ from importlib import import_module
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
+from kvql_server.engines import garbage
+from kvql_server.engines.errors import NotLoaded
 from kvql_server.engines.hashtable.table import Table
 
 if TYPE_CHECKING:
@@ -36,10 +38,11 @@ class _Import:
     """The import of numpy, which takes 0.1 s."""
 
     in_thread = False
-    """Whether a thread does it, so that other requests need not wait. Until it has ended, statements read the pairs."""
+    """Whether a thread does it, so that other requests need not wait."""
     others: tuple[str, ...] = ()
     """The names of other modules that the thread imports."""
     has_begun = False
+    has_ended = False
     made: type[Frame] | None = None
 
 
@@ -56,6 +59,8 @@ def _frame_class() -> type[Frame] | None:
             threading.Thread(target=_import, daemon=True).start()
         else:
             _import()
+    if not _Import.has_ended:
+        raise NotLoaded
     return _Import.made
 
 
@@ -69,6 +74,8 @@ def _import() -> None:
         _LOG.warning("large scans are slower: %s", e)
     else:
         _Import.made = Frame
+    finally:
+        _Import.has_ended = True
 
 
 class Frames:
@@ -85,7 +92,7 @@ class Frames:
 
     def of(self, table: Table, revision: int) -> Frame | None:
         """Return the columns of a table for a snapshot of ``revision``, or None if this snapshot must read the pairs.
-        Make them if there are none yet."""
+        Make them if there are none yet. Raises :class:`NotLoaded` while a thread imports numpy."""
         if table.owed or table.born > revision:
             return None
         if table.frame is not None and table.frame.is_stale:
@@ -99,6 +106,8 @@ class Frames:
             if made is None:
                 return None
             table.frame = made(table)
+            if _Import.in_thread:
+                garbage.settle()  # otherwise the collector would later stop the server for 50 ms, to visit the rows
         return table.frame if table.frame.revision <= revision else None
 
     def drop(self, table: Table) -> None:
