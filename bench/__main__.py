@@ -60,7 +60,7 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
     "count": (queries.count, "over TLS with authorisation; sqlite3 in process, from a file; redis plain TCP."),
     "queries": (
         columns.measure,
-        "CPU time in one process; beside writers: time until the answer, over TLS. DuckDB has one thread.",
+        "CPU time of the asking thread; on a server: time until the answer, over TLS. DuckDB has one thread.",
     ),
     "indexes": (indexes.measure, "CPU time, all in one process; sqlite3 has indexes on the same fields."),
     "prefix": (queries.prefix, "SELECT … WHERE key LIKE over TLS; ratio: how much longer it takes among a million."),

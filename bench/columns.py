@@ -7,8 +7,10 @@ import json
 import multiprocessing
 import random
 import tempfile
+import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -24,9 +26,6 @@ from tests.servers import PASSWORD, Server
 DOCUMENTS = 1_000_000
 UPDATES = 200_000
 WRITERS = 64
-WRITTEN = 1_000
-"""The number of documents that 64 writers change in a tenth of a second. A server adds changes to its columns as
-often."""
 _WARM_S = 3.0
 _REPEATED_S = 5.0
 ROUNDS = 5
@@ -62,12 +61,7 @@ def _pairs(numbers: Iterable[int], seed: int) -> list[tuple[str, str]]:
 
 
 def _rounds(
-    title: str,
-    count: int,
-    clock: Callable[[], float],
-    kvql: Callable[[str], object],
-    peers: dict[str, Any],
-    before_each: Callable[[], None] = lambda: None,
+    title: str, count: int, clock: Callable[[], float], kvql: Callable[[str], object], peers: dict[str, Any]
 ) -> list[Figure]:
     """Ask each database each question ``count`` times. ``clock`` measures the time."""
 
@@ -81,7 +75,6 @@ def _rounds(
         able = {name: peer.ask for name, peer in peers.items() if "~" not in question or name == "duckdb"}
         times = []
         for _ in range(count):
-            before_each()
             times.append({name: time_ms(ask, question) for name, ask in {"kvql": kvql, **able}.items()})
         out.append(compare(f"{what}{title}", "ms", times, more_is_better=False))
     return out
@@ -91,18 +84,49 @@ def _ask(connection: Any) -> Callable[[str], object]:
     return lambda question: connection.execute(question.format(**{field: field for field in _FIELDS})).fetchall()
 
 
+def _changes() -> Callable[[], tuple[str, Json]]:
+    """Return a function that returns a random key with a new document. To make each document anew would take more time
+    than to write it, on the same cores as the server."""
+    choices = random.Random(5)
+    texts = [document(-1, choices) for _ in range(20_000)]
+
+    def change() -> tuple[str, Json]:
+        number = choices.randrange(DOCUMENTS)
+        return f"order{number:07d}", Json(choices.choice(texts).replace("-1", str(number)))
+
+    return change
+
+
+@contextmanager
+def _threads(folder: Path) -> Iterator[None]:
+    """Change documents in 64 threads of this process, one at a time in each."""
+    change, ended = _changes(), threading.Event()
+
+    def write() -> None:
+        with kvql.connect(folder, autocommit=True) as connection:
+            connection.execute("USE orders")
+            while not ended.is_set():
+                connection.execute("UPSERT ? ?", change())
+
+    with ThreadPoolExecutor(WRITERS) as pool:
+        writers = [pool.submit(write) for _ in range(WRITERS)]
+        try:
+            time.sleep(_WARM_S)
+            yield
+        finally:
+            ended.set()
+        for writer in writers:
+            writer.result()
+
+
 async def _write(url: str, ca: str) -> None:
     """Change documents in 64 tasks, one at a time in each, until the process is killed."""
-    choices = random.Random(5)
-    # to make each document anew would take more time than to write it, on the same cores as the server
-    texts = [document(-1, choices) for _ in range(20_000)]
+    change = _changes()
     async with kvql.aio.connect(url, password=PASSWORD, ca=ca, autocommit=True) as connection:
 
         async def task() -> None:
             while True:
-                number = choices.randrange(DOCUMENTS)
-                value = Json(choices.choice(texts).replace("-1", str(number)))
-                await connection.execute("UPSERT ? ?", [f"order{number:07d}", value])
+                await connection.execute("UPSERT ? ?", change())
 
         await asyncio.gather(*[task() for _ in range(WRITERS)])
 
@@ -143,7 +167,7 @@ def _on_a_server(folder: Path, peers: dict[str, Any]) -> list[Figure]:
             for what, question in _QUESTIONS.items():
                 gets(what, partial(_repeat, ask, question))
             with _writers(server):
-                out += _rounds(f", beside {WRITERS} writers", ROUNDS, time.perf_counter, ask, peers)
+                out += _rounds(f", on a server with {WRITERS} writers", ROUNDS, time.perf_counter, ask, peers)
                 for what, question in _QUESTIONS.items():
                     gets(f"{what} and {WRITERS} writers", partial(_repeat, ask, question))
             return out
@@ -209,8 +233,8 @@ class _Duckdb:
 
 
 def measure() -> list[Figure]:
-    """Ask each question for the first time, several times, and again after many updates, all in this process. Then ask
-    a server while others write."""
+    """Ask each question for the first time, several times, and again after many updates and while others write, all
+    in this process. Then ask a server."""
     import numpy  # noqa: F401 - a process imports it once, as it imports the other databases
 
     with tempfile.TemporaryDirectory() as name:
@@ -230,11 +254,8 @@ def measure() -> list[Figure]:
                 for peer in peers.values():
                     peer.put(pairs)
 
-            def rounds(title: str, count: int, before_each: Callable[[], None] = lambda: None) -> list[Figure]:
-                return _rounds(title, count, time.process_time, _ask(connection), peers, before_each)
-
-            def write() -> None:
-                put(_pairs(random.sample(range(DOCUMENTS), WRITTEN), 4))
+            def rounds(title: str, count: int) -> list[Figure]:
+                return _rounds(title, count, time.thread_time, _ask(connection), peers)
 
             for at in range(0, DOCUMENTS, 50_000):
                 put(_pairs(range(at, at + 50_000), at))
@@ -242,5 +263,6 @@ def measure() -> list[Figure]:
             changed = random.Random(2).sample(range(DOCUMENTS), UPDATES)
             put(_pairs(changed, 3))
             out += rounds(f", first after {UPDATES:,} updates", 1) + rounds(f", after {UPDATES:,} updates", ROUNDS)
-            out += rounds(f", each time after {WRITTEN:,} more", ROUNDS, write)
+            with _threads(folder / "data"):
+                out += rounds(f", beside {WRITERS} writers", ROUNDS)
         return out + _on_a_server(folder, peers)
