@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import re
 import subprocess
 import sys
 import threading
@@ -14,10 +15,11 @@ from typing import Any
 import pytest
 from kvql_server.auth import LOCAL
 from kvql_server.engines.hashtable import column, frames
+from kvql_server.engines.hashtable import frame as frame_module
 from kvql_server.engines.hashtable.column import Hashes, Texts
 from kvql_server.engines.hashtable.decoding import LENGTH_MAX
 from kvql_server.engines.hashtable.frame import PAGE
-from kvql_server.engines.hashtable.frames import BUSY, PAUSE_US, UNUSED_US
+from kvql_server.engines.hashtable.frames import BUSY, PAUSE_US, RECENT_US, UNUSED_US
 from kvql_server.executor import Lane, Pages, step
 from kvql_server.query import columnar, masks
 from kvql_server.request.scheduler import Scheduler
@@ -457,3 +459,48 @@ def test_a_server_waits_for_numpy_instead_of_reading_all_pairs(
     assert asyncio.run(count()) == without_columns(store, COUNT)
     assert answers == [True]
     assert not store.engine.status()["open_snapshots"]
+
+
+def test_columns_are_renewed_in_idle_time(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    """After many changes, most rows are dead. No statement must then decode all pairs again."""
+    monkeypatch.setattr(column, "CODES_MAX", MANY // 2)
+    monkeypatch.setattr(frame_module, "_STALE", 1_000)
+    store("UPDATE main SET name = key || '-'")
+    question = "SELECT count(*), min(n) FROM main WHERE name LIKE '%1%-' AND city <> 'c1'"
+    store(question)
+    table = store.engine._store.tables["main"]
+    first = table.frame
+    for number in range(30):
+        store("UPDATE main SET n = n, name = ? || name WHERE n = ?", [str(number), number % 10])
+        for _ in range(2):
+            store.engine.tick()
+        scheduler = Counting()
+        answer = step(_answer(store, Lane("main"), question, scheduler))
+        assert scheduler.offers < MANY // PAGE
+        assert answer[0] == repr(without_columns(store, question))
+        assert len(table.frame.keys) <= 2 * MANY
+    assert table.frame is not first
+
+
+def test_columns_that_nobody_asks_are_not_renewed(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(frame_module, "_STALE", 1_000)
+    store(COUNT)
+    store.engine.tick()
+    store.clock.advance(RECENT_US // 1_000_000 + 1)
+    for number in range(12):
+        store("UPDATE main SET m = 1 WHERE key ^= ?", [f"k{number % 9 + 1}"])
+        store.engine.tick()
+        store.engine.tick()
+    assert not has_columns(store)
+
+
+def test_texts_of_replaced_pairs_are_not_searched(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(column, "CODES_MAX", MANY // 2)
+    store("UPDATE main SET name = 'old ' || key")
+    question = "SELECT count(*), min(n) FROM main WHERE name LIKE 'old k1%'"
+    store(question)
+    store("UPDATE main SET name = 'new ' || key WHERE n < 3")
+    store.engine.tick()
+    texts = store.engine._store.tables["main"].frame.columns[("name",)]
+    assert sum(map(len, texts.search(re.compile(b"old()")))) == MANY * 7 // 10
+    assert store(question) == without_columns(store, question)

@@ -5,6 +5,7 @@ Most sizes, such as that of a page, are made small, so that few pairs are enough
 
 from __future__ import annotations
 
+import os
 import random
 import tempfile
 import time
@@ -12,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from typing import Any
 
+from kvql_server import local
 from kvql_server.engines.hashtable import column, decoding, frame, row_index
 from kvql_server.engines.hashtable.frames import Frames
 from kvql_server.query import columnar, masks, totals
@@ -21,7 +23,7 @@ import kvql
 SMALL: dict[Any, dict[str, Any]] = {
     column: {"CODES_MAX": 25, "PAGE_BYTES_MAX": 200, "_SEARCHED": 15, "_REPEATED_MIN": 20},
     decoding: {"LENGTH_MAX": 300},
-    frame: {"PAGE": 7, "_TIDIED": 3, "CHANGES": 5, "STEP": 9, "_CHECKED": 10, "_COPIED": 40},
+    frame: {"PAGE": 7, "_TIDIED": 3, "CHANGES": 5, "STEP": 9, "_CHECKED": 10, "_COPIED": 40, "_STALE": 60},
     row_index: {"STEP": 9},
     masks: {"BLOCK_ROWS": 50, "_MANY_VALUES": 5, "_COMPARED_MAX": 2, "PAGE": 7},
     totals: {"_SMALL": 2_000},
@@ -156,6 +158,7 @@ class Comparison:
         self._odd = self._random.choice([0.0, 0.02, 0.3])
         self._keys = self._random.choice([20, 100, 400])
         self._one = kvql.connect(folder, autocommit=True)
+        self._store = local._open[os.path.realpath(folder)]
         self._one.execute("CREATE NAMESPACE t")
         self._others = [kvql.connect(folder, autocommit=False) for _ in range(2)]
         for connection in (self._one, *self._others):
@@ -198,6 +201,8 @@ class Comparison:
 
     def step(self) -> None:
         self._change()
+        if self._random.random() < 0.1:
+            self._store.tick()
         if self._random.random() < 0.1:
             self._compare(self._one, self._statements.change(), undone=True)
         else:

@@ -213,7 +213,7 @@ class Backlog:
                 part.table.owed = None
                 if part.table.frame is not None:
                     # later commits may have changed the table before this one had ended
-                    part.table.frame.revision = self._store.revision
+                    part.table.frame.skip_to(self._store.revision)
                 part.table.journal.complete()
                 self._store.watchers.completed(part.table.journal)
             self._store.backlog = None

@@ -31,7 +31,7 @@ class Some(NamedTuple):
 class Changes:
     """A queue of changes, in the order of their revisions."""
 
-    __slots__ = ("_entries", "_first", "_keys", "_replaced", "before")
+    __slots__ = ("_entries", "_first", "_keys", "_replaced", "before", "copy")
 
     def __init__(self) -> None:
         self._keys: list[str] = []
@@ -42,6 +42,8 @@ class Changes:
         self.before: dict[str, Entry | None] | None = {}
         """The entries of all changed pairs before the first change. None means that there was no pair. The frame needs
         them until it has its first rows, and then sets this to None."""
+        self.copy: Changes | None = None
+        """The queue of the frame that will replace this one. It gets all changes, too."""
         self._first = 0
         """The number of changes at the front of the lists that were taken from the queue."""
 
@@ -54,6 +56,8 @@ class Changes:
         self._replaced.append(id(replaced))
         if self.before is not None:
             self.before.setdefault(key, replaced)
+        if self.copy is not None:
+            self.copy.add(key, entry, replaced)
 
     def add_new(self, keys: Sequence[str], entries: Sequence[Entry]) -> None:
         """Add changes that put new pairs."""
@@ -63,6 +67,8 @@ class Changes:
         if self.before is not None:
             for key in keys:
                 self.before.setdefault(key, None)
+        if self.copy is not None:
+            self.copy.add_new(keys, entries)
 
     def have(self, revision: int) -> bool:
         """Return whether there are changes up to this revision."""

@@ -324,13 +324,17 @@ class Page(NamedTuple):
 class Texts(Hashes):
     """Also stores the texts, so that many can be searched at once. ``known`` has the hashes of the first ones."""
 
-    __slots__ = ("_bytes", "_known", "_pages")
+    __slots__ = ("_bytes", "_dead", "_known", "_pages", "_unswept")
 
     def __init__(self, room: int = 0, known: Array | None = None) -> None:
         super().__init__(room)
         self._known = np.empty(0, np.uint32) if known is None else known
         self._pages: list[Page] = []
         self._bytes = 0
+        self._dead = 0
+        """The number of dead rows when :meth:`sweep` last began."""
+        self._unswept = 0
+        """The number of pages, from the first one, that :meth:`sweep` has not reached yet."""
 
     def add(self, values: Sequence[Any]) -> None:
         try:
@@ -359,6 +363,22 @@ class Texts(Hashes):
         self._pages[-1] = Page(last.first, last.text + text, np.concatenate((last.ends, ends)))
         self._bytes += len(text) + ends.nbytes
 
+    def sweep(self, alive: Array, dead: int) -> bool:
+        """Make the texts of dead rows empty in one more page, so that searches get faster. Return False if too few rows
+        have died to be worth it. ``dead`` is their number. Call this only if no statement uses the column."""
+        if not self._unswept:
+            if (dead - self._dead) * _SWEPT <= len(alive) - dead or not self._pages:
+                return False
+            self._dead, self._unswept = dead, len(self._pages)
+        self._unswept -= 1
+        first, text, ends = self._pages[self._unswept]
+        kept = np.concatenate(([True], alive[first : first + len(ends) - 1].repeat(np.diff(ends))))
+        kept[ends] = True
+        left = np.frombuffer(text, np.uint8)[kept]
+        self._pages[self._unswept] = Page(first, left.tobytes(), np.flatnonzero(left == 0xFF).astype(np.uint32))
+        self._bytes -= len(text) - len(left)
+        return True
+
     def search(self, pattern: re.Pattern[bytes]) -> Iterator[Array]:
         """Yield the rows whose text matches, for some thousand rows at a time. See :mod:`kvql_server.query.searches`
         for ``pattern``."""
@@ -376,6 +396,8 @@ PAGE_BYTES_MAX: Final = 262_144
 """The maximum length of the texts of a page in ``Texts``. To search them takes less than a millisecond."""
 _SEARCHED: Final = 8192
 """The number of texts that are searched at a time. If all of them match, this takes about a millisecond."""
+_SWEPT: Final = 8
+"""Texts are swept each time one in so many pairs has been replaced."""
 _LINE: Final = ord("\n")
 _EMPTY: Final = frozenset({type(None), _Absent})
 _NUMERIC: Final = frozenset({int, Digits, *_EMPTY})

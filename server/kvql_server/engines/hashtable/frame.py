@@ -108,6 +108,8 @@ class Frame:
         self._dead: list[int] = []
         """Dead rows that still have their entries."""
         self._dead_count = 0
+        self.successor: Frame | None = None
+        """A frame without the dead rows of this one. The upkeep of the store is making it, and will then use it."""
         self._index = RowIndex(self.entries)
         value = Json("{}") if Json in table.kinds else "" if str in table.kinds else 0
         self._filler = PlainEntry(value, 0, Meta(0, "", ""))
@@ -137,6 +139,33 @@ class Frame:
     def is_stale(self) -> bool:
         """Whether it takes less time to make a new frame than to keep this one."""
         return self._dead_count + len(self.changes) > len(self._table.entries) + _STALE
+
+    @property
+    def is_worn(self) -> bool:
+        """Whether so many rows are dead that a successor should be made now, to be ready before this frame is stale."""
+        return self._dead_count * 4 > len(self._table.entries) * 3 + _STALE
+
+    def begin_successor(self) -> None:
+        self.successor = Frame(self._table)
+        self.changes.copy = self.successor.changes
+
+    def take_over(self, older: Frame, revision: int) -> Iterator[None]:
+        """Make the rows of this revision, with the columns that ``older`` has. Other requests may run at each
+        ``yield``."""
+        yield from self.catch_up(revision)
+        searched = [path for path, column in older._begun.items() if type(column) is Texts]
+        yield from self.build(list(older._begun), searched, _TIDIED)
+
+    @property
+    def _begun(self) -> dict[Path, Column]:
+        """The columns that statements have used."""
+        return {path: column for path, column in self.columns.items() if column is not None and column.size}
+
+    def skip_to(self, revision: int) -> None:
+        """Let no snapshot before this revision use the frame."""
+        self.revision = revision
+        if self.successor is not None:
+            self.successor.revision = revision
 
     def catch_up(self, revision: int) -> Iterator[None]:
         """Make the rows those of ``revision``. Other requests may run at each ``yield``, and may do the same for
@@ -279,11 +308,13 @@ class Frame:
         """Do what the next statement would have to do, up to this revision, and free memory. Call this only if no
         statement uses the frame. Other requests may run at each ``yield``."""
         yield from self.catch_up(revision)
-        begun = [path for path, column in self.columns.items() if column is not None and column.size]
-        yield from self.build(begun, page=_TIDIED)
+        yield from self.build(list(self._begun), page=_TIDIED)
         while self._dead:
             self._free_dead()
             yield
+        for column in self._begun.values():
+            while type(column) is Texts and column.sweep(self.alive.array, self._dead_count):
+                yield
 
     def _add(self, paths: Sequence[Path], entries: Sequence[Entry]) -> None:
         """Add the next rows to columns. All of these must have the same size."""
@@ -324,4 +355,5 @@ class Frame:
         columns = sum([column.nbytes for column in self.columns.values() if column is not None])
         expires = 0 if self.expires is None else self.expires.nbytes
         dead = len(self._dead) * self._table.bytes // max(1, len(self._table.entries))
-        return 17 * len(self.keys) + self._index.nbytes + expires + columns + dead
+        successor = 0 if self.successor is None else self.successor.bytes
+        return 17 * len(self.keys) + self._index.nbytes + expires + columns + dead + successor

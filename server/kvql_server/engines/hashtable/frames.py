@@ -23,6 +23,9 @@ if TYPE_CHECKING:
 _LOG: Final = logging.getLogger("kvql.server")
 UNUSED_US: Final = 600_000_000
 """The time in microseconds after which columns are freed if no statement uses them."""
+RECENT_US: Final = 60_000_000
+"""Columns with many dead rows are made anew if a statement has used them within so many microseconds. Otherwise the
+next statement must do it."""
 PAUSE_US: Final = 60_000_000
 """The time in microseconds for which no columns are made after the memory limit was reached."""
 STEPS: Final = 64
@@ -78,6 +81,13 @@ def _import() -> None:
         _Import.has_ended = True
 
 
+def _settle() -> None:
+    """Call this for a new frame. Otherwise the garbage collector would later stop a server for 50 ms, to visit its
+    rows."""
+    if _Import.in_thread:
+        garbage.settle()
+
+
 class Frames:
     """The columns of all tables of a store."""
 
@@ -106,13 +116,12 @@ class Frames:
             if made is None:
                 return None
             table.frame = made(table)
-            if _Import.in_thread:
-                garbage.settle()  # otherwise the collector would later stop the server for 50 ms, to visit the rows
+            _settle()
         return table.frame if table.frame.revision <= revision else None
 
     def drop(self, table: Table) -> None:
         if table.frame is not None:
-            self._unused.append(table.frame)
+            self._unused += filter(None, (table.frame, table.frame.successor))
             table.frame = None
 
     def drop_all(self) -> bool:
@@ -131,6 +140,7 @@ class Frames:
         if now > self._paused_until:
             self._paused_until = 0
         for table in list(self._store.tables.values()):
+            yield from self._renew(table)
             frame = table.frame
             if frame is None or frame.users or table.owed or frame.is_kept(self._store.revision):
                 continue
@@ -145,6 +155,25 @@ class Frames:
             if not self._unused[-1].free(_FREED):
                 self._unused.pop()
             yield
+
+    def _renew(self, table: Table) -> Iterator[None]:
+        """Replace a frame that has many dead rows. Statements use the old one until the new one is ready."""
+        frame = table.frame
+        if frame is None or table.owed:
+            return
+        if frame.successor is None and frame.is_worn and (frame.is_used or self._now - frame.used_at < RECENT_US):
+            frame.begin_successor()
+            _settle()
+        if (successor := frame.successor) is None:
+            return
+        for count, _ in enumerate(successor.take_over(frame, self._store.revision), 1):
+            yield
+            if count == STEPS or table.owed or table.frame is not frame:
+                return
+        if not frame.is_kept(successor.revision):  # otherwise a statement still needs older rows
+            successor.is_used, successor.used_at, successor.planned = frame.is_used, frame.used_at, frame.planned
+            self._unused.append(frame)
+            table.frame, frame.successor = successor, None
 
     def _catch_up(self, table: Table, frame: Frame) -> Iterator[None]:
         # Later changes wait for the next call. Otherwise there would always be new ones while others write, and the
