@@ -78,6 +78,9 @@ def start(file: str | None, print_port: bool, **flags: Any) -> None:
     from kvql_server.service import serving
 
     sys.setswitchinterval(SWITCH_S)
+    os.environ.setdefault(
+        "OPENBLAS_NUM_THREADS", "1"
+    )  # otherwise numpy starts a busy thread for each core, for nothing
     frames.import_in_thread("kvql_server.query.columnar")
     try:
         code = event_loop.runner()(serving.serve(settings, print_port=print_port))

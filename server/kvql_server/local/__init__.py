@@ -40,6 +40,7 @@ class Shared:
         self.engine = engine
         self.lock = StoreLock()
         self.users = 0
+        self.statements = 0
         self.sharing: Sharing | None = None
         """Lets other programs use the store, or None."""
         self.scheduler: Scheduler | None = None

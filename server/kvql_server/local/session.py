@@ -23,7 +23,8 @@ from kvql_server.request.context import Changed
 from kvql_server.watching.watcher import Shown, Watcher
 
 TICK_STATEMENTS: Final = 64
-"""The number of statements after which the store's maintenance runs, such as the removal of expired pairs."""
+"""The number of statements, of all sessions together, after which the store's maintenance runs, such as the
+removal of expired pairs."""
 TICK_S: Final = 0.1
 """The interval, in seconds, at which a WATCH that waits for changes runs the store's maintenance. Without a server,
 this maintenance otherwise runs only together with statements."""
@@ -45,7 +46,6 @@ class LocalSession:
         self._lane = Lane(START_NAMESPACE)
         self._principal = LOCAL
         self._work: Work | None = None
-        self._ticks = 0
         self.on_commit: Callable[[int, int, int], None] | None = None
         """A function that is called after each commit of a statement with BATCHES. Its arguments are the number of
         changed pairs, the number of commits, and how much of the namespace was read, in percent (0: unknown)."""
@@ -100,8 +100,8 @@ class LocalSession:
             self._shared.lock.take()
 
     def _tick(self) -> None:
-        self._ticks += 1
-        if self._ticks % TICK_STATEMENTS == 1:
+        self._shared.statements += 1
+        if self._shared.statements % TICK_STATEMENTS == 1:
             self._shared.tick()
 
     def _text(self, request: pb.Request, work: Work) -> list[Result]:
