@@ -22,11 +22,13 @@ from kvql_server.engines.hashtable.frame import PAGE
 from kvql_server.engines.hashtable.frames import BUSY, PAUSE_US, RECENT_US, UNUSED_US
 from kvql_server.executor import Lane, Pages, step
 from kvql_server.query import columnar, masks
+from kvql_server.query.searches import pattern_of, search
 from kvql_server.request.scheduler import Scheduler
 
 import kvql
 from kvql.compiler import compile_statement
 from kvql.parser import parse
+from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from tests.golden import harness
 from tests.portions import todays
@@ -371,6 +373,23 @@ def test_texts_are_searched_after_more_changes(store: TimedStore, monkeypatch: p
     assert type(frame.columns[("name",)]) is Hashes  # a column of texts cannot store the character 0
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_a_search_finds_what_a_regular_expression_finds(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With three letters, pieces overlap each other and the ends of texts."""
+    monkeypatch.setattr(column, "_SEARCHED", 12)
+    choices, texts = random.Random(seed), Texts()
+    values = ["".join(choices.choices("aaé€", k=choices.randrange(7))) for _ in range(101)]
+    for at in range(0, len(values), 5):
+        texts.add(values[at : at + 5])
+    for _ in range(500):
+        like = "".join(choices.choices("aaé€%%", k=choices.randrange(1, 8)))
+        if pattern := pattern_of(pb.Step(op=pb.OP_LIKE), [like]):
+            found = {row for rows in search(texts, pattern) for row in rows.tolist()}
+            assert found == {row for row, text in enumerate(values) if re.fullmatch(like.replace("%", ".*"), text)}, (
+                like
+            )
+
+
 def test_fields_with_unusual_names(store: TimedStore) -> None:
     store("UPDATE main SET value = ? WHERE n = 3", [Json.dump({'a"b': 1, "a\\b": 2, "a\tb": 3, "ä b": 4, "0": 5})])
     store("UPDATE main SET value = [6] WHERE n = 4")
@@ -474,11 +493,11 @@ def test_columns_are_renewed_in_idle_time(store: TimedStore, monkeypatch: pytest
         store("UPDATE main SET n = n, name = ? || name WHERE n = ?", [str(number), number % 10])
         for _ in range(2):
             store.engine.tick()
-        scheduler = Counting()
-        answer = step(_answer(store, Lane("main"), question, scheduler))
-        assert scheduler.offers < MANY // PAGE
-        assert answer[0] == repr(without_columns(store, question))
+        sizes = {path: made.size for path, made in table.frame.columns.items()}
+        assert len(sizes) == 3
+        assert set(sizes.values()) == {len(table.frame.keys)}, "the statement finds all columns complete"
         assert len(table.frame.keys) <= 2 * MANY
+        assert store(question) == without_columns(store, question)
     assert table.frame is not first
 
 
@@ -502,5 +521,5 @@ def test_texts_of_replaced_pairs_are_not_searched(store: TimedStore, monkeypatch
     store("UPDATE main SET name = 'new ' || key WHERE n < 3")
     store.engine.tick()
     texts = store.engine._store.tables["main"].frame.columns[("name",)]
-    assert sum(map(len, texts.search(re.compile(b"old()")))) == MANY * 7 // 10
+    assert sum(map(len, search(texts, [b"old"]))) == MANY * 7 // 10
     assert store(question) == without_columns(store, question)

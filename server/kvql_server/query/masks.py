@@ -11,7 +11,6 @@ of a condition is computed only for the rows for which it would be computed othe
 from __future__ import annotations
 
 import math
-import re
 from collections.abc import Callable, Iterator
 from decimal import Decimal
 from fractions import Fraction
@@ -50,7 +49,7 @@ from kvql_server.expressions.library import casts
 from kvql_server.expressions.scope import Scope
 from kvql_server.expressions.steps import operands
 from kvql_server.expressions.terms import CONVERTED
-from kvql_server.query.searches import SEARCHES, pattern_of
+from kvql_server.query.searches import SEARCHES, Pattern, pattern_of, search
 from kvql_server.request.context import Work
 
 FALSE, TRUE, NULL, UNUSUAL = range(4)
@@ -169,9 +168,10 @@ class Leaf:
             self._states = await self._states_of(column, work)
         elif isinstance(column, Texts) and self.pattern is not None:
             self._matches = np.zeros(view.size, np.bool_)
-            for rows in column.search(self.pattern):
+            for rows in search(column, self.pattern):
                 await work.turn()
-                self._matches[rows[rows < view.size]] = True
+                if len(rows):
+                    self._matches[rows[rows < view.size]] = True
         elif isinstance(column, Hashes):
             if not self._finds_texts:
                 raise Unusual
@@ -210,7 +210,7 @@ class Leaf:
             if self.pattern is None:
                 found[[column.numbers[text] for text in self._constants if text in column.numbers]] = True
             else:
-                found[await self._searched(values, self.pattern, work)] = True
+                found = await self._searched(values, self.pattern, work)
             states[found != self._is_negated] = TRUE
             places = np.array([at for at, value in enumerate(values) if type(value) is not str], np.int64)
         for at in range(0, len(places), _VALUES_AT_ONCE):
@@ -219,8 +219,8 @@ class Leaf:
             states[some] = [self._state(function, values[place]) for place in some.tolist()]
         return states
 
-    async def _searched(self, values: list[Any], pattern: re.Pattern[bytes], work: Work) -> Array:
-        """Return the places of those values that are texts and match a pattern."""
+    async def _searched(self, values: list[Any], pattern: Pattern, work: Work) -> Array:
+        """Return for each value whether it is a text that matches a pattern."""
         texts = Texts()
         try:
             for at in range(0, len(values), PAGE):
@@ -228,7 +228,11 @@ class Leaf:
                 texts.add(values[at : at + PAGE])
         except Unfit:
             raise Unusual from None
-        return np.concatenate(list(texts.search(pattern)))
+        found = np.zeros(len(values), np.bool_)
+        for rows in search(texts, pattern):
+            await work.turn()
+            found[rows] = True
+        return found
 
     def _state(self, function: Callable[[None, Row], Any], stored: Any) -> int:
         if stored is ODD:

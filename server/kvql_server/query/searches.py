@@ -1,40 +1,48 @@
 """Search for a pattern in many texts at once, for columns of texts that nearly all differ.
 
 The texts are in UTF-8, with the byte FF before and after each one. This byte never occurs in UTF-8. Only patterns whose
-pieces are plain text are translated, such as ``LIKE 'a%b'`` and ``~ '^a.*b'``. The time grows linearly with the length
-of the texts, because no piece is searched twice in the same text.
+pieces are plain text are translated, such as ``LIKE 'a%b'`` and ``~ '^a.*b'``. For each piece, numpy finds all places
+in some thousand texts, and then the first one in each text that follows the piece before.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
-from typing import Any, Final
+from collections.abc import Generator, Iterator, Sequence
+from itertools import pairwise
+from typing import Any, Final, TypeAlias
+
+import numpy as np
 
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.engines.hashtable.column import Array, Texts
 from kvql_server.expressions.items import INSENSITIVE
 from kvql_server.expressions.library.like import ESCAPE, split
 
+Pattern: TypeAlias = list[bytes]
+"""Pieces that must occur in this order, with any text between them. The byte FF ties a piece to the start or the end of
+the text."""
+_END: Final = b"\xff"
+_NONE: Final = np.empty(0, np.int64)
 SEARCHES: Final = frozenset({pb.OP_LIKE, pb.OP_MATCH, pb.OP_STARTS_WITH})
 _SPECIAL: Final = re.compile(r"[][\\(){}|?*+.^$]")
 _LENGTH_MAX: Final = 500
 """The maximum length of a pattern. Shorter regular expressions never cause the error that a text is too long."""
 
 
-def pattern_of(step: pb.Step, constants: Sequence[Any]) -> re.Pattern[bytes] | None:
-    """Return a pattern that finds the texts for which a search, such as LIKE, is TRUE; without its NOT. It begins with
-    the first plain text, and ends with the searched text. A group of it matches only if the whole text does. Return
-    None if the search cannot be translated."""
+def pattern_of(step: pb.Step, constants: Sequence[Any]) -> Pattern | None:
+    """Return a pattern that finds the texts for which a search, such as LIKE, is TRUE; without its NOT. Return None if
+    the search cannot be translated."""
     pattern = constants[0] if constants else None
     if type(pattern) is not str or len(pattern) > _LENGTH_MAX or step.flags & INSENSITIVE:
         return None
     if step.op == pb.OP_STARTS_WITH:
-        return _compiled([pattern, ""])
+        return _encoded([pattern, ""])
     if step.op == pb.OP_MATCH:
-        return _compiled(_pieces(pattern))
+        return _encoded(_pieces(pattern))
     escape = constants[1] if len(constants) > 1 else ESCAPE
     pieces = split(pattern, escape) if type(escape) is str else []
-    return None if any(None in piece for piece in pieces) else _compiled(["".join(map(str, piece)) for piece in pieces])
+    return None if any(None in piece for piece in pieces) else _encoded(["".join(map(str, piece)) for piece in pieces])
 
 
 def _pieces(pattern: str) -> list[str]:
@@ -45,27 +53,55 @@ def _pieces(pattern: str) -> list[str]:
     return [] if any(map(_SPECIAL.search, pieces)) else [*first, *pieces, *last]
 
 
-def _compiled(pieces: Sequence[str]) -> re.Pattern[bytes] | None:
-    """Translate the pieces of a pattern, between which any text may be."""
+def _encoded(pieces: Sequence[str]) -> Pattern | None:
+    """Translate the pieces of a pattern. The first one must begin the text, and the last one must end it."""
     if not any(pieces):
         return None
-    first, *rest = [re.escape(piece.encode()) for piece in pieces]
-    if not rest:
-        return re.compile(b"\xff%b()(?=\xff)" % first)
-    *middle, last = rest
-    middle = [piece for piece in middle if piece]
-    if first:
-        head = b"\xff" + first
-    elif middle:
-        head = middle.pop(0)
+    encoded = [piece.encode() for piece in pieces]
+    encoded[0] = _END + encoded[0]
+    encoded[-1] += _END
+    return [piece for piece in encoded if piece.strip(_END)]
+
+
+def search(column: Texts, pattern: Pattern) -> Iterator[Array]:
+    """Yield the rows whose text matches, some at a time. Other requests may run at each ``yield``."""
+    for page in column.pages:
+        text = np.frombuffer(page.text, np.uint8)
+        places = yield from _places(text, page.ends, pattern[0])
+        if not len(places):
+            continue
+        rows = page.ends.searchsorted(places.astype(np.uint32), side="right")
+        for before, piece in pairwise(pattern):
+            # go on after the first place in each text, because it leaves the most room
+            is_first = np.concatenate(([True], rows[1:] != rows[:-1]))
+            places, rows = places[is_first], rows[is_first]
+            found = np.append((yield from _places(text, page.ends, piece)), len(text))
+            places = found.take(found.searchsorted(places + len(before)))
+            inside = places < page.ends.take(rows)
+            places, rows = places[inside], rows[inside]
+            if not len(rows):
+                break
+        yield rows + (page.first - 1)
+
+
+def _places(text: Array, ends: Array, piece: bytes) -> Generator[Array, None, Array]:
+    """Return the places at which a piece begins, in ascending order. Yield no rows after each step."""
+    last, unchecked = len(piece) - 1, range(1, len(piece) - 1)
+    if len(text) <= last:
+        return _NONE
+    if piece.startswith(_END):
+        places = ends[: ends.searchsorted(np.uint32(len(text) - last))].astype(np.int64)
+        unchecked = range(1, len(piece))
+    elif piece.endswith(_END):
+        places = ends[ends.searchsorted(np.uint32(last)) :].astype(np.int64) - last
+        unchecked = range(last)
     else:
-        return re.compile(b"%b()(?=\xff)" % last)
-    ends = b"(?=\xff)" if last else b""
-    if not last and middle:
-        last = middle.pop()  # any occurrence will do, and the last one is found faster than the first
-    tail = b"".join([b"(?>[^\xff]*?%b)" % piece for piece in middle]) + (b"[^\xff]*" + last + ends if last else b"")
-    if first:
-        return re.compile(b"%b%b()" % (head, tail))
-    # If the tail is not found, skip the rest of the text: otherwise it would be searched again and again. A short rest
-    # is not skipped, because to search it again takes less time than the match that skips it.
-    return re.compile(b"%b(?:%b()|[^\xff]{%d})[^\xff]*" % (head, tail, 4 * len(head)))
+        places = np.flatnonzero((text[: len(text) - last] == piece[0]) & (text[last:] == piece[-1]))
+    # begin with the bytes that are furthest from the start or the end of the text, where texts differ most
+    for at in unchecked if piece.endswith(_END) else reversed(unchecked):
+        yield _NONE
+        if not len(places):
+            break
+        places = places[text[at:].take(places) == piece[at]]
+    yield _NONE
+    return places

@@ -6,8 +6,7 @@ values raises :class:`Unfit`. This module imports numpy, so import it only for l
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Any, Final, NamedTuple, TypeAlias
 
 import numpy as np
@@ -324,12 +323,12 @@ class Page(NamedTuple):
 class Texts(Hashes):
     """Also stores the texts, so that many can be searched at once. ``known`` has the hashes of the first ones."""
 
-    __slots__ = ("_bytes", "_dead", "_known", "_pages", "_unswept")
+    __slots__ = ("_bytes", "_dead", "_known", "_unswept", "pages")
 
     def __init__(self, room: int = 0, known: Array | None = None) -> None:
         super().__init__(room)
         self._known = np.empty(0, np.uint32) if known is None else known
-        self._pages: list[Page] = []
+        self.pages: list[Page] = []
         self._bytes = 0
         self._dead = 0
         """The number of dead rows when :meth:`sweep` last began."""
@@ -355,36 +354,29 @@ class Texts(Hashes):
         else:
             self._known = np.empty(0, np.uint32)
             super().add(values)
-        last = self._pages[-1] if self._pages else None
+        last = self.pages[-1] if self.pages else None
         if last is None or len(last.text) + len(text) > PAGE_BYTES_MAX or len(last.ends) + len(ends) > _SEARCHED:
             last = Page(first, b"\xff", np.zeros(1, np.uint32))
-            self._pages.append(last)
+            self.pages.append(last)
         ends += np.uint32(len(last.text))
-        self._pages[-1] = Page(last.first, last.text + text, np.concatenate((last.ends, ends)))
+        self.pages[-1] = Page(last.first, last.text + text, np.concatenate((last.ends, ends)))
         self._bytes += len(text) + ends.nbytes
 
     def sweep(self, alive: Array, dead: int) -> bool:
         """Make the texts of dead rows empty in one more page, so that searches get faster. Return False if too few rows
         have died to be worth it. ``dead`` is their number. Call this only if no statement uses the column."""
         if not self._unswept:
-            if (dead - self._dead) * _SWEPT <= len(alive) - dead or not self._pages:
+            if (dead - self._dead) * _SWEPT <= len(alive) - dead or not self.pages:
                 return False
-            self._dead, self._unswept = dead, len(self._pages)
+            self._dead, self._unswept = dead, len(self.pages)
         self._unswept -= 1
-        first, text, ends = self._pages[self._unswept]
+        first, text, ends = self.pages[self._unswept]
         kept = np.concatenate(([True], alive[first : first + len(ends) - 1].repeat(np.diff(ends))))
         kept[ends] = True
         left = np.frombuffer(text, np.uint8)[kept]
-        self._pages[self._unswept] = Page(first, left.tobytes(), np.flatnonzero(left == 0xFF).astype(np.uint32))
+        self.pages[self._unswept] = Page(first, left.tobytes(), np.flatnonzero(left == 0xFF).astype(np.uint32))
         self._bytes -= len(text) - len(left)
         return True
-
-    def search(self, pattern: re.Pattern[bytes]) -> Iterator[Array]:
-        """Yield the rows whose text matches, for some thousand rows at a time. See :mod:`kvql_server.query.searches`
-        for ``pattern``."""
-        for page in self._pages:
-            places = [match.start() for match in pattern.finditer(page.text) if match.lastindex]
-            yield page.ends.searchsorted(np.array(places, np.uint32), side="right") + (page.first - 1)
 
     @property
     def nbytes(self) -> int:
