@@ -198,6 +198,7 @@ def test_a_transaction_with_retries_waits_for_a_server_that_restarts(
                 rounds += 1
                 if rounds == 1:
                     restart()
+                con.get("n")  # if COMMIT were the first to notice the loss, its outcome would be unknown
         assert rounds == 2 and con.get("n") == 1
         monkeypatch.setattr(repeats, "RETURN_S", 0.3)
         faulty.down()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-import re
 import subprocess
 import sys
 import threading
@@ -16,19 +15,17 @@ import pytest
 from kvql_server.auth import LOCAL
 from kvql_server.engines.hashtable import column, frames
 from kvql_server.engines.hashtable import frame as frame_module
-from kvql_server.engines.hashtable.column import Hashes, Texts
 from kvql_server.engines.hashtable.decoding import LENGTH_MAX
 from kvql_server.engines.hashtable.frame import PAGE
 from kvql_server.engines.hashtable.frames import BUSY, PAUSE_US, RECENT_US, UNUSED_US
+from kvql_server.engines.hashtable.snapshots import Snapshot
 from kvql_server.executor import Lane, Pages, step
-from kvql_server.query import columnar, masks
-from kvql_server.query.searches import pattern_of, search
+from kvql_server.query import columnar
 from kvql_server.request.scheduler import Scheduler
 
 import kvql
 from kvql.compiler import compile_statement
 from kvql.parser import parse
-from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from tests.golden import harness
 from tests.portions import todays
@@ -348,48 +345,6 @@ def test_expired_pairs_are_not_in_the_columns(store: TimedStore) -> None:
     assert has_columns(store)
 
 
-@pytest.mark.parametrize("length", [1, 1000])
-def test_many_different_texts_are_searched(store: TimedStore, length: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Columns do not store texts that are long on average."""
-    monkeypatch.setattr(column, "CODES_MAX", MANY // 2)
-    store("UPDATE main SET name = key || ? || key", ["-" * length])
-    for condition in ("name LIKE 'k1%9'", "name ~ '^k11.*-k'", "name NOT LIKE '%1%'", "name = 'k7-k7'"):
-        question = f"SELECT count(*), min(n) FROM main WHERE {condition}"
-        assert store(question) == without_columns(store, question)
-    made = store.engine._store.tables["main"].frame.columns[("name",)]
-    assert type(made) is (Texts if length == 1 else Hashes)
-
-
-def test_texts_are_searched_after_more_changes(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(column, "CODES_MAX", MANY // 2)
-    store("UPDATE main SET name = key || '-'")
-    question = "SELECT count(*), min(n) FROM main WHERE name LIKE '%1%-'"
-    store(question)
-    frame = store.engine._store.tables["main"].frame
-    for name in ('"k11-"', "null", '"é1-"', '"1\\u0000-"'):
-        assert type(frame.columns[("name",)]) is Texts
-        store("PUT ? ?", [f"new{name}", Json(f'{{"n": -1, "name": {name}}}')])
-        assert store(question) == without_columns(store, question)
-    assert type(frame.columns[("name",)]) is Hashes  # a column of texts cannot store the character 0
-
-
-@pytest.mark.parametrize("seed", range(4))
-def test_a_search_finds_what_a_regular_expression_finds(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With three letters, pieces overlap each other and the ends of texts."""
-    monkeypatch.setattr(column, "_SEARCHED", 12)
-    choices, texts = random.Random(seed), Texts()
-    values = ["".join(choices.choices("aaé€", k=choices.randrange(7))) for _ in range(101)]
-    for at in range(0, len(values), 5):
-        texts.add(values[at : at + 5])
-    for _ in range(500):
-        like = "".join(choices.choices("aaé€%%", k=choices.randrange(1, 8)))
-        if pattern := pattern_of(pb.Step(op=pb.OP_LIKE), [like]):
-            found = {row for rows in search(texts, pattern) for row in rows.tolist()}
-            assert found == {row for row, text in enumerate(values) if re.fullmatch(like.replace("%", ".*"), text)}, (
-                like
-            )
-
-
 def test_fields_with_unusual_names(store: TimedStore) -> None:
     store("UPDATE main SET value = ? WHERE n = 3", [Json.dump({'a"b': 1, "a\\b": 2, "a\tb": 3, "ä b": 4, "0": 5})])
     store("UPDATE main SET value = [6] WHERE n = 4")
@@ -397,16 +352,6 @@ def test_fields_with_unusual_names(store: TimedStore) -> None:
         question = f"SELECT {field}, count(*) FROM main WHERE {field} IS NOT NULL GROUP BY {field}"
         assert store(question) == without_columns(store, question)
         assert len(store(question)) == 1
-
-
-def test_bytes_are_no_texts(store: TimedStore) -> None:
-    """JSON stores them as text, but searches skip them."""
-    store("CREATE NAMESPACE files (hash BYTES)")
-    store("INSERT INTO files (key, hash) SELECT key, x'ab' FROM main")
-    with columns.forced({masks: {"_MANY_VALUES": 0}}):
-        for condition in ("hash ^= 'a'", "hash LIKE '%b'", "hash = 'ab'", "hash IN ('ab')", "hash = x'ab'"):
-            question = f"SELECT count(*) FROM files WHERE {condition}"
-            assert store(question) == without_columns(store, question)
 
 
 def test_replaced_pairs_are_freed(store: TimedStore) -> None:
@@ -513,13 +458,13 @@ def test_columns_that_nobody_asks_are_not_renewed(store: TimedStore, monkeypatch
     assert not has_columns(store)
 
 
-def test_texts_of_replaced_pairs_are_not_searched(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(column, "CODES_MAX", MANY // 2)
-    store("UPDATE main SET name = 'old ' || key")
-    question = "SELECT count(*), min(n) FROM main WHERE name LIKE 'old k1%'"
+def test_the_top_rows_may_follow_many_equal_ones(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    """New rows are at the end. So it is with scores that all begin with 0."""
+    store("UPDATE main SET score = 0")
+    question = "SELECT key, score FROM main ORDER BY score DESC LIMIT 3"
     store(question)
-    store("UPDATE main SET name = 'new ' || key WHERE n < 3")
-    store.engine.tick()
-    texts = store.engine._store.tables["main"].frame.columns[("name",)]
-    assert sum(map(len, search(texts, [b"old"]))) == MANY * 7 // 10
-    assert store(question) == without_columns(store, question)
+    store("UPDATE main SET score = n + 1 WHERE key ^= 'k77'")
+    expected = without_columns(store, question)
+    monkeypatch.setattr(columnar, "ROWS_AT_ONCE", 1_000)
+    monkeypatch.delattr(Snapshot, "scan")
+    assert store(question) == expected

@@ -23,7 +23,7 @@ from kvql_server.engines.undo import PAGE_CHANGES as PAGE_UNDONE
 from kvql_server.executor import Executor, Lane, Pages, Watching, Work, step
 from kvql_server.request import scheduler
 from kvql_server.request.scheduler import FREE_ROUNDS, Scheduler
-from kvql_server.service.lanes import is_long
+from kvql_server.service.lanes import needs_turns
 from kvql_server.text import in_turns
 from kvql_server.watching.events import SORTED
 from kvql_server.write_set import PAGE_WRITES
@@ -171,8 +171,8 @@ def test_the_writes_of_many_tasks_wait_for_a_turn() -> None:
     def run_of(count: int) -> pb.Request:
         return pb.Request(write=pb.WriteCommand(keys=[f"k{n}" for n in range(count)], each=True))
 
-    assert is_long(run_of(64))
-    assert not is_long(run_of(2))
+    assert needs_turns(run_of(64), Lane())
+    assert not needs_turns(run_of(2), Lane())
 
 
 # ── requests ──────────────────────────────────────────────────────────────────────────────────────────────────────

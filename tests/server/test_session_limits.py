@@ -101,3 +101,13 @@ def test_the_server_waits_for_a_client_that_does_not_read(admin: Wire, session: 
     answers = session.receive(*range(1, 202))
     assert {outcome(answer) for answer in answers.values()} == {"ok"}
     assert outcome(session.ask(get("behind", id=202, lane=1))) == "ok"
+
+
+def test_short_requests_behind_a_small_run_are_not_in_flight(session: Session) -> None:
+    """The run waits for a turn, but the session reads on only after it."""
+    run = put([(f"r{n}", n) for n in range(64)], id=1)
+    run.write.each = True
+    del run.write.statement_sizes[:]
+    ids = range(2, 10 * IN_FLIGHT)
+    session.send(run, *[get("r7", id=id) for id in ids])
+    assert {outcome(answer) for answer in session.receive(1, *ids).values()} == {"ok"}

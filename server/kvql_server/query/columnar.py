@@ -53,12 +53,10 @@ class Selected:
         for block, mask in self.parts:
             yield from _in_parts(Rows(block.start, np.flatnonzero(mask)), most)
 
-    def keep(self, rows: Array) -> None:
-        """Keep only the rows with these numbers."""
-        mask = np.zeros(self.view.size, np.bool_)
-        mask[rows] = True
+    def keep(self, mask: Array) -> None:
+        """Keep only those rows of the view for which ``mask`` is true."""
         self.parts = [(block, mask[block.start : block.end]) for block, _ in self.parts]
-        self.count = len(rows)
+        self.count = int(np.count_nonzero(mask))
 
 
 def _in_parts(rows: Rows, most: int) -> Iterator[Rows]:
@@ -209,7 +207,7 @@ class Columns:
         column = columns.get(top.path)
         if not isinstance(column, Numbers) or any(has_odd(other) for other in missing.values()):
             raise Unusual
-        values, best = column.values.array, np.empty(0, np.int64)
+        values, best, candidates = column.values.array, np.empty(0, np.int64), list[Rows]()
         reaches, last = np.greater_equal if top.descending else np.less_equal, None
         for block, mask in selected.parts:
             part = slice(block.start, block.end)
@@ -220,16 +218,19 @@ class Columns:
             for rows in _in_parts(Rows(block.start, np.flatnonzero(better)), ROWS_AT_ONCE):
                 await self._work.turn()
                 missing = {path: other for path, other in missing.items() if not has_field(other, rows)}
-                best = np.concatenate((best, rows.numbers[rows.of(column.scales.array) < NO_FIELD] + rows.start))
+                candidates.append(rows.only(rows.of(column.scales.array) < NO_FIELD))
+                best = np.concatenate((best, candidates[-1].of(values)))
                 if len(best) >= top.limit:
-                    numbers, at = values.take(best), len(best) - top.limit if top.descending else top.limit - 1
-                    last = np.partition(numbers, at)[at]
-                    best = best[reaches(numbers, last)]
-                if len(best) * _MOST > selected.view.size:
-                    raise Unusual  # so many rows are equal that it is faster to read all pairs
+                    at = len(best) - top.limit if top.descending else top.limit - 1
+                    best.partition(at)
+                    last, best = best[at], best[at:] if top.descending else best[: at + 1]
         if missing or last is None:
             raise Unusual
-        selected.keep(best)
+        kept = np.zeros(selected.view.size, np.bool_)
+        for rows in candidates:
+            await self._work.turn()
+            kept[rows.start :][rows.numbers] = reaches(rows.of(values), last)
+        selected.keep(kept)
         self._note(self._read)
 
     def distinct(self, items: Sequence[Item]) -> bool:
@@ -257,7 +258,9 @@ class Columns:
             raise Unusual  # the user gets a notice that no pair has the field
         for group in first:
             groups.values(group)
-        selected.keep(np.array(list(first.values()), np.int64))
+        kept = np.zeros(view.size, np.bool_)
+        kept[list(first.values())] = True
+        selected.keep(kept)
         self._note(self._read)
 
     async def _pairs(self, selected: Selected) -> list[Any]:

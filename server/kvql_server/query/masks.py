@@ -59,6 +59,8 @@ _BLOCK_STEPS: Final = 8
 """A condition with more operators, constants and names than this has smaller blocks."""
 _BLOCKS_MAX: Final = 16
 """The largest factor by which blocks get smaller."""
+_BLOCKS_FOR_HASHES: Final = 4
+"""The factor by which blocks get smaller if hashes are compared. So 3 % of the rows can be candidates."""
 _COMPARED_MAX: Final = 8
 """The maximum number of values with which each row is compared. With more, it is faster to look the row up."""
 _CANDIDATES_MAX: Final = 1_000
@@ -184,6 +186,11 @@ class Leaf:
                 scaled = [Fraction(constant) * 10**column.scale for constant in some]
                 wanted += [int(one) for one in scaled if one.denominator == 1 and abs(one) <= SCALED_MAX]
             self._wanted = np.sort(np.array(wanted, np.int64))
+
+    @property
+    def decodes(self) -> bool:
+        """Whether :meth:`tests` decodes the pairs whose hashes are those of the constants."""
+        return isinstance(self._column, Hashes) and self.pattern is None
 
     @property
     def _compares_numbers(self) -> bool:
@@ -364,7 +371,7 @@ class Mask:
     def __init__(self, scope: Scope, now: int, where: pb.Expression) -> None:
         self._scope = scope
         self._now = now
-        self.steps = len(where.steps)
+        self._steps = len(where.steps)
         self.leaves: list[Leaf] = []
         waiting: list[tuple[int, int, list[Any]]] = []
         for at, step in enumerate(where.steps):
@@ -394,6 +401,12 @@ class Mask:
     def needs_fields(self) -> bool:
         """Whether the condition can be TRUE only for a pair that has all fields."""
         return all(leaf.needs_field for leaf in self.leaves) and not self._has(self._root, {pb.OP_OR, pb.OP_NOT})
+
+    @property
+    def parts(self) -> int:
+        """The factor by which blocks must be smaller than for a single comparison. The leaves must be prepared."""
+        least = _BLOCKS_FOR_HASHES if any(leaf.decodes for leaf in self.leaves) else 1
+        return max(least, min(math.ceil(self._steps / _BLOCK_STEPS), _BLOCKS_MAX))
 
     def _has(self, node: Node, operators: set[int]) -> bool:
         return node.op in operators or any(self._has(part, operators) for part in node.parts)
@@ -459,7 +472,6 @@ def field_of(scope: Scope, expression: pb.Expression) -> tuple[Path, bool]:
 
 def blocks(view: View, mask: Mask | None) -> Iterator[Block]:
     """Divide a view into blocks of rows, for each of which the condition takes less than a millisecond."""
-    parts = 1 if mask is None else min(math.ceil(mask.steps / _BLOCK_STEPS), _BLOCKS_MAX)
-    size = math.ceil(BLOCK_ROWS / parts)
+    size = BLOCK_ROWS if mask is None else math.ceil(BLOCK_ROWS / mask.parts)
     for start in range(0, view.size, size):
         yield Block(view, start, min(start + size, view.size))

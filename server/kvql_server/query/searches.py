@@ -24,6 +24,8 @@ Pattern: TypeAlias = list[bytes]
 the text."""
 _END: Final = b"\xff"
 _NONE: Final = np.empty(0, np.int64)
+_SPARSE: Final = 64
+"""If a piece may begin at more than one of so many bytes, it is faster to compare all bytes than to pick these."""
 SEARCHES: Final = frozenset({pb.OP_LIKE, pb.OP_MATCH, pb.OP_STARTS_WITH})
 _SPECIAL: Final = re.compile(r"[][\\(){}|?*+.^$]")
 _LENGTH_MAX: Final = 500
@@ -70,6 +72,8 @@ def search(column: Texts, pattern: Pattern) -> Iterator[Array]:
         places = yield from _places(text, page.ends, pattern[0])
         if not len(places):
             continue
+        if len(places) > len(page.ends):  # keep only the first place after the start of each text
+            places = places.take(places.searchsorted(page.ends.astype(np.int64)), mode="clip")
         rows = page.ends.searchsorted(places.astype(np.uint32), side="right")
         for before, piece in pairwise(pattern):
             # go on after the first place in each text, because it leaves the most room
@@ -96,7 +100,13 @@ def _places(text: Array, ends: Array, piece: bytes) -> Generator[Array, None, Ar
         places = ends[ends.searchsorted(np.uint32(last)) :].astype(np.int64) - last
         unchecked = range(last)
     else:
-        places = np.flatnonzero((text[: len(text) - last] == piece[0]) & (text[last:] == piece[-1]))
+        size = len(text) - last
+        found = (text[:size] == piece[0]) & (text[last:] == piece[-1])
+        while unchecked and np.count_nonzero(found) * _SPARSE > size:
+            found &= text[unchecked[0] :][:size] == piece[unchecked[0]]
+            unchecked = unchecked[1:]
+            yield _NONE
+        places = np.flatnonzero(found)
     # begin with the bytes that are furthest from the start or the end of the text, where texts differ most
     for at in unchecked if piece.endswith(_END) else reversed(unchecked):
         yield _NONE

@@ -52,6 +52,10 @@ class Rows(NamedTuple):
         """Return these rows of a column."""
         return array[self.start :].take(self.numbers)
 
+    def only(self, kept: Array) -> Rows:
+        """Return those of the rows for which ``kept`` is true."""
+        return Rows(self.start, self.numbers[kept])
+
 
 class Groups(NamedTuple):
     """The number of the group to which each of some rows belongs, and how many of these rows each group has."""
@@ -183,7 +187,7 @@ class Total:
         elif isinstance(column, Numbers):
             if column.has_empty:
                 real = rows.of(column.scales.array) < NO_FIELD
-                rows, groups = Rows(rows.start, rows.numbers[real]), groups.only(real)
+                rows, groups = rows.only(real), groups.only(real)
             if self._name in ("min", "max"):
                 self._compare(groups.numbers, rows.of(column.values.array), rows.of(column.scales.array))
             elif self._name != "count":

@@ -15,7 +15,8 @@ from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.executor import Lane, Work
 from kvql_server.request.sessions import OpenSession
-from kvql_server.statements.keys import AT_ONCE_MAX
+from kvql_server.statements.keys import AT_ONCE_MAX, PUTS_AT_ONCE_MAX
+from kvql_server.statements.runs import PUT
 
 _AT_ONCE_BYTES_MAX: Final = 16 * 1024
 """The size of a request, in bytes, above which some writes must let other requests run in between. These are INSERT,
@@ -33,8 +34,8 @@ def is_long(request: pb.Request) -> bool:
         return False
     if COMMANDS[command].long or request.standalone:
         return True
-    is_run = command == "write" and request.write.each
-    if len(getattr(getattr(request, command), "keys", ())) > (_FEW_WRITES if is_run else AT_ONCE_MAX):
+    puts = command == "write" and request.write.each and request.write.mode == PUT
+    if len(getattr(getattr(request, command), "keys", ())) > (PUTS_AT_ONCE_MAX if puts else AT_ONCE_MAX):
         return True
     if command == "write":
         # a write is slow if it computes expressions, or if each of its pairs is a commit of its own, as with an
@@ -42,6 +43,12 @@ def is_long(request: pb.Request) -> bool:
         slow = bool(request.write.values.expressions) or (request.idempotency_key and len(request.write.keys) > 1)
         return bool(slow) and request.ByteSize() > _AT_ONCE_BYTES_MAX
     return command == "insert" and (request.insert.HasField("select") or request.ByteSize() > _AT_ONCE_BYTES_MAX)
+
+
+def needs_turns(request: pb.Request, lane: Lane) -> bool:
+    """Return whether a request that is not long still takes one or two turns, as the writes of 64 tasks do. Inside a
+    transaction it gets none, because the server could roll the transaction back meanwhile."""
+    return len(request.write.keys) > _FEW_WRITES and request.write.each and lane.transaction is None
 
 
 def not_in_flight(request: pb.Request, works: Collection[int], most: int) -> Error | None:

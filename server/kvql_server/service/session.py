@@ -33,7 +33,7 @@ from kvql_server.executor import Lane, Pages, Watching, Work, engine_error
 from kvql_server.request.context import Changed
 from kvql_server.request.scheduler import TURN_S
 from kvql_server.request.sessions import STOPPED, OpenSession
-from kvql_server.service.lanes import LaneState, forget_many, forget_one, is_long, not_in_flight, stop
+from kvql_server.service.lanes import LaneState, forget_many, forget_one, is_long, needs_turns, not_in_flight, stop
 from kvql_server.service.messages import Unfinished
 from kvql_server.service.pieces import AT_ONCE_BYTES, batches
 from kvql_server.throttle import host_of
@@ -206,14 +206,14 @@ class Session(OpenSession):
                 state.stopped = False
         turn_ends_s = time.monotonic() + TURN_S
         for request in batch.requests:
-            await self._accept(request, is_large=in_pieces and len(batch.requests) == 1)
-            if not self._room.is_set():
-                self._wake_writer.set()
-                await self._room.wait()
             if time.monotonic() > turn_ends_s:
                 self._wake_writer.set()
                 await self._scheduler.wait(first=False)
                 turn_ends_s = time.monotonic() + TURN_S
+            await self._accept(request, is_large=in_pieces and len(batch.requests) == 1)
+            if not self._room.is_set():
+                self._wake_writer.set()
+                await self._room.wait()
         forget_many(self._lanes)
         self._wake_writer.set()
         if self._filling_bytes:
@@ -248,6 +248,8 @@ class Session(OpenSession):
         work = self._executor.work(request.deadline_ms)
         is_large = is_large or is_long(request) or self._executor.takes_long(request, state.lane)
         if state.task is None and not is_large:
+            if needs_turns(request, state.lane):
+                work.scheduler, work.user = self._scheduler, self.user
             await self._carry_out(state, request, work)
             return
         if (refusal := not_in_flight(request, self._works, self._settings.requests_in_flight_max)) is not None:
@@ -444,8 +446,7 @@ class Session(OpenSession):
             self._revision = work.revision
 
     def _in_its_own(self, response: pb.Response, size: int) -> pb.Response:
-        """Move the newest response into a new message if it would make the current message too large. Returns the
-        response."""
+        """Move the newest response into a new message if it would make the current one too large, and return it."""
         if self._filling_bytes + size <= self._settings.message_bytes_max - _SPARE_BYTES:
             return response
         alone = pb.Response()
@@ -457,8 +458,7 @@ class Session(OpenSession):
         return self._filling.responses[0]
 
     def _filled(self, size: int) -> None:
-        """Count the bytes of a response that was added to the outgoing message. If the message is full, begin a new
-        one."""
+        """Count the bytes of a response in the outgoing message. If the message is full, begin a new one."""
         self._filling_bytes += size
         self._out_bytes += size
         if self._filling_bytes >= MESSAGE_BYTES:
