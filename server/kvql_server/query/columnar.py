@@ -49,7 +49,7 @@ class Selected:
         self.count = 0
 
     def rows(self, most: int) -> Iterator[Rows]:
-        """Yield the rows, at most so many at a time. Let other requests run after each part, which may be empty."""
+        """Yield the rows, at most so many at a time. Let other requests run after each part."""
         for block, mask in self.parts:
             yield from _in_parts(Rows(block.start, np.flatnonzero(mask)), most)
 
@@ -133,8 +133,9 @@ class Columns:
         for block in blocks(view, mask):
             await turn()
             rows = view.alive[block.start : block.end] if mask is None else mask.true(block)
-            selected.parts.append((block, rows))
-            selected.count += int(np.count_nonzero(rows))
+            if count := int(np.count_nonzero(rows)):
+                selected.parts.append((block, rows))
+                selected.count += count
         if mask is not None:
             found = {leaf.path for leaf in mask.leaves if leaf.found}
             if any(leaf.asked and leaf.path and leaf.path not in found for leaf in mask.leaves):

@@ -303,7 +303,7 @@ class Leaf:
             true = self._matches[block.start : block.end] & (hashes > HASH_ODD)
         else:
             true = _among(hashes, self._wanted) & active
-            rows = np.flatnonzero(true)
+            (rows,) = true.nonzero()
             if len(rows) > _CANDIDATES_MAX:
                 raise Unusual
             if len(rows):
@@ -331,8 +331,8 @@ def _among(values: Array, wanted: Array) -> Array:
     if len(wanted) > _COMPARED_MAX:
         found = wanted.take(wanted.searchsorted(values), mode="clip") == values
         return found
-    found = np.zeros(len(values), np.bool_)
-    for one in wanted.tolist():
+    found = values == wanted.item(0) if len(wanted) else np.zeros(len(values), np.bool_)
+    for one in wanted[1:].tolist():
         found |= values == one
     return found
 
