@@ -468,3 +468,10 @@ def test_the_top_rows_may_follow_many_equal_ones(store: TimedStore, monkeypatch:
     monkeypatch.setattr(columnar, "ROWS_AT_ONCE", 1_000)
     monkeypatch.delattr(Snapshot, "scan")
     assert store(question) == expected
+
+
+def test_an_update_reports_the_first_pair_that_fails(store: TimedStore) -> None:
+    """Columns make other pages than a scan. In one page, all new values are computed before the first is stored."""
+    store("PUT a1 5, a2 ?", [Json('{"n": "text"}')])
+    for condition in ("city IS NULL", "key ^= 'a'"):
+        assert store.first.refusal(f"UPDATE main SET n = n + 1 WHERE {condition}").sqlstate == "42804"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql.errors import Error
@@ -24,7 +25,7 @@ from kvql_server.query.explain import described, explained
 from kvql_server.query.index_choice import Lookup
 from kvql_server.query.pipeline import Stage
 from kvql_server.request import scheduling
-from kvql_server.request.context import Call
+from kvql_server.request.context import Call, Work
 from kvql_server.statements import batches, targets
 from kvql_server.statements.assignments import Assignments, time_of, words_only
 from kvql_server.statements.batches import Batches
@@ -131,11 +132,27 @@ class _Search:
         if read is None:
             read = indexed.read(self.transaction, self.namespace, self.path, "key", self.lookup)
         async for page in scheduling.in_turns(read, work, builder, self.transaction.kinds(self.namespace)):
-            found = await scheduling.computed(work, function, page)
+            found, error = await _until_error(work, function, page)
             if found:
                 if self.transaction.is_foreign:
                     self.transaction.choose(self.namespace, found)
                 yield found
+            if error is not None:
+                raise error
+
+
+async def _until_error(work: Work, function: Callable[[Page], list[Any]], page: Page) -> tuple[list[Any], Error | None]:
+    """Compute the changes of a page. If a pair fails, return the changes before it with its error. One of these may
+    fail when it is stored, and the user must get the same error however the pages are cut."""
+    try:
+        return await scheduling.computed(work, function, page), None
+    except Error as e:
+        found: list[Any] = []
+        with suppress(Error):
+            for key, entry in page if len(page) > 1 else ():
+                await work.turn()
+                found += function(Page([key], [entry]))
+        return found, e
 
 
 async def _target(transaction: Transaction, call: Call, named: str, right: int = WRITE) -> tuple[str, Namespace]:
