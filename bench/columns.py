@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import multiprocessing
 import random
@@ -11,7 +12,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import AsyncExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -20,6 +21,8 @@ import kvql
 import kvql.aio
 from bench import beside
 from bench.measure import Figure, compare, seconds
+from bench.network import rate
+from bench.peers import rss_bytes
 from kvql.values import Json
 from tests.servers import PASSWORD, Server
 
@@ -27,6 +30,7 @@ DOCUMENTS = 1_000_000
 UPDATES = 200_000
 WRITERS = 64
 _WARM_S = 3.0
+_PUT_ROUNDS = 15
 _REPEATED_S = 5.0
 ROUNDS = 5
 _CITIES = ["Berlin", "Paris", "London", "Madrid", "Rome", "Wien", "Praha", "Oslo", "Lisboa", "Dublin", "Sofia", "Riga"]
@@ -163,16 +167,45 @@ def _on_a_server(folder: Path, peers: dict[str, Any]) -> list[Figure]:
                 for what, question in _QUESTIONS.items():
                     out.append(Figure(f"{what}, for the first time on a server", seconds(ask, question) * 1000, "ms"))
 
+            assert server.process is not None
+            before = rss_bytes(server.process.pid)
             gets("these first questions", first)
+            grown = (rss_bytes(server.process.pid) - before) / DOCUMENTS
+            out.append(Figure("memory that they add for each pair, with numpy itself", grown, "B"))
             for what, question in _QUESTIONS.items():
                 gets(what, partial(_repeat, ask, question))
             with _writers(server):
                 out += _rounds(f", on a server with {WRITERS} writers", ROUNDS, time.perf_counter, ask, peers)
                 for what, question in _QUESTIONS.items():
                     gets(f"{what} and {WRITERS} writers", partial(_repeat, ask, question))
-            return out
+        return [*out, asyncio.run(_puts(server))]
     finally:
         server.stop()
+
+
+async def _puts(server: Server) -> Figure:
+    """Let 64 tasks put documents into two namespaces in turn. Only the first has columns."""
+    change, numbers = _changes(), itertools.count()
+    async with AsyncExitStack() as stack:
+        connections = {}
+        for name, namespace in {"kvql": "asked", "without columns": "unasked"}.items():
+            opening = kvql.aio.connect(f"{server.url}/{namespace}", password=PASSWORD, ca=str(server.ca))
+            connections[name] = await stack.enter_async_context(opening)
+            await connections[name].executemany("PUT ? ?", [(f"k{next(numbers)}", change()[1]) for _ in range(20_000)])
+
+        async def put(name: str, _: int) -> None:
+            await connections[name].execute("PUT ? ?", [f"k{next(numbers)}", change()[1]])
+
+        rounds = []
+        for number in range(_PUT_ROUNDS):
+            await connections["kvql"].execute(
+                "SELECT city, sum(total) WHERE status = 'paid' AND email <> '' GROUP BY 1"
+            )
+            names = sorted(connections, reverse=bool(number % 2))
+            rounds.append({name: await rate(partial(put, name)) for name in names})
+    return compare(
+        f"{WRITERS} tasks, one PUT at a time, with columns in use", "operations/s", rounds, more_is_better=True
+    )
 
 
 def _repeat(ask: Callable[[str], object], question: str) -> None:
