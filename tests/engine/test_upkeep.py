@@ -10,7 +10,7 @@ import pytest
 from kvql_server.clock import ManualClock
 from kvql_server.engines.base import Clear, Delete, Put, PutRun, Transaction
 from kvql_server.engines.hashtable import HashTableEngine, checkpoint, checkpoints
-from kvql_server.engines.hashtable.store import EXPIRE_STEP, FREE_STEP
+from kvql_server.engines.hashtable.store import EXPIRE_STEP, FORGET_STEP, FREE_STEP
 from kvql_server.engines.journal_records import Puts
 
 import kvql
@@ -67,7 +67,7 @@ async def test_old_changes(untidy: Untidy) -> None:
     await untidy.engine.commit_many([Transaction((), [Delete("a", f"k{n}") for n in range(PAIRS)])])
     untidy.engine.keep_history("a", 1_000_000, 2**30)
     untidy.clock.advance(2)
-    assert FREE_STEP <= untidy.largest_step(untidy.changes) < FREE_STEP + RUN
+    assert FORGET_STEP <= untidy.largest_step(untidy.changes) < FORGET_STEP + RUN
 
 
 async def test_old_values(untidy: Untidy) -> None:

@@ -31,7 +31,9 @@ from kvql_server.engines.watchers import Watchers
 EXPIRE_STEP: Final = 64
 """The maximum number of expired pairs that one commit removes. This takes about half a millisecond."""
 FREE_STEP: Final = 512
-"""The number of unused pairs or changes whose memory is freed at a time. This takes about half a millisecond."""
+"""The number of unused pairs whose memory is freed at a time. This takes about half a millisecond."""
+FORGET_STEP: Final = 128
+"""The same for old changes in the history. If each is a commit of its own, one takes four microseconds."""
 UPKEEP_STEPS: Final = 32
 """The maximum number of steps of one kind, such as freeing memory, in one call of :meth:`Store.tidy`."""
 SORT_STEPS: Final = 4
@@ -466,7 +468,7 @@ class Store:
             for journal in self.journals.values():
                 journal.settle()
         for journal in list(self.journals.values()):
-            yield from self.in_steps(partial(journal.trim, now, FREE_STEP))
+            yield from self.in_steps(partial(journal.trim, now, FORGET_STEP))
         yield from self.in_steps(self._free_unused)
         yield from self.frames.tidy(now)
         yield from self.in_steps(self.indexes.free_some)
