@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from kvql_server.settings import Settings
 import kvql
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Json
 from tests.server.support import Wire, get
 from tests.server.test_as_of import add_user
 from tests.server.timed import ENGINES, Session, TimedStore
@@ -200,3 +202,17 @@ def test_another_user_of_a_server_that_is_full(tmp_path: Path, monkeypatch: pyte
             wire.close()
     finally:
         server.stop()
+
+
+@pytest.mark.parametrize("value", ["ü" + TEXT, Json.dump(["€" + TEXT])], ids=["text", "json"])
+def test_a_removed_pair_frees_as_much_as_it_took(store: SmallStore, value: str | Json) -> None:
+    """Python keeps a copy in UTF-8 with a text if a library asks for one, unless the text is ASCII."""
+    bob = user(store, "bob")
+    before = store.engine.pair_bytes
+    bob("PUT k ?", [value])
+    ((_, stored),) = bob("GET k")
+    text = stored.text if isinstance(stored, Json) else stored
+    pb.Values(texts=[text])
+    assert store.engine.pair_bytes - before > sys.getsizeof(text) > 2 * len(TEXT)
+    bob("DELETE k")
+    assert store.engine.pair_bytes == before

@@ -12,16 +12,25 @@ PAIR_BYTES: Final = 200
 """The approximate memory of a pair in bytes, without the characters of its key and value."""
 _SMALL: Final = frozenset((int, float, bool, type(None)))
 """The types whose values need no additional memory, because ``PAIR_BYTES`` includes it."""
+_ASCII_BYTES: Final = getsizeof("")
 
 
 def value_bytes(value: Any) -> int:
     """Return how many bytes the text or data of a value needs in memory; 0 for small values, such as numbers."""
     kind = type(value)
     if kind is str:
-        return len(value) if value.isascii() else getsizeof(value)
+        return len(value) if value.isascii() else _other_text_bytes(value)
     if kind in _SMALL:
         return 0
-    return len(value) if kind is bytes else getsizeof(value.text if kind is Json else value)
+    if kind is Json:
+        return _ASCII_BYTES + len(value.text) if value.text.isascii() else _other_text_bytes(value.text)
+    return len(value) if kind is bytes else getsizeof(value)
+
+
+def _other_text_bytes(text: str) -> int:
+    """Return the memory of a text that is not ASCII. Python keeps a copy in UTF-8 with it, from the first time that it
+    is written to a file or sent. Always count this copy, so that the size of a pair never changes."""
+    return getsizeof(text + " ") + len(text.encode(errors="replace"))  # the new text has no copy yet
 
 
 def pair_bytes(key: str, value: Any) -> int:
