@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 from kvql_server.clock import ManualClock
 from kvql_server.engines.base import Clear, Delete, Put, PutRun, Transaction
 from kvql_server.engines.hashtable import HashTableEngine, checkpoint, checkpoints
-from kvql_server.engines.hashtable.store import EXPIRE_STEP, FORGET_STEP, FREE_STEP
+from kvql_server.engines.hashtable.store import EXPIRE_STEP, FEW_STEPS, FORGET_STEP, FREE_STEP, UPKEEP_STEPS
 from kvql_server.engines.journal_records import Puts
 
 import kvql
@@ -68,6 +69,18 @@ async def test_old_changes(untidy: Untidy) -> None:
     untidy.engine.keep_history("a", 1_000_000, 2**30)
     untidy.clock.advance(2)
     assert FORGET_STEP <= untidy.largest_step(untidy.changes) < FORGET_STEP + RUN
+
+
+async def test_old_changes_are_freed_slowly_while_a_query_runs(untidy: Untidy) -> None:
+    await untidy.engine.commit_many([Transaction((), [Put("a", f"k{n}", n)]) for n in range(PAIRS)])
+    untidy.engine.keep_history("a", 1_000_000, 2**30)
+    untidy.clock.advance(2)
+    before = untidy.changes()
+    with closing(untidy.engine.snapshot()):
+        untidy.engine.tick()
+    assert before - untidy.changes() == FEW_STEPS * FORGET_STEP
+    untidy.engine.tick()
+    assert before - untidy.changes() == (FEW_STEPS + UPKEEP_STEPS) * FORGET_STEP
 
 
 async def test_old_values(untidy: Untidy) -> None:

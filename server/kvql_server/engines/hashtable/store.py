@@ -36,9 +36,9 @@ FORGET_STEP: Final = 128
 """The same for old changes in the history. If each is a commit of its own, one takes four microseconds."""
 UPKEEP_STEPS: Final = 32
 """The maximum number of steps of one kind, such as freeing memory, in one call of :meth:`Store.tidy`."""
-SORT_STEPS: Final = 4
-"""The number of parts of a table's keys that :meth:`Store.tidy` sorts in one call. It is small, because scans sort the
-keys that they need themselves."""
+FEW_STEPS: Final = 4
+"""The same for work that can wait: to sort keys, which scans do themselves if they need it, and to free old changes
+while a query runs."""
 SWEEP_PAIRS: Final = 1024
 """If a TRUNCATE removes more pairs than this, the history records a single change and keeps the old table. For fewer
 pairs, it records each removal, which takes a microsecond for each pair."""
@@ -468,12 +468,13 @@ class Store:
             for journal in self.journals.values():
                 journal.settle()
         for journal in list(self.journals.values()):
-            yield from self.in_steps(partial(journal.trim, now, FORGET_STEP))
+            steps = FEW_STEPS if self.readers else UPKEEP_STEPS
+            yield from self.in_steps(partial(journal.trim, now, FORGET_STEP), steps)
         yield from self.in_steps(self._free_unused)
         yield from self.frames.tidy(now)
         yield from self.in_steps(self.indexes.free_some)
         for table in list(self.tables.values()):
-            if (yield from self.in_steps(partial(table.order.tidy, table.live), SORT_STEPS)):
+            if (yield from self.in_steps(partial(table.order.tidy, table.live), FEW_STEPS)):
                 break
 
     def in_steps(self, step: Callable[[], bool], times: int = UPKEEP_STEPS) -> Generator[None, None, bool]:
