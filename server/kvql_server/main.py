@@ -78,9 +78,10 @@ def start(file: str | None, print_port: bool, **flags: Any) -> None:
     from kvql_server.service import serving
 
     sys.setswitchinterval(SWITCH_S)
-    os.environ.setdefault(
-        "OPENBLAS_NUM_THREADS", "1"
-    )  # otherwise numpy starts a busy thread for each core, for nothing
+    # otherwise numpy starts a busy thread for each core, for nothing
+    os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
+    # the first write to each page of 2 MB would block all requests, in a virtual machine for up to 10 ms
+    os.environ.setdefault("NUMPY_MADVISE_HUGEPAGE", "0")
     frames.import_in_thread("kvql_server.query.columnar")
     try:
         code = event_loop.runner()(serving.serve(settings, print_port=print_port))

@@ -6,7 +6,9 @@ values raises :class:`Unfit`. This module imports numpy, so import it only for l
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Sequence
+from operator import itemgetter
 from typing import Any, Final, NamedTuple, TypeAlias
 
 import numpy as np
@@ -177,7 +179,7 @@ def _parsed(text: bytes) -> tuple[Array, Array]:
     letters = np.frombuffer(text, np.uint8)
     ends = (letters == _LINE).nonzero()[0]
     whole: Array = np.fromstring(text.replace(b".", b""), np.int64, sep="\n")  # too large ones become 2**63 - 1
-    if b"-0" in text and (letters[_starts(ends)[whole == 0]] == ord("-")).any():
+    if b"-" in text and b"-0" in text and (letters[_starts(ends)[whole == 0]] == ord("-")).any():
         raise Unfit  # -0.0 is displayed with its sign, which an integer cannot store
     points = (letters == ord(".")).nonzero()[0]
     if len(points) == len(ends):
@@ -238,7 +240,9 @@ class Codes:
             self.codes.add(self._codes(values))
 
     def _codes(self, values: Sequence[Any]) -> Array:
-        return np.fromiter(map(self.numbers.__getitem__, values), np.uint16, len(values))
+        # this takes a third less time than ``np.fromiter``; with a single item, ``itemgetter`` would return no tuple
+        codes = itemgetter(values[0], *values)(self.numbers)
+        return np.frombuffer(struct.pack(f"{len(codes)}H", *codes), np.uint16)[1:]
 
     def _number(self, values: Sequence[Any]) -> None:
         """Give a number to each new value."""

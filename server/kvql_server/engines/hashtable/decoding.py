@@ -74,14 +74,14 @@ def _objects(entries: Sequence[Any], names: tuple[str, ...], kinds: tuple[Kind, 
     texts = texts[: _fitting(texts, len)]
     decode = _decoder(names, kinds)
     try:
-        return list(map(decode, texts))
+        return decode("\n".join(texts))
     except msgspec.ValidationError:
         pass  # there are unexpected values, or not all of them are objects
     plain = tuple([kind if kind is msgspec.Raw else None for kind in kinds])
     if plain != kinds:
         return _objects(entries, names, plain)
     try:
-        return [decode(text if text[0] == "{" else "{}") for text in texts]
+        return decode("\n".join([text if text[0] == "{" else "{}" for text in texts]))
     except msgspec.ValidationError:  # an integer with thousands of digits
         raise Unfit from None
 
@@ -107,15 +107,16 @@ def _length(value: Any) -> int:
 
 
 @lru_cache(maxsize=256)
-def _decoder(names: tuple[str, ...], kinds: tuple[Kind, ...]) -> Callable[[str], Any]:
-    """Return a function that decodes only these members of a JSON object."""
+def _decoder(names: tuple[str, ...], kinds: tuple[Kind, ...]) -> Callable[[str], list[Any]]:
+    """Return a function that decodes only these members of JSON objects, which are in one text. To join the texts
+    first is faster, because the processor then reads them from memory ahead of time."""
     members = []
     for at, (name, kind) in enumerate(zip(names, kinds, strict=True)):
         default = _RAW_ABSENT if kind is msgspec.Raw else ABSENT
         made_of = Literal[tuple(kind)] if isinstance(kind, frozenset) else kind or Any
         members.append((f"f{at}", made_of, msgspec.field(default=default, name=name)))
     made = msgspec.defstruct("Members", members, gc=False)
-    return msgspec.json.Decoder(made, float_hook=Digits).decode
+    return msgspec.json.Decoder(made, float_hook=Digits).decode_lines
 
 
 def _inside(value: Any, step: str | int) -> Any:

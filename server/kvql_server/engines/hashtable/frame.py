@@ -13,8 +13,8 @@ import time
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from copy import copy
-from itertools import islice
-from typing import TYPE_CHECKING, Final
+from itertools import chain, islice
+from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary
 
 import numpy as np
@@ -46,6 +46,17 @@ _FREED: Final = 1024
 _STALE: Final = 1 << 16
 _KEPT_S: Final = 0.2
 NEVER: Final = 2**63 - 1
+
+
+class _Roomy(chain[Any]):
+    """Makes an empty list that it extends reserve 40 MB for a moment.
+
+    The C library glibc gives such a list pages of its own, and from then on lets it grow without copying it (see
+    ``M_MMAP_THRESHOLD`` in mallopt(3)). To copy a list of a million rows would block other requests for 5 to 30 ms.
+    """
+
+    def __length_hint__(self) -> int:
+        return 5_000_000
 
 
 class View:
@@ -196,8 +207,9 @@ class Frame:
                 limit = len(table.entries)
             del self.keys[:], self.entries[:]
             self._source = state, iter(table.entries), iter(table.entries.values())
-        self.keys += islice(self._source[1], limit)
-        self.entries += islice(self._source[2], limit)
+        more = iter if self.keys else _Roomy
+        self.keys += more(islice(self._source[1], limit))
+        self.entries += more(islice(self._source[2], limit))
         if len(self.keys) < len(table.entries):
             return
         self.is_filled, self._source = True, None
