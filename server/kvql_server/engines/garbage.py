@@ -2,6 +2,10 @@
 
 The collector visits each item of a new container twice, and later only in full collections, which are rare. With
 500,000 items, a visit takes 20 to 70 ms. So a container must be old before it gets that large.
+
+Python begins a collection only if the number of objects has grown. While new JSON values replace old ones, it does not
+grow, and the next collection would visit all new values at once. So a server settles ten times a second while its store
+changes. This also makes the objects of running statements old, so avoid reference cycles between them.
 """
 
 from __future__ import annotations

@@ -388,7 +388,7 @@ class Builder:
         while self._defined < len(self.functions):
             execute(self.functions[self._defined], self.variables, kept=kept)
             self._defined += 1
-        return execute(source, self.variables, kept=kept)[name]
+        return execute(source, self.variables, kept=kept).pop(name)  # it refers to the variables: avoid a cycle
 
     def _shallow(self, item: Item) -> Item:
         if not item.code or (item.depth < DEPTH_MAX and len(item.code) <= SOURCE_MAX):

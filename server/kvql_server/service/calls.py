@@ -38,8 +38,6 @@ _BEARER: Final = "Bearer "
 _COLLECT_TICKS: Final = 6_000
 """The interval between full garbage collections, in tenths of a second: ten minutes. Each closed session leaves some
 kilobytes of garbage."""
-_SETTLE_BYTES: Final = 1 << 20
-"""If the pairs of the store have grown or shrunk by so many bytes, its new containers may soon be large."""
 _AnyCall = Session | WatchCall | SingleCall
 _Stream = Session  # inside the class, the name Session is a method
 Context = grpc.aio.ServicerContext
@@ -169,7 +167,7 @@ class Service(Backend, kvql_pb2_grpc.KvqlServicer):
     async def tick(self) -> None:
         """Run the store's maintenance ten times a second, such as the removal of expired pairs. Once a second, check
         all open calls."""
-        turn = settled_bytes = 0
+        turn, settled = 0, (0, 0)
         while True:
             await asyncio.sleep(0.1)
             turn += 1
@@ -178,9 +176,12 @@ class Service(Backend, kvql_pb2_grpc.KvqlServicer):
                     await self._look_after_calls()
                 if turn % _COLLECT_TICKS == 0:
                     gc.collect()
-                if abs(self.engine.pair_bytes - settled_bytes) > _SETTLE_BYTES:
+                with contextlib.closing(self.engine.snapshot()) as newest:
+                    state = newest.revision, self.engine.pair_bytes
+                if state != settled:
+                    await self.scheduler.pause()
                     garbage.settle()
-                    settled_bytes = self.engine.pair_bytes
+                    settled = state
                 await self.scheduler.pause()
                 for _ in self.engine.upkeep():
                     await self.scheduler.pause()

@@ -83,8 +83,7 @@ class Planner(Stages):
             self._join(self.scope)
         else:
             self._where()
-        columns = self._grouped() if self._is_grouped() else self._plain()
-        return Plan(self.builder, columns, self.stages)
+        return self._finished(self._grouped() if self._is_grouped() else self._plain())
 
     def _columns_of(self, items: list[Item]) -> tuple[ResultColumn, ...]:
         return tuple(

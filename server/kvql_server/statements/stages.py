@@ -159,7 +159,13 @@ class Stages:
     def again(self, rows: Rows, translated: Translated) -> Plan:
         """Return the plan of a statement that was translated before. Call ``resume`` first."""
         self._select_rows(rows, translated.function, "")
-        return Plan(self.builder, rows.columns, self.stages)
+        return self._finished(rows.columns)
+
+    def _finished(self, columns: tuple[ResultColumn, ...]) -> Plan:
+        """Hand the stages over to a plan. They refer to this object. If it kept them, only the garbage collector could
+        free the memory of the statement, up to ten minutes later."""
+        stages, self.stages = self.stages, []
+        return Plan(self.builder, columns, stages)
 
     def _select_rows(self, rows: Rows, function: Callable[..., Any], shown: str) -> None:
         """Add all stages of a SELECT without groups. ``function`` computes the rows from a page of pairs."""

@@ -41,7 +41,7 @@ class Skipped:
 
     def __init__(self) -> None:
         self.types: defaultdict[Type, int] = defaultdict(int)
-        self._row: object = self
+        self._row: object = object()
 
     def note(self, value: Any, row: object) -> None:
         """Count a row that was skipped because of the type of ``value``. ``row`` is any object that identifies the row,
