@@ -31,7 +31,8 @@ UPDATES = 200_000
 WRITERS = 64
 _WARM_S = 3.0
 _PUT_ROUNDS = 15
-_REPEATED_S = 5.0
+_REPEATED_S = 1.0
+_PAUSE_S = 0.5
 ROUNDS = 5
 _CITIES = ["Berlin", "Paris", "London", "Madrid", "Rome", "Wien", "Praha", "Oslo", "Lisboa", "Dublin", "Sofia", "Riga"]
 _FIELDS = {"status": "VARCHAR", "city": "VARCHAR", "total": "DECIMAL(18, 2)", "email": "VARCHAR"}
@@ -160,8 +161,14 @@ def _on_a_server(folder: Path, peers: dict[str, Any]) -> list[Figure]:
         with server.connect("orders") as connection, beside.gets(server) as reader:
             ask, out = _ask(connection), list[Figure]()
 
-            def gets(title: str, work: Callable[[], object]) -> None:
-                out.append(Figure(f"GET beside {title}, p99", beside.p99(beside.during(reader, work)), "ms"))
+            def gets(title: str, question: str) -> None:
+                """Measure GETs with and without the question in turn. On a busy host, both take longer."""
+                asked, unasked = list[float](), list[float]()
+                for _ in range(ROUNDS):
+                    asked += beside.during(reader, partial(_repeat, ask, question))
+                    unasked += beside.during(reader, partial(time.sleep, _PAUSE_S))
+                times = {"kvql": beside.p99(asked), "without the query": beside.p99(unasked)}
+                out.append(compare(f"GET beside {title}, p99", "ms", [times], more_is_better=False))
 
             def first() -> None:
                 for what, question in _QUESTIONS.items():
@@ -169,15 +176,15 @@ def _on_a_server(folder: Path, peers: dict[str, Any]) -> list[Figure]:
 
             assert server.process is not None
             before = rss_bytes(server.process.pid)
-            gets("these first questions", first)
+            out.append(Figure("GET beside these first questions, p99", beside.p99(beside.during(reader, first)), "ms"))
             grown = (rss_bytes(server.process.pid) - before) / DOCUMENTS
             out.append(Figure("memory that they add for each pair, with numpy itself", grown, "B"))
             for what, question in _QUESTIONS.items():
-                gets(what, partial(_repeat, ask, question))
+                gets(what, question)
             with _writers(server):
                 out += _rounds(f", on a server with {WRITERS} writers", ROUNDS, time.perf_counter, ask, peers)
                 for what, question in _QUESTIONS.items():
-                    gets(f"{what} and {WRITERS} writers", partial(_repeat, ask, question))
+                    gets(f"{what} and {WRITERS} writers", question)
         return [*out, asyncio.run(_puts(server))]
     finally:
         server.stop()
