@@ -467,8 +467,8 @@ class Store:
             self.unsettled = False
             for journal in self.journals.values():
                 journal.settle()
+        steps = FEW_STEPS if self.readers else UPKEEP_STEPS
         for journal in list(self.journals.values()):
-            steps = FEW_STEPS if self.readers else UPKEEP_STEPS
             yield from self.in_steps(partial(journal.trim, now, FORGET_STEP), steps)
         yield from self.in_steps(self._free_unused)
         yield from self.frames.tidy(now)
