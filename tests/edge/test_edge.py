@@ -185,6 +185,7 @@ def test_the_server_is_away(edge: Edge) -> None:
     write(edge, "a", "new")
     for port in (edge.gateway, edge.memcached, edge.cache):
         wait_for(port, "/shop/a", b"new")
+    wait_for(edge.gateway, "/absent/a", None)  # 503 until the gateway has listed the namespaces again
 
 
 def test_only_public_namespaces_are_served(edge: Edge) -> None:
