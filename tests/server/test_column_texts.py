@@ -6,10 +6,12 @@ import random
 import re
 
 import pytest
+from kvql_server.engines.base import PutRun
 from kvql_server.engines.hashtable import column
 from kvql_server.engines.hashtable.column import Hashes, Texts
 from kvql_server.engines.hashtable.snapshots import Snapshot
-from kvql_server.query import masks
+from kvql_server.executor import step
+from kvql_server.query import masks, searches
 from kvql_server.query.searches import pattern_of, search
 
 from kvql.v1 import kvql_pb2 as pb
@@ -45,10 +47,15 @@ def test_texts_are_searched_after_more_changes(store: TimedStore, monkeypatch: p
     assert type(frame.columns[("name",)]) is Hashes  # a column of texts cannot store the character 0
 
 
+@pytest.mark.parametrize("copied", [0, 2, 1000])
 @pytest.mark.parametrize("seed", range(4))
-def test_a_search_finds_what_a_regular_expression_finds(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With three letters, pieces overlap each other and the ends of texts."""
+def test_a_search_finds_what_a_regular_expression_finds(
+    seed: int, copied: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With three letters, pieces overlap each other and the ends of texts. The rest of the texts is copied always,
+    sometimes or never."""
     monkeypatch.setattr(column, "_SEARCHED", 12)
+    monkeypatch.setattr(searches, "_COPIED", copied)
     choices, texts = random.Random(seed), Texts()
     values = ["".join(choices.choices("aaé€", k=choices.randrange(7))) for _ in range(101)]
     for at in range(0, len(values), 5):
@@ -92,3 +99,19 @@ def test_a_text_that_many_pairs_have_is_found_by_its_hash(store: TimedStore, mon
     store("UPDATE main SET source = CASE WHEN n = 3 THEN 'direct' ELSE key END")
     monkeypatch.delattr(Snapshot, "scan")
     assert store("SELECT count(*) FROM main WHERE source = 'direct'") == [(MANY // 10,)]
+
+
+@pytest.mark.parametrize("source", ["memory", "log", "checkpoint"])
+@pytest.mark.parametrize("is_bulk", [False, True])
+def test_a_table_records_its_longest_value(store: TimedStore, is_bulk: bool, source: str) -> None:
+    """Otherwise columns would decode a thousand long values without a pause."""
+    long = Json.dump({"body": "x" * 5_000})
+    if is_bulk:
+        step(store.engine.commit_puts(PutRun("main", ["number", "long", "short"], [1, long, Json("{}")])))
+    else:
+        store("PUT long ?; PUT short {}", [long])
+    if source == "checkpoint":
+        store.engine.checkpoint()
+    if source != "memory":
+        store.reopen()
+    assert store.engine._store.tables["main"].longest == len(long.text)

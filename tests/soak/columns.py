@@ -21,7 +21,7 @@ from kvql_server.query import columnar, masks, totals
 import kvql
 
 SMALL: dict[Any, dict[str, Any]] = {
-    column: {"CODES_MAX": 25, "PAGE_BYTES_MAX": 200, "_SEARCHED": 15, "_REPEATED_MIN": 20},
+    column: {"CODES_MAX": 25, "PAGE_BYTES_MAX": 400, "_SEARCHED": 15, "_REPEATED_MIN": 20},
     decoding: {"LENGTH_MAX": 300},
     frame: {"PAGE": 7, "_TIDIED": 3, "CHANGES": 5, "STEP": 9, "_CHECKED": 10, "_COPIED": 40, "_STALE": 60},
     row_index: {"STEP": 9},

@@ -114,7 +114,7 @@ class Steps(NamedTuple):
 
 _ROLLBACK: Final = pb.TransactionCommand.ROLLBACK
 _WRITE_NOTHING: Final = (pb.MODE_EXPLAIN, pb.MODE_DRY_RUN)
-_LOADING_S: Final = 0.02
+_LOADING_S: Final = 0.01
 TRIES_FREE: Final = 4
 """The number of conflicts with other commits after which a statement blocks other writes to its namespace, so that it
 can finish."""

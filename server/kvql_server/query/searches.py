@@ -24,8 +24,11 @@ Pattern: TypeAlias = list[bytes]
 the text."""
 _END: Final = b"\xff"
 _NONE: Final = np.empty(0, np.int64)
+_UNMOVED: Final = np.zeros(1, np.int64)
 _SPARSE: Final = 64
 """If a piece may begin at more than one of so many bytes, it is faster to compare all bytes than to pick these."""
+_COPIED: Final = 2
+"""If a piece must be in one of so many bytes of a page or fewer, it is faster to search a copy of these bytes."""
 SEARCHES: Final = frozenset({pb.OP_LIKE, pb.OP_MATCH, pb.OP_STARTS_WITH})
 _SPECIAL: Final = re.compile(r"[][\\(){}|?*+.^$]")
 _LENGTH_MAX: Final = 500
@@ -78,14 +81,26 @@ def search(column: Texts, pattern: Pattern) -> Iterator[Array]:
         for before, piece in pairwise(pattern):
             # go on after the first place in each text, because it leaves the most room
             is_first = np.concatenate(([True], rows[1:] != rows[:-1]))
-            places, rows = places[is_first], rows[is_first]
-            found = np.append((yield from _places(text, page.ends, piece)), len(text))
-            places = found.take(found.searchsorted(places + len(before)))
-            inside = places < page.ends.take(rows)
-            places, rows = places[inside], rows[inside]
+            starts, rows = places[is_first] + len(before), rows[is_first]
+            ends = page.ends.take(rows)
+            places = yield from _first_places(text, starts, ends, piece)
+            inside = places + len(piece.rstrip(_END)) <= ends
+            places, rows = places.compress(inside), rows.compress(inside)
             if not len(rows):
                 break
         yield rows + (page.first - 1)
+
+
+def _first_places(text: Array, starts: Array, ends: Array, piece: bytes) -> Generator[Array, None, Array]:
+    """Return the first place of a piece after each start. If the piece is not between a start and its end, return a
+    place from which it would reach beyond this end."""
+    width, moved = max(1, int((ends - starts).max())), _UNMOVED
+    if width * len(starts) * _COPIED <= len(text) and not piece.endswith(_END):
+        copied = np.minimum(starts, len(text) - width)
+        text = np.ndarray(len(text) - width + 1, f"V{width}", text, strides=(1,))[copied].view(np.uint8)
+        moved = np.arange(0, len(text), width) - copied
+    found = np.append((yield from _places(text, ends, piece)), len(text))
+    return found.take(found.searchsorted(starts + moved)) - moved
 
 
 def _places(text: Array, ends: Array, piece: bytes) -> Generator[Array, None, Array]:
@@ -112,6 +127,6 @@ def _places(text: Array, ends: Array, piece: bytes) -> Generator[Array, None, Ar
         yield _NONE
         if not len(places):
             break
-        places = places[text[at:].take(places) == piece[at]]
+        places = places.compress(text[at:].take(places) == piece[at])
     yield _NONE
     return places

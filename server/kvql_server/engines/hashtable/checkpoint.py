@@ -312,7 +312,7 @@ def _load_block(payload: bytes, store: Store) -> None:
             store.wheel.add(columns.namespace, columns.keys[at], expires_at)
     table.entries.update(zip(columns.keys, entries, strict=True))
     values = [entry.value for entry in entries]
-    table.kinds.update(map(type, values))
+    table.note(values)
     store.grow(table, run_bytes(columns.keys, values))
     table.order.load(columns.keys)
 

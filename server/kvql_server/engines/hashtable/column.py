@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
+from contextlib import suppress
 from operator import itemgetter
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -290,7 +291,8 @@ class Hashes:
         return self.hashes.size
 
     def add(self, values: Sequence[Any]) -> None:
-        if set(map(type, values)) == {str}:
+        with suppress(TypeError):
+            "".join(values)  # the fastest way to check that all are texts; ``Digits`` have no hash
             self.hashes.add(hashes_of(values))
             return
         special = np.array([_TEXTLESS.get(type(v), HASH_ODD) for v in values], np.uint32)
@@ -349,7 +351,7 @@ class Texts(Hashes):
         except UnicodeEncodeError:
             raise Unfit from None
         ends = np.flatnonzero(np.frombuffer(text, np.uint8) == 0xFF).astype(np.uint32)
-        if len(text) > PAGE_BYTES_MAX or len(ends) > len(values):
+        if len(text) > PAGE_BYTES_MAX // 2 or len(ends) > len(values):
             raise Unfit  # the texts are too long, or contain the character 0
         first = self.size
         known = self._known[first : first + len(values)]
@@ -388,10 +390,10 @@ class Texts(Hashes):
 
 
 Column: TypeAlias = Numbers | Codes | Hashes
-PAGE_BYTES_MAX: Final = 262_144
-"""The maximum length of the texts of a page in ``Texts``. To search them takes less than a millisecond."""
-_SEARCHED: Final = 8192
-"""The number of texts that are searched at a time. If all of them match, this takes about a millisecond."""
+PAGE_BYTES_MAX: Final = 524_288
+"""The maximum length of the texts of a page in ``Texts``. Each step of a search in them takes up to a millisecond."""
+_SEARCHED: Final = 16_384
+"""The maximum number of texts in a page. Each page costs a search some forty calls of numpy."""
 _SWEPT: Final = 8
 """Texts are swept each time one in so many pairs has been replaced."""
 _LINE: Final = ord("\n")

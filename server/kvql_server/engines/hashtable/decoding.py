@@ -27,11 +27,15 @@ _ESCAPED: Final = re.compile(r'["\\\x00-\x1f]')
 
 
 def decoded(
-    entries: Sequence[Any], paths: Sequence[Path], columns: Mapping[Path, Column | None] = MappingProxyType({})
+    entries: Sequence[Any],
+    paths: Sequence[Path],
+    columns: Mapping[Path, Column | None] = MappingProxyType({}),
+    longest: int = LENGTH_MAX,
 ) -> list[Sequence[Any]]:
     """Return a list of the fields' values for each path. If the values of the pairs are long, these are only the fields
     of the first ones. ``columns`` has the columns that get the values. If all numbers are stored as integers, the list
-    for such a column may have the texts of the numbers, as ``msgspec.Raw``."""
+    for such a column may have the texts of the numbers, as ``msgspec.Raw``. If no JSON value has more
+    characters than ``longest``, they need not be measured, which saves up to a tenth of the time."""
     members: dict[str, Kind] = {}
     for path in paths:
         if path:
@@ -43,7 +47,7 @@ def decoded(
         raise Unfit
     if not names:
         return [whole[: _fitting(whole, _length)]]
-    lists = _lists(len(names))(_objects(entries, names, tuple(members.values())))
+    lists = _lists(len(names))(_objects(entries, names, tuple(members.values()), longest))
     out: list[Sequence[Any]] = []
     for path in paths:
         found = lists[names.index(str(path[0]))] if path else whole[: len(lists[0])]
@@ -65,13 +69,14 @@ def _kind(column: Column | None) -> Kind:
     return column.expected if type(column) is Codes else None
 
 
-def _objects(entries: Sequence[Any], names: tuple[str, ...], kinds: tuple[Kind, ...]) -> list[Any]:
+def _objects(entries: Sequence[Any], names: tuple[str, ...], kinds: tuple[Kind, ...], longest: int) -> list[Any]:
     """Decode JSON objects. All other values have none of the members."""
     try:
         texts = [entry.value.text for entry in entries]
     except AttributeError:  # not all of them are JSON
         texts = [entry.value.text if type(entry.value) is Json else "{}" for entry in entries]
-    texts = texts[: _fitting(texts, len)]
+    if len(texts) * longest > LENGTH_MAX:
+        del texts[_fitting(texts, len) :]
     decode = _decoder(names, kinds)
     try:
         return decode("\n".join(texts))
@@ -79,7 +84,7 @@ def _objects(entries: Sequence[Any], names: tuple[str, ...], kinds: tuple[Kind, 
         pass  # there are unexpected values, or not all of them are objects
     plain = tuple([kind if kind is msgspec.Raw else None for kind in kinds])
     if plain != kinds:
-        return _objects(entries, names, plain)
+        return _objects(entries, names, plain, longest)
     try:
         return decode("\n".join([text if text[0] == "{" else "{}" for text in texts]))
     except msgspec.ValidationError:  # an integer with thousands of digits

@@ -331,7 +331,7 @@ class Frame:
     def _add(self, paths: Sequence[Path], entries: Sequence[Entry]) -> None:
         """Add the next rows to columns. All of these must have the same size."""
         try:
-            fields = decoded(entries, paths, self.columns)
+            fields = decoded(entries, paths, self.columns, self._table.longest)
         except Unfit:
             self.columns.update(dict.fromkeys(paths))
             return

@@ -11,6 +11,7 @@ from functools import partial
 from itertools import chain, repeat
 from typing import Any, Final
 
+from kvql.values import Json
 from kvql_server.engines import base
 from kvql_server.engines.base import Put
 from kvql_server.engines.hashtable.backlog import ALL, Backlog
@@ -58,8 +59,7 @@ class Store:
         self.pair_bytes = 0
         """The approximate memory of the pairs of all namespaces, in bytes."""
         self.opened = 0
-        """The newest revision when the store was opened. The keys that were removed before the opening are not
-        known."""
+        """The newest revision when the store was opened. The keys that were removed earlier are not known."""
         self.unknown: tuple[int, int | None] = (0, None)
         """The revision and time of the checkpoint that was read, if it is an old one without history (format 1): then
         no earlier changes are known. Otherwise (0, None)."""
@@ -131,7 +131,7 @@ class Store:
         # convert the new pairs to a dict first, because ``update`` is faster with a dict
         table.entries.update(dict(zip(run.keys, entries, strict=True)))
         table.order.add_many(run.keys)
-        table.kinds.update(map(type, run.values))
+        table.note(run.values)
         self.grow(table, run_bytes(run.keys, run.values))
         if table.frame is not None:
             table.frame.changes.add_new(run.keys, entries)
@@ -213,7 +213,6 @@ class Store:
         old = entries.get(key)
         if old is None:
             table.order.add(key)
-            new: Entry
             if expires_at is None:
                 new = Entry(value, revision, meta)
             else:
@@ -226,7 +225,8 @@ class Store:
             # memory, and is three to five times as fast (bench/HISTORY.md).
             del entries[key]
         entries[key] = new
-        table.kinds.add(type(value))
+        if type(value) not in table.kinds or (type(value) is Json and len(value.text) > table.longest):
+            table.note((value,))
         size = pair_bytes(key, value) if live is None else pair_bytes(key, value) - pair_bytes(key, live.value)
         table.bytes += size
         self.pair_bytes += size

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Hashable, Iterator, Mapping
-from typing import TYPE_CHECKING, Final
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final
 
+from kvql.values import Json
 from kvql_server.engines.base import Order, Page, Write
 from kvql_server.engines.hashtable.entries import Entry, Tombstone, part, visible
 from kvql_server.engines.hashtable.order import KeyOrder
@@ -61,6 +62,7 @@ class Table:
         "indexes",
         "journal",
         "kinds",
+        "longest",
         "name",
         "older",
         "order",
@@ -106,6 +108,15 @@ class Table:
         """The columns that were made of the pairs, if any."""
         self.kinds: set[type] = set()
         """The Python types of all values that were ever in the table."""
+        self.longest = 0
+        """The number of characters in the longest JSON value that was ever in the table."""
+
+    def note(self, values: Sequence[Any]) -> None:
+        """Update ``kinds`` and ``longest`` for new values."""
+        kinds = set(map(type, values))
+        self.kinds |= kinds
+        if Json in kinds:
+            self.longest = max(self.longest, *[len(value.text) for value in values if type(value) is Json])
 
     @property
     def live(self) -> int:
