@@ -17,6 +17,7 @@ from kvql_server import local
 from kvql_server.engines.hashtable import column, decoding, frame, row_index
 from kvql_server.engines.hashtable.frames import Frames
 from kvql_server.query import columnar, masks, totals
+from kvql_server.request import scheduling
 
 import kvql
 
@@ -28,6 +29,8 @@ SMALL: dict[Any, dict[str, Any]] = {
     masks: {"BLOCK_ROWS": 50, "_MANY_VALUES": 5, "_COMPARED_MAX": 2, "PAGE": 7},
     totals: {"_SMALL": 2_000},
     columnar: {"_MOST": 1, "_FEW_READ": 0, "ROWS_AT_ONCE": 11, "_KEYS_AT_ONCE": 13},
+    # the speed of the machine must not decide where pages are cut, and so which of two errors an aggregate finds first
+    scheduling: {"PIECE_S": 1e9},
 }
 
 
@@ -140,7 +143,7 @@ class Statements:
 
 def answer(connection: Any, text: str) -> tuple[Any, ...]:
     """Return all that a user sees of a statement. If several rows cause an error, any of them may be reported, because
-    the size of a page depends on the time that the last one took."""
+    columns cut other pages."""
     try:
         cursor = connection.execute(text)
         rows = repr(cursor.fetchall() if cursor.description else cursor.rowcount)
