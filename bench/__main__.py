@@ -59,10 +59,10 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
     "snapshots": (together.snapshots, "over TLS; below 1: how many times longer it takes meanwhile."),
     "count": (queries.count, "over TLS with authorisation; sqlite3 in process, from a file; redis plain TCP."),
     "queries": (
-        columns.measure,
+        lambda: columns.measure() + indexes.measure() + queries.count_in_process(),
         "CPU time of the asking thread; on a server: time until the answer, over TLS. DuckDB has one thread.",
     ),
-    "indexes": (indexes.measure, "CPU time, all in one process; sqlite3 has indexes on the same fields."),
+    "indexes": (indexes.measure, "CPU time, all in one process; SQLite has indexes on the same fields."),
     "prefix": (queries.prefix, "SELECT … WHERE key LIKE over TLS; ratio: how much longer it takes among a million."),
     "where": (queries.where, "ratio of the first: time for a fifth of the terms, so 0.2 is linear."),
     "stream": (queries.stream, "peak of resident memory while all rows are read over TLS."),

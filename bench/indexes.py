@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-import sqlite3
 import tempfile
 import time
 from collections.abc import Callable
@@ -11,11 +10,10 @@ from pathlib import Path
 from typing import Any
 
 import kvql
-from bench.columns import document
+from bench.columns import DOCUMENTS, document
 from bench.measure import Figure, compare
 from kvql.values import Json
 
-DOCUMENTS = 200_000
 ASKED = 5_000
 ROUNDS = 5
 FIELDS = ("email", "total")
@@ -30,11 +28,14 @@ def _cpu_us(work: Callable[[], object], count: int) -> float:
 
 def measure() -> list[Figure]:
     """Compare look-ups with GET and with SQLite, which has indexes on the same fields. All run in this process."""
+    import apsw
+
     choices = random.Random(1)
     pairs = [(f"order{number:07d}", document(number, choices)) for number in range(DOCUMENTS)]
     values = [(key, Json.parse(text)) for key, text in pairs]
     with tempfile.TemporaryDirectory() as name, kvql.connect(Path(name) / "store", autocommit=True) as connection:
-        database = sqlite3.connect(Path(name) / "peer.db")
+        database = apsw.Connection(str(Path(name) / "peer.db"))
+        database.execute("PRAGMA cache_size = -2000000")
         database.execute("CREATE TABLE orders(key TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID")
 
         def load(namespace: str) -> float:
@@ -51,7 +52,7 @@ def measure() -> list[Figure]:
             unique = "UNIQUE" if field == "email" else ""
             connection.execute(f"CREATE {unique} INDEX ON orders ({field})")
             database.execute(f"CREATE {unique} INDEX by_{field} ON orders (json_extract(value, '$.{field}'))")
-        loads = {"without indexes": load("plain"), "kvql": load("orders"), "sqlite3": _cpu_us(load_peer, DOCUMENTS)}
+        loads = {"without indexes": load("plain"), "kvql": load("orders"), "sqlite": _cpu_us(load_peer, DOCUMENTS)}
 
         def ask(where: Any, statement: str, asked: list[str]) -> float:
             def run() -> None:
@@ -68,12 +69,12 @@ def measure() -> list[Figure]:
             found.append({
                 "kvql": ask(connection, "SELECT * FROM orders WHERE email = ?", emails),
                 "GET": ask(connection, "GET ?", [f"order{number:07d}" for number in numbers]),
-                "sqlite3": ask(database, "SELECT * FROM orders WHERE json_extract(value, '$.email') = ?", emails),
+                "sqlite": ask(database, "SELECT * FROM orders WHERE json_extract(value, '$.email') = ?", emails),
             })  # fmt: skip
             best = "SELECT key FROM orders ORDER BY {} DESC LIMIT ?"
             top.append({
                 "kvql": ask(connection, best.format("total"), [10] * 500),  # type: ignore[list-item]  # LIMIT takes numbers
-                "sqlite3": ask(database, best.format("json_extract(value, '$.total')"), [10] * 500),  # type: ignore[list-item]  # as above
+                "sqlite": ask(database, best.format("json_extract(value, '$.total')"), [10] * 500),  # type: ignore[list-item]  # as above
             })  # fmt: skip
         database.close()
     return [

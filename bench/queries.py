@@ -23,6 +23,7 @@ PAIRS = 1_000_000
 UPDATES = 200_000
 ROUNDS = 7
 SLOW_ROUNDS = 3
+_OURS = "SELECT count(*) WHERE value > ?"
 _THEIRS = "SELECT count(*) FROM kv WHERE v > ?"
 
 
@@ -76,7 +77,7 @@ def count() -> list[Figure]:
         client = redis.client()
 
         def ours(n: int) -> None:
-            ((found,),) = connection.execute("SELECT count(*) WHERE value > ?", [half - 1 - n]).fetchall()
+            ((found,),) = connection.execute(_OURS, [half - 1 - n]).fetchall()
             assert abs(found - half) <= n + UPDATES
 
         def theirs(n: int) -> None:
@@ -101,6 +102,34 @@ def count() -> list[Figure]:
         with database:
             database.executemany("UPDATE kv SET v = ? WHERE k = ?", ((i, f"key{i:07d}") for i in changed))
         out.append(measure(f"{title}, after {UPDATES:,} random updates"))
+        database.close()
+    return out
+
+
+def count_in_process() -> list[Figure]:
+    """Measure the CPU time of the same count in this process, against the newest SQLite."""
+    import apsw
+
+    def time_ms(database: Any, question: str, limit: int) -> float:
+        before = time.thread_time()
+        database.execute(question, [limit]).fetchall()
+        return (time.thread_time() - before) * 1000
+
+    out = []
+    changed = random.Random(2).choices(range(PAIRS), k=UPDATES)
+    with tempfile.TemporaryDirectory() as name, kvql.connect(Path(name) / "store", autocommit=True) as connection:
+        database = apsw.Connection(str(Path(name) / "peer.db"))
+        database.execute("PRAGMA cache_size = -2000000; CREATE TABLE kv(k TEXT PRIMARY KEY, v) WITHOUT ROWID")
+        for title, numbers in {"": shuffled(PAIRS), f", after {UPDATES:,} updates": changed}.items():
+            pairs = [(f"key{i:07d}", i) for i in numbers]
+            connection.executemany("UPSERT ? ?", pairs)
+            with database:
+                database.executemany("INSERT OR REPLACE INTO kv VALUES(?, ?)", pairs)
+            rounds = [
+                {"kvql": time_ms(connection, _OURS, limit), "sqlite": time_ms(database, _THEIRS, limit)}
+                for limit in range(PAIRS // 2, PAIRS // 2 + ROUNDS)
+            ]
+            out.append(compare(f"count over {PAIRS:,} integers{title}", "ms", rounds, more_is_better=False))
         database.close()
     return out
 
