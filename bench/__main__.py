@@ -60,7 +60,8 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
     "count": (queries.count, "over TLS with authorisation; sqlite3 in process, from a file; redis plain TCP."),
     "queries": (
         lambda: columns.measure() + indexes.measure() + queries.count_in_process(),
-        "CPU time of the asking thread; on a server: time until the answer, over TLS. DuckDB has one thread.",
+        "CPU time of the asking thread, for indexes and integers of the whole process; on a server: time until the "
+        "answer, over TLS. DuckDB has one thread.",
     ),
     "indexes": (indexes.measure, "CPU time, all in one process; SQLite has indexes on the same fields."),
     "prefix": (queries.prefix, "SELECT … WHERE key LIKE over TLS; ratio: how much longer it takes among a million."),

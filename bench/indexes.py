@@ -4,26 +4,18 @@ from __future__ import annotations
 
 import random
 import tempfile
-import time
-from collections.abc import Callable
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 import kvql
 from bench.columns import DOCUMENTS, document
-from bench.measure import Figure, compare
+from bench.measure import Figure, compare, cpu_us
 from kvql.values import Json
 
 ASKED = 5_000
 ROUNDS = 5
 FIELDS = ("email", "total")
-
-
-def _cpu_us(work: Callable[[], object], count: int) -> float:
-    """Return the CPU time of one of ``count`` operations, in microseconds."""
-    before = time.process_time()
-    work()
-    return (time.process_time() - before) * 1e6 / count
 
 
 def measure() -> list[Figure]:
@@ -40,7 +32,7 @@ def measure() -> list[Figure]:
 
         def load(namespace: str) -> float:
             connection.execute(f"USE {namespace}")
-            return _cpu_us(lambda: connection.executemany("PUT ? ?", values), DOCUMENTS)
+            return cpu_us(lambda: connection.executemany("PUT ? ?", values), DOCUMENTS)
 
         def load_peer() -> None:
             with database:
@@ -52,14 +44,14 @@ def measure() -> list[Figure]:
             unique = "UNIQUE" if field == "email" else ""
             connection.execute(f"CREATE {unique} INDEX ON orders ({field})")
             database.execute(f"CREATE {unique} INDEX by_{field} ON orders (json_extract(value, '$.{field}'))")
-        loads = {"without indexes": load("plain"), "kvql": load("orders"), "sqlite": _cpu_us(load_peer, DOCUMENTS)}
+        loads = {"without indexes": load("plain"), "kvql": load("orders"), "sqlite": cpu_us(load_peer, DOCUMENTS)}
 
-        def ask(where: Any, statement: str, asked: list[str]) -> float:
+        def ask(where: Any, statement: str, asked: Sequence[str | int]) -> float:
             def run() -> None:
                 for one in asked:
                     where.execute(statement, [one]).fetchall()
 
-            return _cpu_us(run, len(asked))
+            return cpu_us(run, len(asked))
 
         found: list[dict[str, float]] = []
         top: list[dict[str, float]] = []
@@ -73,8 +65,8 @@ def measure() -> list[Figure]:
             })  # fmt: skip
             best = "SELECT key FROM orders ORDER BY {} DESC LIMIT ?"
             top.append({
-                "kvql": ask(connection, best.format("total"), [10] * 500),  # type: ignore[list-item]  # LIMIT takes numbers
-                "sqlite": ask(database, best.format("json_extract(value, '$.total')"), [10] * 500),  # type: ignore[list-item]  # as above
+                "kvql": ask(connection, best.format("total"), [10] * 500),
+                "sqlite": ask(database, best.format("json_extract(value, '$.total')"), [10] * 500),
             })  # fmt: skip
         database.close()
     return [

@@ -31,6 +31,13 @@ def seconds(work: Callable[P, object], *args: P.args, **kwargs: P.kwargs) -> flo
     return time.perf_counter() - start
 
 
+def cpu_us(work: Callable[[], object], count: int = 1) -> float:
+    """Return the CPU time of one of ``count`` operations, in microseconds."""
+    before = time.process_time()
+    work()
+    return (time.process_time() - before) * 1e6 / count
+
+
 def compare(name: str, unit: str, rounds: list[dict[str, float]], *, more_is_better: bool) -> Figure:
     """Compare KVQL with other databases. Each round contains one measured value for each database."""
     ours = [r["kvql"] for r in rounds]

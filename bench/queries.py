@@ -1,4 +1,7 @@
-"""ROW=count, prefix, where, stream: measure queries by value and by prefix, with long conditions, and of all pairs."""
+"""ROW=count, prefix, where, stream: measure queries by value and by prefix, with long conditions, and of all pairs.
+
+ROW=queries also uses :func:`count_in_process`.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from typing import Any
 
 import kvql
 from bench import peers
-from bench.measure import Figure, compare, seconds
+from bench.measure import Figure, compare, cpu_us, seconds
 from tests.servers import Server
 
 PAIRS = 1_000_000
@@ -111,9 +114,7 @@ def count_in_process() -> list[Figure]:
     import apsw
 
     def time_ms(database: Any, question: str, limit: int) -> float:
-        before = time.thread_time()
-        database.execute(question, [limit]).fetchall()
-        return (time.thread_time() - before) * 1000
+        return cpu_us(lambda: database.execute(question, [limit]).fetchall()) / 1000
 
     out = []
     changed = random.Random(2).choices(range(PAIRS), k=UPDATES)

@@ -24,7 +24,6 @@ Pattern: TypeAlias = list[bytes]
 the text."""
 _END: Final = b"\xff"
 _NONE: Final = np.empty(0, np.int64)
-_UNMOVED: Final = np.zeros(1, np.int64)
 _SPARSE: Final = 64
 """If a piece may begin at more than one of so many bytes, it is faster to compare all bytes than to pick these."""
 _COPIED: Final = 2
@@ -94,8 +93,10 @@ def search(column: Texts, pattern: Pattern) -> Iterator[Array]:
 def _first_places(text: Array, starts: Array, ends: Array, piece: bytes) -> Generator[Array, None, Array]:
     """Return the first place of a piece after each start. If the piece is not between a start and its end, return a
     place from which it would reach beyond this end."""
-    width, moved = max(1, int((ends - starts).max())), _UNMOVED
+    width = max(1, int((ends - starts).max()))
+    moved: Array | int = 0
     if width * len(starts) * _COPIED <= len(text) and not piece.endswith(_END):
+        # search a copy that has only ``width`` bytes from each start; ``moved`` is how far each part has moved
         copied = np.minimum(starts, len(text) - width)
         text = np.ndarray(len(text) - width + 1, f"V{width}", text, strides=(1,))[copied].view(np.uint8)
         moved = np.arange(0, len(text), width) - copied

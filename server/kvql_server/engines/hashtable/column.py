@@ -391,7 +391,8 @@ class Texts(Hashes):
 
 Column: TypeAlias = Numbers | Codes | Hashes
 PAGE_BYTES_MAX: Final = 524_288
-"""The maximum length of the texts of a page in ``Texts``. Each step of a search in them takes up to a millisecond."""
+"""The maximum length of the texts of a page in ``Texts``. Each step of a search in them takes up to a millisecond.
+If the texts that are added at a time need more than half a page, they are too long for a column."""
 _SEARCHED: Final = 16_384
 """The maximum number of texts in a page. Each page costs a search some forty calls of numpy."""
 _SWEPT: Final = 8

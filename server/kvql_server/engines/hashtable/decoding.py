@@ -34,8 +34,8 @@ def decoded(
 ) -> list[Sequence[Any]]:
     """Return a list of the fields' values for each path. If the values of the pairs are long, these are only the fields
     of the first ones. ``columns`` has the columns that get the values. If all numbers are stored as integers, the list
-    for such a column may have the texts of the numbers, as ``msgspec.Raw``. If no JSON value has more
-    characters than ``longest``, they need not be measured, which saves up to a tenth of the time."""
+    for such a column may have the texts of the numbers, as ``msgspec.Raw``. ``longest`` is the length of the longest
+    JSON value. If it is small, the values are not measured, which saves up to a tenth of the time."""
     members: dict[str, Kind] = {}
     for path in paths:
         if path:
