@@ -9,7 +9,7 @@ import pytest
 
 from tests.portions import todays
 
-RUNS = [("with_columns", "hidden_pairs"), ("with_columns", "privileges"), ("with_indexes", "hidden_pairs")]
+RUNS = [(plugin, tests) for plugin in ("with_columns", "with_indexes") for tests in ("hidden_pairs", "privileges")]
 """A plugin of pytest in ``tests/server``, and the tests that run with it."""
 
 
