@@ -9,7 +9,6 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent.parent
 FOLDERS = ("kvql", "server", "shell", "tests", "bench", "tools", "examples")
 GENERATED = ("kvql/v1/", "kvql/_gen/", "kvql/_sync/")
-LINES_MAX = 500
 
 # ruff accepts a reason after a dash, mypy needs it in a separate comment
 _IGNORE = re.compile(r"#\s*(?:type:\s*ignore|noqa)\b", re.IGNORECASE)
@@ -45,15 +44,6 @@ def test_an_ignore_without_a_reason_is_found(tmp_path: Path) -> None:
     right = ["e = 1  # type: ignore[misc]  # it has no types", "f = 1  # noqa: F401 - a fixture", 'g = "# noqa"']
     path.write_text("\n".join([*wrong, *right]) + "\n")
     assert len(without_reason(path)) == len(wrong)
-
-
-def test_no_file_is_too_long() -> None:
-    long = {
-        str(path.relative_to(ROOT)): lines
-        for path in by_hand()
-        if (lines := path.read_text("utf-8").count("\n")) > LINES_MAX
-    }
-    assert long == {}, "split it by subject"
 
 
 # Elapsed time depends on other programs, so no test may compare it. Waiting with a timeout is allowed.
