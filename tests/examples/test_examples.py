@@ -36,7 +36,7 @@ def load(server: Server, path: Path) -> str:
     return text
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_both_examples_survive_a_kill(server: Server, tmp_path: Path) -> None:
     unicode, manifest = example("make_unicode"), example("make_manifest")
     folder = manifest.library_folder("pygments")
