@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from kvql.values import INTEGER_MAX, INTEGER_MIN, display
+from kvql.values import INTEGER_MAX, INTEGER_MIN, Json, display
 
 _INTEGER_LENGTH_MAX: Final = len(str(INTEGER_MIN))
 
@@ -38,3 +38,10 @@ def bytes_of(value: Any) -> bytes:
     if kind is int:
         return b"%d" % value
     return value if kind is bytes else display(value).encode()
+
+
+def bytes_of_field(field: Any) -> bytes:
+    """Return the bytes that a Redis client gets for a member of a JSON object."""
+    if type(field) is str:
+        return field.encode()
+    return b"%d" % field if type(field) is int else Json.dump([field]).text[1:-1].encode()

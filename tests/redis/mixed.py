@@ -25,7 +25,7 @@ from tests.servers import ADMIN, PASSWORDS, Server, wait_until
 
 STRINGS: Final = ("s1", "s2", "s3", "s4")
 HASHES: Final = ("h1", "h2", "h3")
-"""Keys of hashes. Commands for strings are not used on them, because KVQL's GET returns a hash as JSON."""
+"""Keys of hashes. ``test_refusals`` uses the commands for strings on a hash."""
 VALUES: Final = (
     b"", b"x", b"two words", "ä🍎".encode(), b"0", b"7", b"-3", b"007", b"+1", b"-0", b"1.5", b"1e3", b"true", b"null",
     b'{"a": 1}', b"[]", b"9223372036854775807", b"9223372036854775808", b"a\r\nb", b"\xff\x00",

@@ -83,3 +83,10 @@ async def test_a_field_must_be_text(door: Door) -> None:
     wire = await door.log_in()
     assert "must be UTF-8 text" in await wire("HSET", "h", "a", b"\xff")
     assert await wire("EXISTS h") == 0
+
+
+async def test_hdel_keeps_an_empty_document(door: Door) -> None:
+    wire = await door.log_in()
+    await wire("KVQL", "UPSERT empty {}")
+    assert await wire("HDEL empty a") == 0
+    assert await wire("GET empty") == b"{}"

@@ -17,7 +17,8 @@ from kvql_server.redis.glob import LENGTH_MAX, TOGETHER, matcher
 from kvql_server.redis.pairs import Pairs
 from kvql_server.redis.replies import OK, Refusal
 from kvql_server.redis.strings import SYNTAX, decimal_sum, sum_of
-from kvql_server.redis.values import integer_of, is_hash, key_of, value_of
+from kvql_server.redis.values import WRONG_TYPE, integer_of, is_hash, key_of, value_of
+from kvql_server.redis_texts import bytes_of_field
 from kvql_server.statements.keys import AT_ONCE_MAX
 
 T = TypeVar("T")
@@ -27,13 +28,6 @@ Fields = dict[str, Any]
 
 
 # ── fields ────────────────────────────────────────────────────────────────────────────────────────────────────────────
-
-
-def _bytes_of(field: Any) -> bytes:
-    """Return the bytes that a Redis client gets for the value of a field."""
-    if type(field) is str:
-        return field.encode()
-    return b"%d" % field if type(field) is int else Json.dump([field]).text[1:-1].encode()
 
 
 def _text_of(data: bytes) -> Any:
@@ -64,7 +58,7 @@ def _json_of(entry: Entry | None) -> Json | None:
         return None
     value = entry.value
     if type(value) is not Json or not is_hash(value):
-        raise Refusal("WRONGTYPE Operation against a key holding the wrong kind of value")
+        raise Refusal(WRONG_TYPE)
     return value
 
 
@@ -91,7 +85,7 @@ async def _change(pairs: Pairs, key: bytes, function: Callable[[Fields], T], cou
     if new is not None:
         if value is None or new.text != value.text:
             await pairs.replace(name, entry, new)
-    elif entry is not None:
+    elif value is not None and value.text != "{}":  # a KVQL client has stored it empty, so no field was deleted
         await pairs.delete((name,))
     return result
 
@@ -112,7 +106,7 @@ async def hget(pairs: Pairs, key: bytes, field: bytes) -> bytes | None:
 async def hmget(pairs: Pairs, key: bytes, *wanted: bytes) -> list[bytes | None]:
     def shown(fields: Mapping[str, Any]) -> list[bytes | None]:
         names = [_name_of(name) for name in wanted]
-        values = {name: _bytes_of(fields[name]) for name in fields.keys() & names}  # encode each only once
+        values = {name: bytes_of_field(fields[name]) for name in fields.keys() & names}  # encode each only once
         return [values.get(name) for name in names]
 
     found = await _read(pairs, key, shown, len(wanted))
@@ -127,7 +121,7 @@ async def hgetall(pairs: Pairs, key: bytes) -> dict[bytes, bytes]:
 
 
 def _shown(fields: Mapping[str, Any]) -> dict[bytes, bytes]:
-    return {name.encode(): _bytes_of(value) for name, value in fields.items()}
+    return {name.encode(): bytes_of_field(value) for name, value in fields.items()}
 
 
 async def hkeys(pairs: Pairs, key: bytes) -> list[bytes]:
@@ -207,7 +201,7 @@ async def hincrby(pairs: Pairs, key: bytes, field: bytes, number: bytes) -> int:
     name, more = _name_of(field), integer_of(number)
 
     def add(fields: Fields) -> int:
-        old = integer_of(_bytes_of(fields.get(name, 0)), "ERR hash value is not an integer")
+        old = integer_of(bytes_of_field(fields.get(name, 0)), "ERR hash value is not an integer")
         fields[name] = total = sum_of(old, more)
         return total
 
@@ -218,7 +212,7 @@ async def hincrbyfloat(pairs: Pairs, key: bytes, field: bytes, number: bytes) ->
     name = _name_of(field)
 
     def add(fields: Fields) -> bytes:
-        total = decimal_sum(_bytes_of(fields.get(name, 0)), number, "ERR hash value is not a float")
+        total = decimal_sum(bytes_of_field(fields.get(name, 0)), number, "ERR hash value is not a float")
         fields[name] = value_of(total)
         return total
 

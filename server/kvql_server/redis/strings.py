@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from decimal import Decimal, InvalidOperation
 from typing import Any, Final
 
@@ -11,22 +12,30 @@ from kvql_server.engines.base import Entry
 from kvql_server.redis.pairs import DEFAULT, Pairs
 from kvql_server.redis.replies import OK, Refusal
 from kvql_server.redis.times import UNITS, expires_at
-from kvql_server.redis.values import bytes_of, integer_of, key_of, value_of
+from kvql_server.redis.values import WRONG_TYPE, bytes_of, integer_of, is_hash, key_of, value_of
 from kvql_server.statements.keys import AT_ONCE_MAX
 
 SYNTAX: Final = "ERR syntax error"
 _NOT_FLOAT: Final = "ERR value is not a valid float"
 _DIGITS_MAX: Final = 5_000
+_FLOAT: Final = re.compile(rb"[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]+)?")
+"""The numbers that Redis and ``Decimal`` both accept. ``Decimal`` also accepts spaces, underscores and other digits."""
 
 
-def _shown(entry: Entry | None) -> bytes | None:
-    return None if entry is None else bytes_of(entry.value)
+def _string(entry: Entry | None) -> bytes | None:
+    """Return the bytes of a string, or None if the key does not exist. Raise Refusal for a hash."""
+    if entry is None:
+        return None
+    if is_hash(entry.value):
+        raise Refusal(WRONG_TYPE)
+    return bytes_of(entry.value)
 
 
 # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
 async def get(pairs: Pairs, key: bytes) -> bytes | None:
+    """Carry out GET. Unlike all other commands for strings, it accepts a hash, so that clients can read documents."""
     entry = await pairs.get(key_of(key))
     return None if entry is None else bytes_of(entry.value)
 
@@ -34,19 +43,20 @@ async def get(pairs: Pairs, key: bytes) -> bytes | None:
 async def mget(pairs: Pairs, *keys: bytes) -> list[bytes | None]:
     names, out = await pairs.names(keys), list[bytes | None]()
     for at in range(0, len(names), AT_ONCE_MAX):
-        values = [_shown(entry) for entry in await pairs.get_many(names[at : at + AT_ONCE_MAX])]
+        entries = await pairs.get_many(names[at : at + AT_ONCE_MAX])
+        values = [None if entry is None or is_hash(entry.value) else bytes_of(entry.value) for entry in entries]
         pairs.call.work.take(sum([len(value) for value in values if value is not None]))
         out += values
     return out
 
 
 async def strlen(pairs: Pairs, key: bytes) -> int:
-    return len(await get(pairs, key) or b"")
+    return len(_string(await pairs.get(key_of(key))) or b"")
 
 
 async def getrange(pairs: Pairs, key: bytes, first: bytes, last: bytes) -> bytes:
     start, end = integer_of(first), integer_of(last)
-    value = await get(pairs, key) or b""
+    value = _string(await pairs.get(key_of(key))) or b""
     if end < start < 0:
         return b""
     # as in Redis, an end before the first byte counts as the first byte
@@ -75,6 +85,7 @@ async def set_(pairs: Pairs, key: bytes, value: bytes, *options: bytes) -> Any:
         raise Refusal(SYNTAX)
     name = key_of(key)
     old = await pairs.get(name) if flags or keeps else None
+    before = _string(old) if b"GET" in flags else None
     refused = (b"NX" in flags and old is not None) or (b"XX" in flags and old is None)
     if not refused:
         if keeps:
@@ -82,7 +93,7 @@ async def set_(pairs: Pairs, key: bytes, value: bytes, *options: bytes) -> Any:
         else:
             await pairs.put({name: value_of(value)}, at)
     if b"GET" in flags:
-        return _shown(old)
+        return before
     return None if refused else OK
 
 
@@ -105,7 +116,7 @@ async def getset(pairs: Pairs, key: bytes, value: bytes) -> Any:
 
 
 async def getdel(pairs: Pairs, key: bytes) -> bytes | None:
-    value = await get(pairs, key)
+    value = _string(await pairs.get(key_of(key)))
     if value is not None:
         await pairs.delete((key_of(key),))
     return value
@@ -114,16 +125,15 @@ async def getdel(pairs: Pairs, key: bytes) -> bytes | None:
 async def getex(pairs: Pairs, key: bytes, *options: bytes) -> bytes | None:
     """Carry out GETEX: return a value, and change or remove its time of expiry."""
     name, words = key_of(key), [option.upper() for option in options]
-    entry = await pairs.get(name)
-    if words == [b"PERSIST"]:
-        at = None
-    elif len(words) == 2 and words[0] in UNITS:
-        at = expires_at(pairs, words[0], options[1], "getex")
-    elif words:
+    is_timed = len(words) == 2 and words[0] in UNITS
+    if not is_timed and words not in ([], [b"PERSIST"]):
         raise Refusal(SYNTAX)
+    entry = await pairs.get(name)
+    value = _string(entry)
+    at = expires_at(pairs, words[0], options[1], "getex") if is_timed else None
     if entry is not None and words:
         await pairs.put({name: entry.value}, at)
-    return _shown(entry)
+    return value
 
 
 async def _given(pairs: Pairs, arguments: tuple[bytes, ...], command: str) -> dict[str, Any]:
@@ -153,7 +163,7 @@ async def msetnx(pairs: Pairs, *arguments: bytes) -> int:
 async def append(pairs: Pairs, key: bytes, more: bytes) -> int:
     name = key_of(key)
     entry = await pairs.get(name)
-    value = (_shown(entry) or b"") + more
+    value = (_string(entry) or b"") + more
     await pairs.replace(name, entry, value_of(value))
     return len(value)
 
@@ -162,12 +172,12 @@ async def setrange(pairs: Pairs, key: bytes, offset: bytes, part: bytes) -> int:
     name, start = key_of(key), integer_of(offset)
     if start < 0:
         raise Refusal("ERR offset is out of range")
-    if start + len(part) > VALUE_BYTES_MAX:  # check this before the gap is filled with zeros
-        raise Refusal(f"ERR string exceeds maximum allowed size ({VALUE_BYTES_MAX:,} bytes)")
     entry = await pairs.get(name)
-    value = _shown(entry) or b""
+    value = _string(entry) or b""
     if not part:
         return len(value)
+    if start + len(part) > VALUE_BYTES_MAX:  # check this before the gap is filled with zeros
+        raise Refusal(f"ERR string exceeds maximum allowed size ({VALUE_BYTES_MAX:,} bytes)")
     value = value[:start].ljust(start, b"\0") + part + value[start + len(part) :]
     await pairs.replace(name, entry, value_of(value))
     return len(value)
@@ -189,13 +199,17 @@ async def incrby(pairs: Pairs, key: bytes, number: bytes) -> int:
 
 
 async def decrby(pairs: Pairs, key: bytes, number: bytes) -> int:
-    return await _add(pairs, key, -integer_of(number))
+    less = integer_of(number)
+    if less == INTEGER_MIN:
+        raise Refusal("ERR decrement would overflow")
+    return await _add(pairs, key, -less)
 
 
 async def _add(pairs: Pairs, key: bytes, number: int) -> int:
     name = key_of(key)
     entry = await pairs.get(name)
-    total = sum_of(0 if entry is None else integer_of(bytes_of(entry.value)), number)
+    old = _string(entry)
+    total = sum_of(0 if old is None else integer_of(old), number)
     await pairs.replace(name, entry, total)
     return total
 
@@ -210,7 +224,8 @@ def sum_of(old: int, number: int) -> int:
 async def incrbyfloat(pairs: Pairs, key: bytes, number: bytes) -> bytes:
     name = key_of(key)
     entry = await pairs.get(name)
-    total = decimal_sum(b"0" if entry is None else bytes_of(entry.value), number)
+    old = _string(entry)
+    total = decimal_sum(b"0" if old is None else old, number)
     await pairs.replace(name, entry, value_of(total))
     return total
 
@@ -222,13 +237,14 @@ def decimal_sum(old: bytes, number: bytes, message: str = _NOT_FLOAT) -> bytes:
         total = format(check_decimal(EXACT.add(_decimal_of(old, message), term)), "f")
     except Error:
         raise Refusal(message) from None
-    return (total.rstrip("0").rstrip(".") if "." in total else total).encode()
+    total = total.rstrip("0").rstrip(".") if "." in total else total
+    return b"0" if total == "-0" else total.encode()
 
 
 def _decimal_of(text: bytes, message: str) -> Decimal:
     try:
-        if len(text) <= _DIGITS_MAX:
+        if len(text) <= _DIGITS_MAX and _FLOAT.fullmatch(text):
             return check_decimal(Decimal(text.decode()))
-    except (InvalidOperation, UnicodeDecodeError, Error):
+    except (InvalidOperation, Error):
         pass
     raise Refusal(message)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from kvql.values import INTEGER_MAX, INTEGER_MIN
 from kvql_server.redis.pairs import Pairs
 from kvql_server.redis.replies import Refusal
 from kvql_server.redis.values import integer_of, key_of
@@ -18,29 +19,30 @@ _NO_TTL: Final = -1
 _NO_KEY: Final = -2
 
 
-def expires_at(pairs: Pairs, option: bytes, number: bytes, command: str) -> int:
-    """Return the time of expiry, in microseconds since 1970. Raises Refusal unless the number is positive."""
+def expires_at(pairs: Pairs, option: bytes, number: bytes, command: str, least: int = 1) -> int:
+    """Return the time of expiry, in microseconds since 1970. Raise Refusal if the number is below ``least``, or if the
+    time overflows in Redis, which keeps it in 64 bits as milliseconds."""
     unit, since_1970 = UNITS[option]
-    count = integer_of(number)
-    if count <= 0:
+    count, start = integer_of(number), 0 if since_1970 else pairs.now
+    if count < least or not INTEGER_MIN <= count * unit // _MILLISECOND <= INTEGER_MAX - start // _MILLISECOND:
         raise Refusal(f"ERR invalid expire time in '{command}' command")
-    return count * unit + (0 if since_1970 else pairs.now)
+    return start + count * unit
 
 
 async def expire(pairs: Pairs, key: bytes, seconds: bytes, *options: bytes) -> int:
-    return await _expire(pairs, key, pairs.now + integer_of(seconds) * _SECOND, options)
+    return await _expire(pairs, key, expires_at(pairs, b"EX", seconds, "expire", INTEGER_MIN), options)
 
 
 async def pexpire(pairs: Pairs, key: bytes, milliseconds: bytes, *options: bytes) -> int:
-    return await _expire(pairs, key, pairs.now + integer_of(milliseconds) * _MILLISECOND, options)
+    return await _expire(pairs, key, expires_at(pairs, b"PX", milliseconds, "pexpire", INTEGER_MIN), options)
 
 
 async def expireat(pairs: Pairs, key: bytes, seconds: bytes, *options: bytes) -> int:
-    return await _expire(pairs, key, integer_of(seconds) * _SECOND, options)
+    return await _expire(pairs, key, expires_at(pairs, b"EXAT", seconds, "expireat", INTEGER_MIN), options)
 
 
 async def pexpireat(pairs: Pairs, key: bytes, milliseconds: bytes, *options: bytes) -> int:
-    return await _expire(pairs, key, integer_of(milliseconds) * _MILLISECOND, options)
+    return await _expire(pairs, key, expires_at(pairs, b"PXAT", milliseconds, "pexpireat", INTEGER_MIN), options)
 
 
 async def _expire(pairs: Pairs, key: bytes, at: int, options: tuple[bytes, ...]) -> int:

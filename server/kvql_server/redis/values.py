@@ -12,6 +12,7 @@ from kvql_server.redis_texts import bytes_of as bytes_of
 from kvql_server.redis_texts import value_of as value_of
 
 NOT_INTEGER: Final = "ERR value is not an integer or out of range"
+WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"
 
 
 def key_of(data: bytes) -> str:
