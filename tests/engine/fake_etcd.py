@@ -107,6 +107,7 @@ class FakeEtcd:
         answer = pb.TxnResponse(succeeded=succeeded)
         self._check(request.success)
         self.revision += succeeded
+        answer.header.revision = self.revision
         for operation in request.success if succeeded else request.failure:
             response = answer.responses.add()
             match operation.WhichOneof("request"):

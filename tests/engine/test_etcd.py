@@ -18,6 +18,7 @@ from kvql_server.clock import ManualClock, SystemClock
 from kvql_server.engines import base, etcd
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, Transaction
 from kvql_server.engines.etcd import address, advice, cluster, leadership, space
+from kvql_server.engines.etcd import etcd_pb2 as pb
 from kvql_server.engines.etcd import files as files_module
 from kvql_server.engines.etcd.cluster import Cluster, put
 from kvql_server.engines.etcd.files import EtcdFiles
@@ -146,6 +147,30 @@ async def test_nobody_takes_over_while_the_leader_may_still_answer() -> None:
     assert other.is_locked()
     await engine.close()
     assert not other.is_locked()
+
+
+async def test_a_new_leader_does_not_believe_a_member_with_old_data(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A member that was paused passes writes on, but may answer reads from its own, older state."""
+    etcd = FakeEtcd()
+    old = opened(etcd)
+    await write(old, "k", 1)
+    then = files(etcd).as_of_now()._revision
+    await write(old, "k", 2)
+    await old.close()
+    paused = etcd.member()
+
+    def call(method: str, request: Any, timeout_s: float) -> Any:
+        if method != "Range":
+            return etcd.call(method, request)
+        answer = etcd.call(method, pb.RangeRequest(key=request.key, range_end=request.range_end, revision=then))
+        answer.header.revision = then
+        return answer
+
+    monkeypatch.setattr(paused, "call", call)
+    both = EtcdFiles(Cluster([paused, etcd.member()]), b"store/", lease_s=60, quota_bytes=0)
+    new = HashTableEngine.open("etcd://fake/store", files=both, clock=ManualClock())
+    assert await read(new, "k") == 2
+    await new.close()
 
 
 async def test_no_write_is_confirmed_before_etcd_has_it() -> None:
@@ -414,10 +439,10 @@ def test_calls_go_to_the_member_that_leads_etcd() -> None:
         assert members[asked - 1].calls[-1] == "Range"
 
 
-@pytest.mark.parametrize(
-    ("version", "expected"),
-    [("3.4.21", True), ("3.4.23", False), ("3.5.2", True), ("3.5.6", False), ("3.6.0-rc.1", False), ("", False)],
-)
+@pytest.mark.parametrize(("version", "expected"), [
+    ("3.2.32", True), ("3.3.27", True), ("3.4.21", True), ("3.4.23", False), ("3.5.2", True), ("3.5.6", False),
+    ("3.6.0-rc.1", False), ("4.0.0", False), ("", False),
+])  # fmt: skip
 def test_versions_of_etcd_with_faults(version: str, expected: bool) -> None:
     assert advice.has_faults(version) == expected
 

@@ -367,7 +367,8 @@ def _cluster_lines(found: dict[str, Any]) -> Iterator[tuple[str, str]]:
             yield "etcd", f"{member['member']} does not answer: {member['error']}"
             continue
         leads = ", leads etcd" if member["leads"] else ""
-        size = f"{member['bytes_in_use']:,} of {member['quota']:,} bytes"
+        quota = "" if member["quota"] is None else f" of {member['quota']:,}"
+        size = f"{member['bytes_in_use']:,}{quota} bytes"
         yield "etcd", f"{member['member']}, version {member['version']}, {size}{leads}"
 
 

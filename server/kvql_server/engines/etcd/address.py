@@ -33,7 +33,8 @@ class Address:
     prefix: bytes
     """The first bytes of all keys of the store."""
     ca: str | None = None
-    """The file with the certificates that sign those of the members. None: those of the system."""
+    """The file with the certificates that sign those of the members. None: the public authorities that gRPC
+    knows."""
     cert: str | None = None
     key: str | None = None
     user: str = ""
@@ -41,8 +42,8 @@ class Address:
     tls: bool = False
     lease_s: int = _LEASE_S
     """The number of seconds after which another server may take over from one that does not answer."""
-    quota_bytes: int = _QUOTA_BYTES
-    """The size that etcd allows its database, for releases of etcd that do not report it."""
+    quota_bytes: int = 0
+    """The size that etcd allows its database, or 0 if the URL does not state it. See :func:`quota_of`."""
 
     @property
     def name(self) -> str:
@@ -78,10 +79,18 @@ def read(url: str, environment: Mapping[str, str] = os.environ) -> Address:
         password=_password(options, environment),
         tls=bool(options.keys() & {"ca", "cert"}),
         lease_s=_number(options, "lease", _LEASE_S),
-        quota_bytes=_number(options, "quota", _QUOTA_BYTES),
+        quota_bytes=_number(options, "quota", 0),
     )
     _check(address)
     return address
+
+
+def quota_of(reported: int, stated: int) -> int | None:
+    """Return the size that etcd's database may reach, or None if it has no limit. ``reported`` is etcd's own answer: 0
+    before release 3.6, and negative if its quota is turned off. ``stated`` is the quota in the URL, or 0."""
+    if reported > 0:
+        return reported
+    return stated or (None if reported < 0 else _QUOTA_BYTES)
 
 
 def _member(text: str) -> str:
@@ -104,7 +113,9 @@ def _password(options: Mapping[str, str], environment: Mapping[str, str]) -> str
 
 
 def _number(options: Mapping[str, str], name: str, default: int) -> int:
-    text = options.get(name, str(default))
+    text = options.get(name)
+    if text is None:
+        return default
     if not text.isdecimal() or not int(text):
         raise AddressError(f"option {name} must be a number above 0, not {text!r}")
     return int(text)

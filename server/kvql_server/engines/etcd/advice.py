@@ -18,7 +18,7 @@ _log: Final = logging.getLogger(__name__)
 
 _SOUND: Final = {(3, 4): 22, (3, 5): 6}
 """For some releases of etcd, the first version without known faults that lose data
-(https://groups.google.com/g/etcd-dev/c/8S7u6NqW6C4)."""
+(https://groups.google.com/g/etcd-dev/c/8S7u6NqW6C4). Earlier releases have no such version."""
 SEEN: Final = b"seen"
 KEPT_S: Final = 3_600
 """etcd should remove old data after a shorter time than this, in seconds."""
@@ -55,7 +55,7 @@ def has_faults(version: str) -> bool:
     if len(parts) != 3 or not all(part.isdecimal() for part in parts):
         return False
     major, minor, patch = map(int, parts)
-    return patch < _SOUND.get((major, minor), 0)
+    return (major, minor) < min(_SOUND) or patch < _SOUND.get((major, minor), 0)
 
 
 def warn_about_compaction(cluster: Cluster, prefix: bytes) -> None:

@@ -35,6 +35,9 @@ class Cluster:
         self._resting = [0.0] * len(members)
         """For each member, the time until which other members are asked first."""
         self._at = 0
+        self._revision = 0
+        """The newest revision of etcd that an answer has shown."""
+        self._mutex = threading.Lock()
         self._closing = threading.Event()
         self.patience_s = math.inf
         """The time, in seconds, after which all calls fail, even if they would wait longer."""
@@ -49,7 +52,7 @@ class Cluster:
         while True:
             at = self._next()
             try:
-                answer = self._members[at].call(method, request, timeout_s)
+                answer = self._ask(self._members[at], method, request, timeout_s)
             except NoAnswer as e:
                 now = time.monotonic()
                 self._resting[at] = now + _REST_S
@@ -61,6 +64,19 @@ class Cluster:
             else:
                 self._resting[at], self._at = 0.0, at
                 return answer
+
+    def _ask(self, member: Member, method: str, request: Message, timeout_s: float) -> Any:
+        """Call one member, and refuse a read that is older than an earlier answer. A member that was paused may give
+        one (https://github.com/etcd-io/etcd/issues/20418), and a new leader would then miss the end of the log."""
+        known = self._revision
+        answer = member.call(method, request, timeout_s)
+        if method in ("Range", "Txn"):
+            revision = answer.header.revision
+            if method == "Range" and revision < known:
+                raise NoAnswer(f"at revision {revision}, not {known}; if etcd was restored, restart this server")
+            with self._mutex:
+                self._revision = max(self._revision, revision)
+        return answer
 
     def _next(self) -> int:
         """Return the member that answered last, or the next one if it rests. If all rest, the one that began first."""

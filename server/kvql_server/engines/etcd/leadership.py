@@ -132,8 +132,20 @@ class Leadership:
             if not found or found[0].lease != lease.id:
                 self._revoke(lease.id)
                 return False
-        self._lease, self.held_until = lease.id, began + lease.ttl * _SAFE
+        if lease.ttl > self._lease_s and not self._lease:
+            _log.warning(
+                "etcd grants a lease of %d s instead of %d s, because of its election timeout; a takeover takes as long",
+                lease.ttl,
+                self._lease_s,
+            )
+        self._lease = lease.id
+        self._hold(began, lease.ttl)
         return True
+
+    def _hold(self, began: float, granted_s: int) -> None:
+        """Allow answers for the length of the lease. etcd may grant more than was requested, but other servers wait
+        only for the time in ``beat``."""
+        self.held_until = began + min(granted_s, self._lease_s) * _SAFE
 
     def _taken(self) -> str:
         url = find_leader(self._cluster, self._leader).url
@@ -161,7 +173,7 @@ class Leadership:
                 if not self._show_life() or (left_s <= 0 and not self._lead([is_value(self._owner, self._token)], [])):
                     self._lose()
                 elif left_s > 0:
-                    self.held_until = began + left_s * _SAFE
+                    self._hold(began, left_s)
                     self._on_renewed()
                 else:
                     _log.warning("the lease on %s had ended; this server leads again", self._store)

@@ -12,7 +12,7 @@ import grpc
 from google.protobuf.message import Message
 
 from kvql_server.engines.etcd import etcd_pb2 as pb
-from kvql_server.engines.etcd.address import Address
+from kvql_server.engines.etcd.address import Address, quota_of
 from kvql_server.engines.etcd.metrics import read_status
 
 ANSWERS: Final[dict[str, tuple[str, type[Message]]]] = {
@@ -43,6 +43,13 @@ _NO_ANSWER: Final = (
     grpc.StatusCode.UNKNOWN,
     grpc.StatusCode.INTERNAL,
 )
+# The texts below are those of etcd's api/v3rpc/rpctypes/error.go. Their status codes differ between its releases.
+_ASK_AGAIN: Final = ("too many requests", "not supported for learner", "not capable", "not leader")
+"""Errors of a member that cannot carry out the request now. Another member can, or the same one later."""
+_NO_USER: Final = "user name is empty"
+_OLD_TOKEN: Final = ("invalid auth token", "revision of auth store is old", _NO_USER)
+"""Errors after which a new login helps. A JWT token ends with each change of any user or role."""
+_NO_LOGINS: Final = "authentication is not enabled"
 
 
 class NoAnswer(Exception):
@@ -75,7 +82,7 @@ def member_state(place: str, address: Address) -> dict[str, Any]:
         "leads": found.leader == found.header.member_id,
         "bytes": found.db_size,
         "bytes_in_use": found.db_size_in_use,
-        "quota": found.db_size_quota or address.quota_bytes,
+        "quota": quota_of(found.db_size_quota, address.quota_bytes),
     }
 
 
@@ -85,7 +92,8 @@ class EtcdMember:
     def __init__(self, place: str, address: Address) -> None:
         self._place = place
         self._address = address
-        self._token = ""
+        self._token: str | None = None if address.user else ""
+        """None before the first login. It is empty without a user, and while etcd has no authentication."""
         self._login = threading.Lock()
         if address.tls:
             files = (address.ca, address.key, address.cert)
@@ -114,23 +122,26 @@ class EtcdMember:
             try:
                 return read_status(self._place, self._address, timeout_s)
             except OSError as e:
-                raise NoAnswer(f"{denied}, and its metrics cannot be read: {e}") from None
+                raise OSError(errno.EACCES, f"{denied.strerror}, and its metrics cannot be read: {e}") from None
 
     def _call_logged_in(self, method: str, request: Message, timeout_s: float) -> Any:
-        token = self._token
         try:
-            if self._address.user and not token:
-                token = self._log_in(token, timeout_s)
-            return self._call(method, request, timeout_s, token)
+            token = self._log_in(None, timeout_s) if self._token is None else self._token
+            try:
+                return self._call(method, request, timeout_s, token)
+            except grpc.RpcError as e:
+                if not self._needs_login(e, token):
+                    raise
+            return self._call(method, request, timeout_s, self._log_in(token, timeout_s))
         except ValueError as e:  # the channel was closed meanwhile
             raise NoAnswer(f"{self._place}: {e}") from None
         except grpc.RpcError as e:
-            if not (self._address.user and "invalid auth token" in str(e.details())):
-                raise self._error(e) from None
-        try:
-            return self._call(method, request, timeout_s, self._log_in(token, timeout_s))
-        except grpc.RpcError as e:
             raise self._error(e) from None
+
+    def _needs_login(self, error: Any, token: str) -> bool:
+        # without a token, etcd takes the name in the client's certificate for the user, who may have no rights
+        is_unknown = not token and error.code() is grpc.StatusCode.PERMISSION_DENIED
+        return bool(self._address.user) and (is_unknown or _is_among(error, _OLD_TOKEN))
 
     def _call(self, method: str, request: Message, timeout_s: float, token: str) -> Any:
         # etcd answers at once with an error if the member has lost the others
@@ -145,12 +156,17 @@ class EtcdMember:
         finally:
             answers.cancel()
 
-    def _log_in(self, old: str, timeout_s: float) -> str:
+    def _log_in(self, old: str | None, timeout_s: float) -> str:
         """Return a new token, unless another thread has already replaced the ``old`` one."""
         with self._login:
-            if self._token == old:
+            if self._token is None or self._token == old:
                 request = pb.AuthenticateRequest(name=self._address.user, password=self._address.password)
-                self._token = self._methods["Authenticate"](request, timeout=timeout_s).token
+                try:
+                    self._token = str(self._methods["Authenticate"](request, timeout=timeout_s).token)
+                except grpc.RpcError as e:
+                    if not _is_among(e, (_NO_LOGINS,)):
+                        raise
+                    self._token = ""
             return self._token
 
     def _error(self, error: Any) -> Exception:
@@ -159,7 +175,10 @@ class EtcdMember:
             return OSError(errno.ENOSPC, "the database of etcd has reached its quota")
         if "has been compacted" in details:
             return OSError(errno.ENODATA, details)
-        if error.code() in _NO_ANSWER or "too many requests" in details:
+        if _NO_USER in details and not self._address.user:
+            return OSError(errno.EACCES, f"etcd at {self._place} requires a login; add ?user=NAME to the URL")
+        # even a new token is old if users or roles were changed again meanwhile
+        if error.code() in _NO_ANSWER or _is_among(error, _ASK_AGAIN + _OLD_TOKEN):
             return NoAnswer(f"{self._place}: {details}")
         if error.code() is grpc.StatusCode.NOT_FOUND:
             return OSError(errno.ENOENT, f"etcd at {self._place} has not found it: {details}")
@@ -170,3 +189,7 @@ class EtcdMember:
 
     def close(self) -> None:
         self._channel.close()
+
+
+def _is_among(error: Any, texts: tuple[str, ...]) -> bool:
+    return any(text in str(error.details()) for text in texts)

@@ -8,8 +8,11 @@ from __future__ import annotations
 
 import errno
 import logging
+import sys
 from typing import Final
 
+from kvql_server.engines.etcd import etcd_pb2 as pb
+from kvql_server.engines.etcd.address import quota_of
 from kvql_server.engines.etcd.cluster import PATIENCE_S, Cluster
 
 _log: Final = logging.getLogger(__name__)
@@ -38,6 +41,9 @@ class Space:
         """The size that some of these files may reach without another check."""
         self._left = 0
         self._is_known = False
+        self._status = pb.StatusResponse()
+        self._is_hidden = False
+        """Whether etcd does not let this user see its size."""
 
     @property
     def left(self) -> int:
@@ -50,14 +56,28 @@ class Space:
         """Ask etcd for the size of its database. Raises OSError if it has never answered. Later, the last answer counts
         until there is a new one: the thread that renews the lease must not wait."""
         try:
-            status = self._cluster.status(_PATIENCE_S if self._is_known else PATIENCE_S)
+            self._status = self._cluster.status(_PATIENCE_S if self._is_known else PATIENCE_S)
+            size, self._is_hidden = self._status.db_size, False
+        except PermissionError as e:
+            size = self._least_size(e)
         except OSError as e:
             if not self._is_known:
                 raise
             _log.warning("cannot find out how much space is left in etcd: %s", e)
             return
         self._is_known = True
-        self._left = int((status.db_size_quota or self._quota_bytes) * _USABLE) - status.db_size
+        quota = quota_of(self._status.db_size_quota, self._quota_bytes)
+        self._left = sys.maxsize if quota is None else int(quota * _USABLE) - size
+
+    def _least_size(self, refusal: OSError) -> int:
+        """Return the size that etcd's database has at least, because etcd does not report it."""
+        if not self._is_hidden:
+            self._is_hidden = True
+            _log.warning(
+                "the size of etcd is unknown, so only this store's files count, and etcd may become full: %s",
+                refusal.strerror,
+            )
+        return max(self._status.db_size, sum(size - self.saved.get(file, 0) for file, size in list(self.sizes.items())))
 
     def wrote(self, length: int) -> None:
         """Count bytes that were written after the last :meth:`refresh`."""
