@@ -63,12 +63,17 @@ class Loop:
         if outer is None:
             return self._run(work)
         # The caller runs inside another event loop, as in a notebook. Hide that loop during the call, because asyncio
-        # allows only one running loop in each thread.
+        # allows only one running loop in each thread. Since Python 3.14, it also allows only one running task.
+        task = asyncio.current_task(outer)
+        if task is not None:
+            asyncio._leave_task(outer, task)
         asyncio._set_running_loop(None)
         try:
             return self._run(work)
         finally:
             asyncio._set_running_loop(outer)
+            if task is not None:
+                asyncio._enter_task(outer, task)
 
     def _run(self, work: Coroutine[Any, Any, T]) -> T:
         if self.loop.is_running():
