@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from decimal import Decimal
 from sys import getsizeof
 from typing import Any, Final
 
@@ -12,7 +13,11 @@ PAIR_BYTES: Final = 200
 """The approximate memory of a pair in bytes, without the characters of its key and value."""
 _SMALL: Final = frozenset((int, float, bool, type(None)))
 """The types whose values need no additional memory, because ``PAIR_BYTES`` includes it."""
-_ASCII_BYTES: Final = getsizeof("")
+# The sizes of empty objects differ between versions of Python. Count fixed ones, so that a limit means the same in all.
+_ASCII_BYTES: Final = 49
+_TIME_BYTES: Final = 48
+_TEXT_CORRECTION: Final = 75 - getsizeof("é".ljust(2))
+_DECIMAL_CORRECTION: Final = 104 - getsizeof(Decimal(0))
 
 
 def value_bytes(value: Any) -> int:
@@ -24,13 +29,15 @@ def value_bytes(value: Any) -> int:
         return 0
     if kind is Json:
         return _ASCII_BYTES + len(value.text) if value.text.isascii() else _other_text_bytes(value.text)
-    return len(value) if kind is bytes else getsizeof(value)
+    if kind is Decimal:
+        return getsizeof(value) + _DECIMAL_CORRECTION
+    return len(value) if kind is bytes else _TIME_BYTES
 
 
 def _other_text_bytes(text: str) -> int:
     """Return the memory of a text that is not ASCII. Python keeps a copy in UTF-8 with it, from the first time that it
     is written to a file or sent. Always count this copy, so that the size of a pair never changes."""
-    return getsizeof(text + " ") + len(text.encode(errors="replace"))  # the new text has no copy yet
+    return getsizeof(text + " ") + _TEXT_CORRECTION + len(text.encode(errors="replace"))  # the new text has no copy
 
 
 def pair_bytes(key: str, value: Any) -> int:
