@@ -23,6 +23,8 @@ METADATA: Final = (
     "size",
 )
 """The metadata that the server keeps for each pair. Statements write it after ``key``, such as ``key.ttl``."""
+CLOCKS: Final = frozenset({"current_timestamp", "localtimestamp", "current_date"})
+"""The names that mean the time of the statement, unless a pair has a field of that name."""
 EVENT: Final = "event"
 """The column ``key.event``, which exists only in the history of a namespace. It says how the pair was changed."""
 

@@ -8,6 +8,7 @@ from kvql import ast
 from kvql.compiler.expressions import PLACE, compile_expression
 from kvql.compiler.operands import AGGREGATES, name_of, projections
 from kvql.compiler.parameters import Parameters, number_of, text_of
+from kvql.names import CLOCKS
 from kvql.v1 import kvql_pb2 as pb
 
 
@@ -97,11 +98,16 @@ def _reads_pairs(statement: ast.Select, out: pb.SelectCommand) -> bool:
     ):
         return True
     return any(
-        step.op in (pb.OP_COLUMN, pb.OP_STAR, pb.OP_STAR_OF)
+        step.op in (pb.OP_STAR, pb.OP_STAR_OF)
+        or (step.op == pb.OP_COLUMN and not _is_clock(step, projection.expression))
         or (step.op == pb.OP_CALL and projection.expression.names[step.argument] in AGGREGATES)
         for projection in out.projections
         for step in projection.expression.steps
     )
+
+
+def _is_clock(step: pb.Step, expression: pb.Expression) -> bool:
+    return step.arity == 1 and expression.names[step.argument].lower() in CLOCKS
 
 
 def watch(statement: ast.Watch, bound: Parameters) -> pb.Request:

@@ -7,9 +7,9 @@ code, and what is known about its value before any row is read, such as its type
 column or field a name means.
 
 The module ``conditions`` translates comparisons and logic, and ``values`` all other operators and functions. The module
-``fields`` reads fields of JSON values, and ``grouping`` collects the aggregates of a query. The module ``generated``
-creates functions from the Python code, which process many pairs at once. These functions call those in ``runtime`` and
-``library``.
+``meetings`` converts the constants of comparisons, ``fields`` reads fields of JSON values, and ``grouping`` collects
+the aggregates of a query. The module ``generated`` creates functions from the Python code, which process many pairs at
+once. These functions call those in ``runtime`` and ``library``.
 """
 
 from kvql_server.expressions.builder import Builder

@@ -39,9 +39,10 @@ from kvql_server.expressions.items import (
 from kvql_server.expressions.known import Constants, Known
 from kvql_server.expressions.library import operators
 from kvql_server.expressions.library.aggregates import AGGREGATES
-from kvql_server.expressions.library.functions import FUNCTIONS
-from kvql_server.expressions.scope import Scope, source_of
-from kvql_server.expressions.steps import inside_aggregates, operands
+from kvql_server.expressions.library.functions import FUNCTIONS, date_trunc
+from kvql_server.expressions.library.readings import ANY, OF_FIELD, OF_VALUE
+from kvql_server.expressions.scope import Found, Scope, source_of
+from kvql_server.expressions.steps import inside_aggregates, operands, result_steps
 from kvql_server.expressions.weights import COMPARISONS, is_heavy, long
 
 Handler = Callable[["Builder", pb.Step, list[Item]], Item]
@@ -57,13 +58,14 @@ these names."""
 _FOLDED_BYTES_MAX: Final = 16 * 1024 * 1024
 """The maximum size, in bytes, of all long texts in those parts of a statement that are constant. These parts are
 computed only once, before any row is read."""
-_LONG_CALLS: Final = ("like", "match", "concat", "concat_all", "matches", "json_object", "json_array")
+_LONG_CALLS: Final = ("like", "match", "concat", "concat_all", "glue", "matches", "json_object", "json_array")
 """The functions that can take long if their arguments are long texts. If a statement computes only one row, the server
 checks before each call of them whether the request was cancelled."""
 _PATH_MAX: Final = NESTING_MAX
 """The maximum number of names and indexes in the path to a JSON field. JSON that is nested more deeply cannot be
 stored."""
 
+_MIDNIGHT: Final = partial(date_trunc, "day")
 _SEARCHES: Final = frozenset({pb.OP_LIKE, pb.OP_MATCH, pb.OP_STARTS_WITH})
 _BESIDE_TEXT: Final = COMPARISONS | _SEARCHES | {pb.OP_IN, pb.OP_BETWEEN}
 
@@ -112,9 +114,17 @@ class Builder:
         ``value::text LIKE 'a%'``. A hint suggests this form."""
         self.compared: set[str] = set()
         """The names of the fields that are compared or searched. If one has the wrong type, its row is skipped."""
-        self.timed = ""
-        """The last comparison with a time, in a form that also compares times stored as text, such as ``due::timestamp
-        <= now()``. A hint suggests this form."""
+        self.reads_times = False
+        """Whether texts of pairs are read as times. A hint then says why others were skipped."""
+        self.writes = False
+        """Whether the condition of WHERE chooses pairs that the statement changes."""
+        self.shows_notices = True
+        """Whether the user gets notices. If not, a condition that can never be TRUE is an error."""
+        self.is_lenient = False
+        """Whether a constant that cannot be converted stays as it is. Otherwise the statement fails."""
+        self._new_values: frozenset[int] = frozenset()
+        self.is_new_value = False
+        """Whether the operand that is being translated can become the value that SET stores."""
         self.notes: list[Notice] = []
         """Notices for the user that do not depend on the generated code."""
         self.paths: dict[tuple[str, tuple[str | int, ...]], FieldPath] = {}
@@ -187,7 +197,10 @@ class Builder:
             )
         if index >= len(self.subqueries):
             raise malformed("a subquery is missing")
-        return self.constant(*self.subqueries[index])
+        value, kind = self.subqueries[index]
+        item = self.constant(value, kind)
+        item.may_be = ANY if kind is None else None  # a field converts no constant, whatever type it has in this pair
+        return item
 
     def function(self, body: str) -> str:
         """Add a function to the generated Python code, and return the code that calls it. ``body`` has the indented
@@ -232,6 +245,14 @@ class Builder:
 
     # ── programs ──────────────────────────────────────────────────────────────────────────────────────────────
 
+    def new_value(self, expression: pb.Expression, base: int) -> Item:
+        """Translate the right side of an assignment. Its result can be a ``Glued`` text."""
+        self._new_values = result_steps(expression) if len(expression.steps) <= self._steps_left else frozenset()
+        try:
+            return self.program(expression, base)
+        finally:
+            self._new_values, self.is_new_value = frozenset(), False
+
     def program(self, expression: pb.Expression, base: int | None = None) -> Item:
         """Translate an expression to Python code, and return this code. Raise error 22023 if the expression is
         malformed, and 54001 if it is too long. ``base`` is the number of operators and operands before it in the
@@ -252,6 +273,7 @@ class Builder:
         try:
             for at, step in enumerate(steps):
                 self.step = 0 if base is None else base + at + 1
+                self.is_new_value = at in self._new_values
                 item = self._step(step, at, expression.names, constants, stack)
                 if base is not None and item.code:
                     self._remember(item, base + at + 1)
@@ -304,6 +326,7 @@ class Builder:
             changes = self.may_change and not self._expanding
             known = Known("", constants[step.argument], is_fixed=not changes)
             item = self.known(known)
+            item.is_given = True
             if changes:
                 self.constants.given.append((known, self.constants.before + step.argument))
         elif op == pb.OP_SUBQUERY:
@@ -347,7 +370,7 @@ class Builder:
     def folded(self, item: Item, children: Sequence[Item]) -> Item:
         """Compute an operand once, before any row is read, if it is constant, such as ``1 + 2``. If this fails, leave
         it to be computed for each row, and let the error be reported there."""
-        if not children or not all(child.is_constant for child in children):
+        if not children or item.is_glued or not all(child.is_constant for child in children):
             return item
         self._foldable -= sum(map(long, children))
         if self._foldable < 0:
@@ -376,6 +399,7 @@ class Builder:
             self.constants.is_reusable &= value is not MISSING
             folded = self.known(self.constants.computed(function, present(value)), item.type)
         self._foldable -= long(folded)
+        folded.may_be = item.may_be
         folded.raw = "MISSING" if value is MISSING else ""
         return folded
 
@@ -413,6 +437,8 @@ class Builder:
             finally:
                 self._expanding, self.about_rows = False, all_inside
         found = self.scope.find(parts)
+        if found.clock:
+            return self._clock(found, at)
         self.columns.add(found.column)
         code, kind = source_of(self.scope.columns, found)
         if found.path:
@@ -420,12 +446,27 @@ class Builder:
             if found.declared is not None:
                 item = values.declared(self, item, found.declared)
         else:
-            item = Item(code, code.count("("), kind, is_key=code in ("k", "k[0]"))
+            item = Item(code, code.count("("), kind, is_key=code in ("k", "k[0]"), column=found.column)
+            item.may_be = OF_VALUE if kind is None else None
         item.is_bare = len(parts) == 1 and bool(found.path)
         if self.grouping is not None:
             item.loose = (".".join(parts), self.base + at + 1)
             item.identity = self.grouping.intern(("column", found.column, found.entry, found.path))
         return item
+
+    def _clock(self, found: Found, at: int) -> Item:
+        """Return the Python code for a name of the current time, such as ``current_date``."""
+        now = self.constants.derive(from_micros, self.constants.now)
+        time = self.known(self.constants.derive(_MIDNIGHT, now) if found.clock == "current_date" else now)
+        identity = 0 if self.grouping is None else self.grouping.intern(("clock", found.entry, found.clock))
+        time.identity = identity
+        is_of_group = self.grouping is not None and not self.about_rows and at not in self._inside
+        if not found.path or is_of_group:
+            return time
+        self.columns.add(found.column)
+        value, name = source_of(self.scope.columns, found)[0], self.bind(found.path[0])
+        code, types = f"field_or({value}, {name}, {time.code})", OF_FIELD | {Type.TIMESTAMP}
+        return Item(code, code.count("("), raw=f"index({value}, {name})", may_be=types, identity=identity)
 
     def path_item(self, value: str, steps: tuple[str | int, ...]) -> Item:
         """Return the Python code that reads a field of a JSON value. ``value`` is the code that computes the JSON
@@ -440,7 +481,7 @@ class Builder:
             path = self.paths[value, steps] = FieldPath(steps, self._decode, looks=looks)
             path.name = self.bind(path)
         raw = f"{path.name}({value})"
-        return Item(f"present({raw})", value.count("(") + 2, raw=raw, location=(value, steps))
+        return Item(f"present({raw})", value.count("(") + 2, raw=raw, location=(value, steps), may_be=OF_FIELD)
 
     # ── calls ─────────────────────────────────────────────────────────────────────────────────────────────────
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
-from datetime import datetime
 from decimal import Decimal
 from functools import partial
 from operator import attrgetter
@@ -11,19 +10,28 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Type, from_micros
+from kvql.values import Json, Type
 from kvql.values.texts import shorten
 from kvql_server.expressions import access_path
 from kvql_server.expressions.access_path import FULL, Path
-from kvql_server.expressions.fields import shown
 from kvql_server.expressions.items import HAS_ESCAPE, INSENSITIVE, NEGATED, PIECE, WIDE, Item, deepest, malformed
 from kvql_server.expressions.items import negated as _negated
 from kvql_server.expressions.known import EVERYWHERE, Known
 from kvql_server.expressions.library import operators
-from kvql_server.expressions.library.casts import TIME_OF
 from kvql_server.expressions.library.like import Like
 from kvql_server.expressions.library.match import compiled_regex
 from kvql_server.expressions.library.ordering import group_key
+from kvql_server.expressions.library.readings import Quoted, meanings
+from kvql_server.expressions.meetings import (
+    arguments,
+    can_be_equal,
+    depends_on_row,
+    meet,
+    mismatch,
+    name_of,
+    note,
+    row_of,
+)
 from kvql_server.expressions.runtime import compiled_like
 
 if TYPE_CHECKING:
@@ -58,6 +66,8 @@ def logic(builder: Builder, step: pb.Step, items: list[Item]) -> Item:
     for item in items[1:]:
         if path is not EVERYWHERE or item.path is not EVERYWHERE:
             path = builder.constants.derive(combine, path, item.path)
+    wrong = [item.mismatch for item in items if item.mismatch is not None]
+    never = wrong[0] if len(wrong) >= (len(items) if either else 1) else None
     test = (" or " if either else " and ").join(f"({item.truth})" for item in items)
     decisive, other = ("True", "False") if either else ("False", "True")
     names = [builder.name("t") for _ in items]
@@ -65,101 +75,107 @@ def logic(builder: Builder, step: pb.Step, items: list[Item]) -> Item:
     unknown = " or ".join(f"{n} is None" for n in names)
     if len(items) <= WIDE:
         code = f"({decisive} if {tests} else None if {unknown} else {other})"
-        return Item(code, deepest(items, 3), Type.BOOLEAN, path, test=f"({test})")
+        return Item(code, deepest(items, 3), Type.BOOLEAN, path, test=f"({test})", mismatch=never)
     code = builder.function(f" if {tests}: return {decisive}\n return None if {unknown} else {other}")
     # WHERE only needs to know whether the condition is TRUE, so create a second, simpler function for it
-    return Item(code, 1, Type.BOOLEAN, path, test=builder.function(f" return {test}"))
-
-
-def _beside_times(handler: Callable[[Any, pb.Step, list[Item]], Item]) -> Callable[[Any, pb.Step, list[Item]], Item]:
-    """Let a comparison with a time also accept text constants, and convert these to times, as PostgreSQL does."""
-
-    def convert(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
-        if any(item.type is Type.TIMESTAMP for item in operands):
-            operands = [
-                builder.known(builder.constants.derive(TIME_OF, item.known))
-                if item.known is not None and item.kind is str
-                else item
-                for item in operands
-            ]
-        return handler(builder, step, operands)
-
-    return convert
+    return Item(code, 1, Type.BOOLEAN, path, test=builder.function(f" return {test}"), mismatch=never)
 
 
 def compare(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
-    a, b = operands
     op: int = step.op
+    a, b = meet(builder, operands, is_ordered=op in _ORDERINGS)
     if a.is_constant and not b.is_constant:
         # put the constant on the right side of the comparison, because a notice about skipped rows shows the type of
         # the left side
         a, b, op = b, a, _MIRRORED[op]
     operator = _ORDERINGS[op][0] if op in _ORDERINGS else "="
     path = EVERYWHERE
-    if op != pb.OP_NE and a.is_key and b.known is not None:
+    if op != pb.OP_NE and a.is_key and b.known is not None and b.type is not Type.TIMESTAMP:
         path = builder.constants.derive(partial(access_path.compared, operator), b.known)
-    if op in _ORDERINGS:
-        _timed(builder, a, operator, b)
-        template = f"{_ORDERINGS[op][1]}({{}}, {b.code}, skipped, {_row(builder, a)})"
-    else:
-        template = f"equal({{}}, {b.code})" if op == pb.OP_EQ else f"negation(equal({{}}, {b.code}))"
-    code, depth, test = template.format(a.code), deepest(operands, 2), ""
-    if b.kind is int or b.kind is str:
-        # compare values of the same type directly in Python, because this is faster than a function call
-        kind = b.kind.__name__
-        python = "!=" if op == pb.OP_NE else "==" if op == pb.OP_EQ else operator
-        known = builder.scope.kinds if a.code == "e.value" else None
-        if known is not None and known <= _SAME_CLASS[b.kind]:
-            builder.constants.kinds = known
-            code = f"({a.code} {python} {b.code})"
-            return Item(code, depth, Type.BOOLEAN, path, test=code)
-        left = builder.name("t")
-        head = f"{left} {python} {b.code} if type({left} := {a.code}) is {kind} else"
-        code, depth = f"({head} {template.format(left)})", depth + 1
-        test = f"({head} {template.format(left)} is True)"
-    return Item(code, depth, Type.BOOLEAN, path, test=test)
+    # the notice about skipped rows reports a wrong ordering, unless that is computed before any row is read
+    is_reported = op in _ORDERINGS and not a.is_constant and builder.shows_notices
+    wrong = None if is_reported else mismatch(builder, a, [b])
+    if op == pb.OP_NE:
+        _refuse(builder, wrong)
+    if op == pb.OP_NE or (op in _ORDERINGS and builder.shows_notices):
+        wrong = None
+
+    def call(left: str) -> str:
+        both = arguments(builder, (a, b), left)
+        if op in _ORDERINGS:
+            return f"{_ORDERINGS[op][1]}({both}, skipped, {row_of(builder, a)})"
+        return f"equal({both})" if op == pb.OP_EQ else f"negation(equal({both}))"
+
+    depth, same = deepest(operands, 3), str if b.kind is Quoted else b.kind
+    if same is not int and same is not str:
+        return Item(call(a.code), depth, Type.BOOLEAN, path, mismatch=wrong)
+    # compare values of the same type directly in Python, because this is faster than a function call
+    python = "!=" if op == pb.OP_NE else "==" if op == pb.OP_EQ else operator
+    known = builder.scope.kinds if a.code == "e.value" else None
+    if known is not None and known <= _SAME_CLASS[same]:
+        builder.constants.kinds = known
+        code = f"({a.code} {python} {b.code})"
+        return Item(code, depth, Type.BOOLEAN, path, test=code)
+    left = builder.name("t")
+    both = f"{left} {python} {b.code} if type({left} := {a.code}) is {same.__name__} else {call(left)}"
+    return Item(f"({both})", depth, Type.BOOLEAN, path, test=f"({both} is True)", mismatch=wrong)
 
 
-def _row(builder: Builder, operand: Item) -> str:
-    """Return the Python code that identifies the current row. With it, a row is counted as skipped only once, even if
-    several comparisons skip it. Remember the name of the operand, because a notice about skipped rows names it."""
-    builder.compared.add(_name(operand))
-    return "e" if builder.scope.namespace is not None else "None"
+def _refuse(builder: Builder, wrong: Error | None) -> None:
+    """Raise the error for a comparison that is never TRUE, if its opposite chooses pairs to change or to watch."""
+    if wrong is not None and (builder.writes or not builder.shows_notices) and builder.clause == "WHERE":
+        raise wrong
 
 
 def distinct(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
-    a, b = operands
-    head = "not " if step.flags & NEGATED else ""
-    return Item(f"({head}distinct({a.code}, {b.code}))", deepest(operands, 2), Type.BOOLEAN)
+    a, b = meet(builder, operands)
+    wrong = mismatch(builder, a, [b])
+    code = f"distinct({arguments(builder, (a, b))})"
+    if step.flags & NEGATED:
+        return Item(f"(not {code})", deepest(operands, 3), Type.BOOLEAN, mismatch=wrong)
+    _refuse(builder, wrong)
+    return Item(code, deepest(operands, 2), Type.BOOLEAN)
 
 
 def between(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
-    value, low, high = operands
+    value, low, high = operands = meet(builder, operands, is_ordered=True)
     path = EVERYWHERE
-    if value.is_key and low.known is not None and high.known is not None:
+    if value.is_key and low.known is not None and high.known is not None and not depends_on_row(operands):
         path = builder.constants.derive(access_path.between, low.known, high.known)
-    _timed(builder, value, "BETWEEN", low)
-    code = f"between({value.code}, {low.code}, {high.code}, skipped, {_row(builder, value)})"
-    return _negated(step, Item(code, deepest(operands), Type.BOOLEAN, path))
+    is_reported = not value.is_constant and builder.shows_notices
+    wrong = None if is_reported else mismatch(builder, value, (low, high))
+    code = f"between({arguments(builder, operands)}, skipped, {row_of(builder, value)})"
+    return _negated(step, Item(code, deepest(operands, 2), Type.BOOLEAN, path, mismatch=wrong))
 
 
 def _group_keys(*values: Any) -> frozenset[Hashable]:
-    return frozenset([group_key(value) for value in values if value is not None])
+    return frozenset([group_key(value) for value in meanings(values) if value is not None])
 
 
 def in_(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
-    operand, *items = operands
-    if not items:
+    if len(operands) < 2:
         raise malformed("IN needs items")
-    depth = deepest(operands, 2)
+    operand, *items = operands = meet(builder, operands)
+    wrong = mismatch(builder, operand, items)
+    if step.flags & NEGATED:
+        _refuse(builder, wrong)
+    elif any(can_be_equal(operand, item) for item in items):
+        wrong = None
+    if len(items) == 1 and items[0].is_given and items[0].kind is Json and operand.type is not Type.JSON:
+        note(builder, "IN has only one item, which is JSON", "to search a list, write json_contains(list, item)")
+    depth = deepest(operands, 3)
     constants = [i.known for i in items if i.known is not None]
-    if len(constants) < len(items):
-        listed = f"({builder.spread([i.code for i in items])})"
-        return _negated(step, Item(f"among({operand.code}, {listed})", depth, Type.BOOLEAN))
+    if len(constants) < len(items) or operand.kind is Quoted:
+        code = f"among({arguments(builder, operands)})"
+        return _negated(step, Item(code, depth, Type.BOOLEAN, mismatch=wrong))
     keys = builder.variable(builder.constants.derive(_group_keys, *constants))
-    path = builder.constants.derive(access_path.texts, *constants) if operand.is_key else EVERYWHERE
-    code = f"among_keys({operand.code}, {keys}, {any(i.kind is type(None) for i in items)})"
-    return _negated(step, Item(code, depth, Type.BOOLEAN, path))
+    searched, path = operand.code, EVERYWHERE
+    if Type.TEXT in operand.types and any(i.type is Type.TIMESTAMP for i in items):
+        searched, builder.reads_times = f"as_time({searched}, skipped, {row_of(builder, operand)})", True
+    elif operand.is_key:
+        path = builder.constants.derive(access_path.texts, *constants)
+    code = f"among_keys({searched}, {keys}, {any(i.kind is type(None) for i in items)})"
+    return _negated(step, Item(code, depth, Type.BOOLEAN, path, mismatch=wrong))
 
 
 def starts_with(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
@@ -168,7 +184,7 @@ def starts_with(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     _searched(builder, a, "^=", b)
     if a.is_key and b.known is not None and b.kind is str:
         path = builder.constants.derive(partial(access_path.prefix, exact=True), b.known)
-    code = f"starts_with({a.code}, {b.code}, skipped, {_row(builder, a)})"
+    code = f"starts_with({a.code}, {b.code}, skipped, {row_of(builder, a)})"
     return _negated(step, Item(code, deepest(operands), Type.BOOLEAN, path))
 
 
@@ -177,29 +193,7 @@ def _searched(builder: Builder, operand: Item, operator: str, pattern: Item) -> 
     the search skips values that are not TEXT, a hint suggests this form."""
     if not operand.is_key:  # a key is always TEXT, so a search in keys skips no rows
         text = shorten(pattern.value) if pattern.kind is str else "…"
-        builder.searched = f"{_name(operand)}::text {operator} {text}"
-
-
-def _timed(builder: Builder, operand: Item, operator: str, time: Item) -> None:
-    """Remember a comparison with a time in a form that reads times from text, such as ``due::timestamp <= now()``. JSON
-    has no times, only text. If the comparison skips values that are TEXT, a hint suggests this form."""
-    if time.type is Type.TIMESTAMP and not operand.is_constant:
-        constants = builder.constants
-        is_now = time.known is not None and constants.derive(_is_now, time.known, constants.now).value
-        text = "now()" if is_now else "…"
-        builder.timed = f"{_name(operand)}::timestamp {operator} {text}"
-
-
-def _is_now(time: datetime, now: int) -> bool:
-    return time == from_micros(now)
-
-
-def _name(operand: Item) -> str:
-    """Return the name of a column or field, as notices show it. It is ``value`` for all other operands."""
-    if operand.is_key:
-        return "key"
-    steps = operand.location[1] if operand.location is not None else operand.declared or ()
-    return shown(steps) if steps and all(isinstance(s, int) or s.isidentifier() for s in steps) else "value"
+        builder.searched = f"{name_of(operand) or 'value'}::text {operator} {text}"
 
 
 def like(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
@@ -211,7 +205,9 @@ def like(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     escape = rest[0] if step.flags & HAS_ESCAPE else builder.constant("\\")
     depth = deepest(operands)
     if pattern.known is None or escape.known is None:
-        code = f"like({operand.code}, {pattern.code}, {escape.code}, {insensitive}, skipped, {_row(builder, operand)})"
+        code = (
+            f"like({operand.code}, {pattern.code}, {escape.code}, {insensitive}, skipped, {row_of(builder, operand)})"
+        )
         return _negated(step, Item(code, depth, Type.BOOLEAN))
     if type(None) in (pattern.kind, escape.kind):
         return builder.constant(None, Type.BOOLEAN)
@@ -222,7 +218,7 @@ def like(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     compiled = constants.derive(_ilike if insensitive else _like, pattern.known, escape.known)
     path = constants.derive(like_path, compiled, pattern.known) if operand.is_key and not insensitive else EVERYWHERE
     test = builder.variable(constants.derive(attrgetter("matches"), compiled))
-    code = f"matches({operand.code}, {test}, skipped, {_row(builder, operand)})"
+    code = f"matches({operand.code}, {test}, skipped, {row_of(builder, operand)})"
     return _negated(step, Item(code, depth, Type.BOOLEAN, path))
 
 
@@ -241,7 +237,7 @@ def match(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     insensitive = bool(step.flags & INSENSITIVE)
     _searched(builder, operand, "~*" if insensitive else "~", pattern)
     if not pattern.is_constant:
-        code = f"match({operand.code}, {pattern.code}, {insensitive}, skipped, {_row(builder, operand)})"
+        code = f"match({operand.code}, {pattern.code}, {insensitive}, skipped, {row_of(builder, operand)})"
         return _negated(step, Item(code, deepest(operands), Type.BOOLEAN))
     if pattern.value is None:
         return builder.constant(None, Type.BOOLEAN)
@@ -250,12 +246,13 @@ def match(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     compiled = compiled_regex(pattern.value, insensitive)
     builder.extra += compiled.size // 10
     test = builder.bind(compiled)
-    code = f"matches({operand.code}, {test}, skipped, {_row(builder, operand)})"
+    code = f"matches({operand.code}, {test}, skipped, {row_of(builder, operand)})"
     return _negated(step, Item(code, deepest(operands), Type.BOOLEAN))
 
 
 def not_(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     (a,) = operands
+    _refuse(builder, a.mismatch)
     test = f"({a.code} is False)" if a.type is Type.BOOLEAN else ""
     return Item(f"negation({a.code})", a.depth + 1, Type.BOOLEAN, test=test)
 
@@ -284,6 +281,8 @@ def condition_of(builder: Builder, where: pb.Expression, base: int) -> tuple[Pat
     builder.may_change = False
     constants.before += len(where.constants.types)
     try:
+        if test.mismatch is not None and not builder.shows_notices:
+            raise test.mismatch
         if test.is_constant:
             constants.keys = Known("", FULL if operators.boolean(test.value) else access_path.EMPTY)
             return constants.keys.peek(), ""
@@ -306,7 +305,7 @@ def like_path(compiled: Like, pattern: str) -> Path:
 
 HANDLERS: Final[dict[int, Callable[[Any, pb.Step, list[Item]], Item]]] = {
     pb.OP_AND: logic, pb.OP_OR: logic, pb.OP_NOT: not_, pb.OP_IS_NULL: is_null, pb.OP_IS_MISSING: is_missing,
-    pb.OP_DISTINCT: _beside_times(distinct), pb.OP_BETWEEN: _beside_times(between), pb.OP_IN: _beside_times(in_),
+    pb.OP_DISTINCT: distinct, pb.OP_BETWEEN: between, pb.OP_IN: in_,
     pb.OP_STARTS_WITH: starts_with, pb.OP_LIKE: like, pb.OP_MATCH: match,
-    **dict.fromkeys((pb.OP_EQ, pb.OP_NE, *_ORDERINGS), _beside_times(compare)),
+    **dict.fromkeys((pb.OP_EQ, pb.OP_NE, *_ORDERINGS), compare),
 }  # fmt: skip

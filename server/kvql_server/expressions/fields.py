@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from datetime import timedelta
 from decimal import Decimal
+from functools import reduce
 from itertools import islice
 from typing import Any, Final
 
@@ -217,6 +218,17 @@ def index(value: Any, step: Any) -> Any:
     if type(value) is not Json:
         return MISSING
     return kvql(found) if (found := reach(json_python(value), step)) is not MISSING else MISSING
+
+
+def field_or(value: Any, name: str, default: Any) -> Any:
+    """Return a field that hardly any value has, or ``default`` if it is absent."""
+    found = index(value, name) if type(value) is Json and name in value.text else MISSING
+    return default if found is MISSING else found
+
+
+def holds_json(value: Any, path: Sequence[str | int]) -> bool:
+    """Return whether a value has an object or array at ``path``."""
+    return type(value) is Json and type(reduce(reach, path, json_python(value))) in (dict, list)
 
 
 def with_member(value: Any, path: Sequence[str | int], new: Any) -> Any:

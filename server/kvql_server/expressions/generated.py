@@ -175,8 +175,8 @@ def constants(
 
 def of_pair(builder: Builder, expression: pb.Expression, key: str, entry: Entry | None) -> Any:
     """Compute an expression for one pair, and return the result. ``entry`` is the pair's value and metadata, or None if
-    the pair does not exist."""
-    item = builder.program(expression, 0)
+    the pair does not exist. The result can be a ``Glued`` text."""
+    item = builder.new_value(expression, 0)
     return builder.run(f"def value(k, e):\n return {item.code}\n", "value")(key, entry)
 
 
@@ -185,6 +185,7 @@ def of_pair(builder: Builder, expression: pb.Expression, key: str, entry: Entry 
 _ABSENT_TOLD_MAX: Final = 20
 """The maximum number of notices in one result about fields that exist in no row. If there are more such fields, one
 more notice says how many."""
+_NO_TIME: Final = "a text is read as a time only if it is ISO 8601, such as '2026-01-02T03:04:05Z'"
 
 
 def notices(builder: Builder) -> list[Notice]:
@@ -196,7 +197,7 @@ def notices(builder: Builder) -> list[Notice]:
     name = next(iter(builder.compared)) if len(builder.compared) == 1 else "value"
     for kind, count in sorted(builder.skipped.types.items()):
         rows = "1 row" if count == 1 else f"{count:,} rows"
-        hint = f"to compare times, write {builder.timed}" if builder.timed and kind is Type.TEXT else None
+        hint = _NO_TIME if builder.reads_times and kind is Type.TEXT else None
         out.append(Notice(f"{rows} skipped: {name} is {kind.name}", hint))
     if builder.searched and builder.skipped.types.keys() - {Type.TEXT}:
         out[-1] = out[-1]._replace(hint=f"to search every type as text, write {builder.searched}")

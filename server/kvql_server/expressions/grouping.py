@@ -51,7 +51,8 @@ class Grouping:
         position = self._positions.get(item.identity)
         if position is None:
             return None
-        return Item(f"k[{position}]", 1, self.groups[position].type, identity=item.identity)
+        group = self.groups[position]
+        return Item(f"k[{position}]", 1, group.type, identity=item.identity, may_be=group.may_be, column=group.column)
 
     def aggregate(self, name: str, distinct: bool, arguments: list[Item], condition: Item | None, step: int) -> Item:
         """Add an aggregate such as ``sum(value)`` to the query. Return the Python code that reads its result. If the
@@ -76,7 +77,9 @@ class Grouping:
         if position == len(self.aggregates):
             self.aggregates.append(made)
         kind = result_type(name, arguments[0].type if arguments else None)
-        return Item(f"e[{position}]", 1, kind, identity=self.intern(("aggregate", position)), aggregated=True)
+        types = None if kind else frozenset(filter(None, [result_type(name, one) for one in arguments[0].types]))
+        identity = self.intern(("aggregate", position))
+        return Item(f"e[{position}]", 1, kind, identity=identity, aggregated=True, may_be=types)
 
 
 def check_grouped(item: Item) -> Item:

@@ -4,7 +4,7 @@ this code."""
 from __future__ import annotations
 
 import builtins
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -14,6 +14,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.expressions.access_path import Path
 from kvql_server.expressions.known import EVERYWHERE, Known
+from kvql_server.expressions.library.readings import ANY, Types
 
 NEGATED, INSENSITIVE, DISTINCT, FILTER, HAS_OPERAND, HAS_ELSE, HAS_ESCAPE, PLACE = (1 << bit for bit in range(8))
 
@@ -32,6 +33,7 @@ of an operand is copied into that of each operator around it."""
 CALLS_MAX: Final = 400
 """The maximum number of generated Python functions that are active at the same time because each has called the next
 one. Python allows 1,000."""
+_ONLY: Final = {kind: frozenset({kind}) - {Type.NULL} for kind in Type}
 
 
 @dataclass(slots=True)
@@ -75,6 +77,30 @@ class Item:
     is_star: bool = False
     aggregated: bool = False
     """Whether the operand contains an aggregate, such as ``sum(value)``."""
+    may_be: Types | None = None
+    """The types that the operand can have, if ``type`` does not say it."""
+    is_given: bool = False
+    """Whether the operand is a literal or a parameter. Only these are converted to the type of another operand."""
+    column: str = ""
+    """The name of the column that the operand is, such as ``key.ttl``. It is empty for fields."""
+    is_glued: bool = False
+    """Whether the result can be a ``Glued`` text."""
+    mismatch: Error | None = None
+    """For a condition that is never TRUE because of its types: the error that says so."""
+
+    @property
+    def types(self) -> Types:
+        """The types that the operand can have in any row. For the constant NULL, there are no such types."""
+        if self.may_be is not None:
+            return self.may_be
+        if self.type is not None:
+            return _ONLY[self.type]
+        return frozenset() if self.is_constant else ANY
+
+    @property
+    def names_key(self) -> bool:
+        """Whether the operand is a key. Unlike ``is_key``, this includes the keys of joined namespaces."""
+        return self.column == "key"
 
     @property
     def is_constant(self) -> bool:
@@ -107,6 +133,16 @@ class Item:
 
 def deepest(items: Sequence[Item], more: int = 1) -> int:
     return max((i.depth for i in items), default=0) + more
+
+
+def types_of(items: Iterable[Item]) -> Types:
+    """Return the types that any of these operands can have."""
+    return frozenset[Type]().union(*{item.types for item in items})
+
+
+def only(types: Types) -> Type | None:
+    """Return the type of an operand that can have just one."""
+    return next(iter(types)) if len(types) == 1 else None
 
 
 def negated(step: pb.Step, item: Item) -> Item:

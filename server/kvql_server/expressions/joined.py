@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from kvql import errors, names
-from kvql.names import RESERVED, short
+from kvql.names import CLOCKS, RESERVED, short
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.expressions.scope import Found, Scope, star
 
@@ -34,8 +34,11 @@ class JoinedScope(Scope):
     def find(self, parts: list[str]) -> Found:
         """Return the column or field that a name refers to. Raise error 42703 if it does not exist, and 42702 if
         several namespaces can have it."""
-        place, parts = self._place(parts)
-        return self.members[place][1].find(parts)._replace(key=f"k[{place}]", entry=f"e[{place}]")
+        name, (place, parts) = parts, self._place(parts)
+        found = self.members[place][1].find(parts)
+        if found.clock and len(name) > 1:  # after the name of a namespace, it is always a field
+            found = self.members[place][1].find(["value", *parts])
+        return found._replace(key=f"k[{place}]", entry=f"e[{place}]")
 
     def _place(self, parts: list[str]) -> tuple[int, list[str]]:
         """Return the index of the namespace that has a column, and the name of the column in this namespace."""
@@ -57,6 +60,9 @@ class JoinedScope(Scope):
         places = [
             place for place, (_, scope) in enumerate(members) if reserved or not scope.fields or scope.declares(first)
         ]
+        if len(parts) == 1 and first.lower() in CLOCKS and len(places) != 1:
+            declaring = [place for place in places if members[place][1].declares(first)]
+            places = declaring or places[:1] or [0]
         if not places:
             raise self.unknown(first)
         if len(places) > 1:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import lru_cache
 from typing import Any, Final, TypeAlias
 
@@ -41,7 +42,8 @@ def encoded(where: pb.Expression, scope: Scope, steps_max: int, places: dict[str
     is not allowed."""
     for item, step in enumerate(where.steps, 1):
         name = names_of(where.names, step.argument, step.arity or 1) if step.op == pb.OP_COLUMN else []
-        if step.op not in _ALLOWED or (name and scope.find(name).column not in ("key", "value")):
+        found = scope.find(name) if name else None
+        if step.op not in _ALLOWED or (found and (found.column not in ("key", "value") or found.clock)):
             raise errors.error(
                 errors.NOT_SUPPORTED,
                 "the condition of an index can only compare the key, the value and its fields",
@@ -81,8 +83,9 @@ class _Pair:
 def test(condition: str, fields: Sequence[Field]) -> Callable[[str, Any], bool]:
     """Return a function that tells whether a pair, given by key and value, belongs to a partial index. A pair for which
     the condition fails with an error does not."""
-    builder = Builder(Scope("", fields), 0, STEPS_MAX)
-    builder.clause = "WHERE"
+    # earlier releases accepted constants and names that now fail or mean the time, and their stores must open
+    builder = Builder(Scope("", fields, has_clocks=False), 0, STEPS_MAX)
+    builder.clause, builder.is_lenient = "WHERE", True
     truth = builder.program(decoded(condition), 0).truth
     for path in builder.paths.values():
         path.found = True  # otherwise, it would collect the names of similar fields
@@ -109,7 +112,7 @@ def terms(where: pb.Expression, scope: Scope, found: Sequence[Restriction]) -> f
 
 def holds(condition: str, scope: Scope, known: frozenset[Term]) -> bool:
     """Return whether a query with the terms ``known`` needs only pairs that belong to the partial index."""
-    return _terms(decoded(condition), scope) <= known
+    return _terms(decoded(condition), replace(scope, has_clocks=False)) <= known
 
 
 def _terms(where: pb.Expression, scope: Scope) -> frozenset[Term]:
@@ -133,7 +136,7 @@ def _term(step: pb.Step, names: Sequence[str], constants: Sequence[Any], childre
         if scope.alias(parts) is not None:
             return ("alias",)
         found = scope.find(parts)
-        return found.column, found.path
+        return ("other",) if found.clock else (found.column, found.path)
     if op == pb.OP_FIELD and children[0][0] == "value":
         return "value", (*children[0][1], names[step.argument])
     if op not in _ALLOWED:

@@ -9,13 +9,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import datetime
 from decimal import Decimal
+from operator import is_
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from kvql.codec import decode_values
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql_server.expressions.items import HAS_ESCAPE, INSENSITIVE, NEGATED, names_of
-from kvql_server.expressions.library import casts
+from kvql_server.expressions.library import readings
+from kvql_server.expressions.library.operators import compare
+from kvql_server.expressions.library.readings import Quoted, Types
 from kvql_server.expressions.runtime import compiled_like
 from kvql_server.expressions.scope import Scope
 from kvql_server.expressions.steps import operands
@@ -23,8 +26,9 @@ from kvql_server.expressions.steps import operands
 MIRRORED: Final[dict[int, int]] = {
     pb.OP_EQ: pb.OP_EQ, pb.OP_LT: pb.OP_GT, pb.OP_LE: pb.OP_GE, pb.OP_GT: pb.OP_LT, pb.OP_GE: pb.OP_LE,
 }  # fmt: skip
-_BESIDE_TIMES: Final = frozenset({*MIRRORED, pb.OP_BETWEEN, pb.OP_IN})
-_COMPARABLE: Final = frozenset({int, float, Decimal, str, bool, bytes, datetime, Json})
+_COMPARISONS: Final = frozenset({*MIRRORED, pb.OP_BETWEEN, pb.OP_IN})
+_RANGES: Final = _COMPARISONS - {pb.OP_EQ, pb.OP_IN}
+_COMPARABLE: Final = frozenset({int, float, Decimal, str, bool, bytes, datetime, Json, Quoted})
 
 
 class Restriction(NamedTuple):
@@ -35,13 +39,14 @@ class Restriction(NamedTuple):
     operator: int
     constants: tuple[Any, ...]
     places: tuple[int, ...] = ()
-    """For ``OP_EQ``: the indexes of the constants in the condition."""
+    """For ``OP_EQ``: the indexes of the constants in the condition. Empty if the constants were converted."""
+    allows_others: bool = False
+    """Whether values of another type than the constants can satisfy it, too, as a text can beside a time."""
 
 
 class _Field(NamedTuple):
     path: tuple[str, ...]
-    is_time: bool = False
-    """Whether the field is declared as TIMESTAMP. Texts that it is compared with are then times, too."""
+    types: Types = readings.OF_FIELD
 
 
 class _Constant(NamedTuple):
@@ -86,19 +91,28 @@ def _node(step: pb.Step, names: Sequence[str], constants: Sequence[Any], childre
         return []
     places = [other.place for other in others if isinstance(other, _Constant)]
     values = [other.value for other in others if isinstance(other, _Constant)]
-    if field.is_time and op in _BESIDE_TIMES and str in set(map(type, values)):
-        values, places = [casts.TIME_OF(value) if type(value) is str else value for value in values], []
-    if len(values) < len(others) or not {type(value) for value in values if value is not None} <= _COMPARABLE:
+    if op in _COMPARISONS:
+        given, values = values, readings.read_all(values, field.types)
+        places = places if all(map(is_, given, values)) else []
+    kinds = {type(value) for value in values if value is not None}
+    if len(values) < len(others) or not kinds <= _COMPARABLE or (None in values and op != pb.OP_IN):
         return []
+    plain = [str(value) if type(value) is Quoted else value for value in values]
+    if op == pb.OP_BETWEEN and compare(*plain) is None:
+        return []  # the ends have different types
     if op == pb.OP_IN:
-        return [Restriction(field.path, pb.OP_EQ, tuple([value for value in values if value is not None]))]
-    if None in values:
-        return []
+        op, values, places = pb.OP_EQ, [value for value in values if value is not None], []
+    if datetime in kinds and Type.TEXT in field.types:
+        if op == pb.OP_EQ and kinds == {datetime}:
+            op, values = pb.OP_BETWEEN, [min(values), max(values)]
+        return [Restriction(field.path, op, tuple(values), (), True)] if op in _RANGES else []
+    if Quoted in kinds and op in _RANGES:
+        return [Restriction(field.path, op, tuple(plain), (), True)]
     if op == pb.OP_LIKE and type(values[0]) is str:
         op, values = pb.OP_STARTS_WITH, [compiled_like(values[0], "\\", False).prefix]
     if op == pb.OP_EQ:
-        return [Restriction(field.path, op, tuple(values), tuple(places))]
-    if op in MIRRORED or op == pb.OP_BETWEEN or (op == pb.OP_STARTS_WITH and values[0] and type(values[0]) is str):
+        return [Restriction(field.path, op, tuple(readings.meanings(values)), tuple(places))]
+    if op in _RANGES or (op == pb.OP_STARTS_WITH and values[0] and type(values[0]) is str):
         return [Restriction(field.path, op, tuple(values))]
     return []
 
@@ -107,5 +121,4 @@ def _column(parts: list[str], scope: Scope) -> _Node:
     if scope.alias(parts) is not None:
         return []
     found = scope.find(parts)
-    is_time = found.declared is not None and casts.ALIASES[found.declared.type] is Type.TIMESTAMP
-    return _Field(found.path, is_time) if found.column == "value" and found.entry == "e" else []
+    return _Field(found.path, found.types) if found.is_plain_field else []

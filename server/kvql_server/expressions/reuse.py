@@ -78,11 +78,12 @@ class Reusable:
         self._state["scope"] = Scope(
             scope.namespace, scope.fields, strangers=scope.strangers, history=scope.history, renamed=scope.renamed
         )
+        self._notes = [*builder.notes]
         self._builder: Builder | None = None
         """The object that all executions share. None if the code notes something about the rows."""
         if not self._paths and not used & {"skipped", "ttl_of"}:
             self._builder = Builder.__new__(Builder)
-            vars(self._builder).update(self._state, now=0, notes=[], variables={}, skipped=Skipped(), paths={})
+            vars(self._builder).update(self._state, now=0, notes=self._notes, variables={}, skipped=Skipped(), paths={})
         self.size = _SIZE + _SIZE_OF_CHARACTER * sum(map(len, self._fixed[SOURCES].values()))
         """The estimated memory that this object takes, in bytes."""
 
@@ -96,7 +97,8 @@ class Reusable:
             skipped = Skipped()
             values["skipped"], values["ttl_of"] = skipped, ttl_of(now)
             paths = self._new_paths(values)
-            vars(builder).update(self._state, now=now, notes=[], variables=values, skipped=skipped, paths=paths)
+            notes = [*self._notes]
+            vars(builder).update(self._state, now=now, notes=notes, variables=values, skipped=skipped, paths=paths)
         for name, code in self._functions:
             values[name] = FunctionType(code, values, name, _OTHER_ENTRY)
         for name, index in self._given:
@@ -112,7 +114,7 @@ class Reusable:
                 else:
                     value = FunctionType(make, values)(None, None, None)
                     builder.skipped.types.clear()
-                if type(value) is not kind or (type(value) is str and len(value) > LENGTH_MAX):
+                if type(value) is not kind or (isinstance(value, str) and len(value) > LENGTH_MAX):
                     return None
                 values[name] = value
         except Error:

@@ -13,7 +13,7 @@ from kvql_server import rules
 from kvql_server.engines.base import Removed
 from kvql_server.engines.foreign import ForeignEntry, without
 from kvql_server.expressions import fields
-from kvql_server.expressions.library import operators
+from kvql_server.expressions.library import glue, operators, readings
 from kvql_server.expressions.library.like import Like
 from kvql_server.expressions.library.match import compiled_regex
 from kvql_server.expressions.library.operators import Skipped
@@ -119,7 +119,8 @@ NAMES: Final[dict[str, Any]] = {
     "concat_all": operators.concat_all, "chain": operators.chain,
     "present": fields.present, "MISSING": fields.MISSING, "index": fields.index, "json_object": fields.json_object,
     "json_array": fields.json_array, "order_key": order_key, "group_key": group_key,
-    "Descending": Descending,
+    "Descending": Descending, "aligned": readings.aligned, "as_time": readings.as_time, "glue": glue.glue,
+    "field_or": fields.field_or,
 }  # fmt: skip
 """The functions and constants that the generated Python code of expressions can use, by their names in this code."""
 

@@ -15,11 +15,13 @@ from typing import Final, NamedTuple
 
 from kvql import errors, names
 from kvql.errors import Error
-from kvql.names import RESERVED, listed, nearest, short
+from kvql.names import CLOCKS, RESERVED, listed, nearest, short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog import Field
 from kvql_server.expressions.items import names_of
+from kvql_server.expressions.library.casts import ALIASES
+from kvql_server.expressions.library.readings import OF_FIELD, OF_VALUE, Types
 from kvql_server.expressions.steps import STARS
 
 # for each column: the Python code that reads it from a pair, and the type of the column. In the code, {} stands for the
@@ -80,6 +82,20 @@ class Found(NamedTuple):
     declared: Field | None = None
     key: str = "k"
     """The Python code of the pair's key."""
+    clock: str = ""
+    """For a name of the current time, this name. It means the field ``path`` only in a pair that has this field."""
+
+    @property
+    def is_plain_field(self) -> bool:
+        """Whether the name means the value of the first pair, or one of its fields, in every row."""
+        return self.column == "value" and self.entry == "e" and not self.clock
+
+    @property
+    def types(self) -> Types:
+        """The types that the value or the field can have."""
+        if self.declared is not None:
+            return frozenset({ALIASES[self.declared.type]})
+        return OF_FIELD if self.path else OF_VALUE
 
 
 def _reads(expression: pb.Expression, name: str) -> bool:
@@ -121,6 +137,8 @@ class Scope:
     ``key.event``."""
     renamed: Mapping[str, str] = field(default_factory=dict)
     """The namespaces that have another name in the statement (``FROM orders AS o``), each with this name."""
+    has_clocks: bool = True
+    """Whether names such as ``current_date`` can mean the current time."""
     _folded: tuple[object, dict[str, pb.Expression]] = (None, {})
     _fields: dict[str, Field] = field(init=False)
 
@@ -173,6 +191,11 @@ class Scope:
         """Return the column or field that a name refers to. Raise error 42703 if it does not exist."""
         shown = short(".".join(parts))
         entry, nullable = "e", self.nullable
+        clock = parts[0].lower() if len(parts) == 1 and parts[0].lower() in CLOCKS else ""
+        if clock and self.has_clocks and not self._field(parts[0]):
+            if self.fields or (self.namespace is None and not self.qualifiers):
+                return Found(clock, entry, nullable, clock=clock)
+            return Found("value", entry, nullable, (parts[0],), clock=clock)
         if self.namespace is None and not self.qualifiers:
             raise errors.error(errors.UNKNOWN_COLUMN, f"column {shown} does not exist", hint=self.hint)
         if len(parts) > 1:

@@ -82,6 +82,28 @@ def begins(expression: pb.Expression) -> list[int]:
     return out
 
 
+def result_steps(expression: pb.Expression) -> frozenset[int]:
+    """Return the indexes of the steps whose value can become the result of an expression, or a part of its text. They
+    are connected with the last step by nothing but ``||``, ``coalesce`` and the results of CASE."""
+    steps, names = expression.steps, expression.names
+    found: set[int] = set()
+    waiting = [True]
+    for at in range(len(steps) - 1, -1, -1):
+        step, passes = steps[at], bool(waiting) and waiting.pop()
+        count = min(operands(step), at)
+        if passes:
+            found.add(at)
+        if step.op == pb.OP_CASE:
+            first = bool(step.flags & HAS_OPERAND)
+            waiting += [passes and n >= first and ((n - first) % 2 == 1 or n == count - 1) for n in range(count)]
+        else:
+            name = names[step.argument].lower() if step.op == pb.OP_CALL and step.argument < len(names) else ""
+            waiting += [passes and (step.op == pb.OP_CONCAT or name == "coalesce")] * count
+        if len(waiting) > at:
+            break  # the expression is malformed
+    return frozenset(found)
+
+
 def inside_aggregates(expression: pb.Expression) -> frozenset[int]:
     """Return the indexes of those steps (operators and operands) of an expression that are inside the arguments of
     aggregates."""

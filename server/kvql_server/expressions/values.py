@@ -3,8 +3,8 @@ JSON."""
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Callable
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
@@ -12,9 +12,11 @@ from kvql.names import nearest
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog import Field
-from kvql_server.expressions.items import HAS_ELSE, HAS_OPERAND, PIECE, WIDE, Item, deepest, malformed
+from kvql_server.expressions import meetings
+from kvql_server.expressions.items import HAS_ELSE, HAS_OPERAND, PIECE, WIDE, Item, deepest, malformed, only, types_of
 from kvql_server.expressions.library import casts
 from kvql_server.expressions.library.functions import FUNCTIONS
+from kvql_server.expressions.library.readings import ANY, NUMBERS, OF_FIELD, Quoted, Types
 
 if TYPE_CHECKING:
     from kvql_server.expressions.builder import Builder
@@ -29,6 +31,12 @@ def arithmetic(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     # Store the terms of a sum in a flat list. Otherwise, the code for 10,000 terms would be nested 10,000 levels deep.
     a, b = operands
     function = ARITHMETIC[step.op]
+    if function == "concat":
+        a, b = meetings.quoted(builder, a, b), meetings.quoted(builder, b, a)
+    types = _result_types(function, a.types or ANY, b.types or ANY)
+    may_glue = Type.TEXT in types and any(item.is_glued or Type.JSON in item.types for item in operands)
+    if may_glue and builder.is_new_value:
+        function = "glue"
     depth = max(a.depth if not a.parts else a.depth - 1, b.depth) + 1
     parts = a.parts or [("", a.code, 0)]
     parts.append((function, b.code, builder.step))
@@ -40,22 +48,41 @@ def arithmetic(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         code = f"concat_all(({', '.join([code for _, code, _ in parts])}))"
     else:
         code = f"chain({', '.join([parts[0][1], *[piece for name, code, _ in parts[1:] for piece in (name, code)]])})"
-    return Item(code, depth, _arithmetic_type(function, a.type, b.type), parts=parts)
+    return Item(code, depth, only(types), parts=parts, may_be=types, is_glued=function == "glue")
 
 
-def _arithmetic_type(function: str, a: Type | None, b: Type | None) -> Type | None:
-    """Return the type of the result of an arithmetic operator, or None if the type can differ from row to row."""
-    numbers = (Type.INTEGER, Type.DECIMAL, Type.FLOAT)
+@lru_cache(maxsize=1024)
+def _result_types(function: str, left: Types, right: Types) -> Types:
+    """Return the types that the result of an operator can have."""
+    return frozenset([kind for a in left for b in right if (kind := _result_type(function, a, b)) is not None])
+
+
+def _result_type(function: str, a: Type, b: Type) -> Type | None:
+    """Return the type of the result of an operator, or None if the operator does not exist for these types."""
     if function == "concat":
-        return Type.TEXT if Type.TEXT in (a, b) else Type.JSON if a == b == Type.JSON else None
-    if a in numbers and b in numbers:
+        return Type.TEXT if Type.TEXT in (a, b) else a if a is b and a in (Type.JSON, Type.BYTES) else None
+    if a in NUMBERS and b in NUMBERS:
         return max(a, b)
-    return None
+    return _OTHER_RESULTS.get((function, a, b))
+
+
+_OTHER_RESULTS: Final[dict[tuple[str, Type, Type], Type]] = {
+    ("add", Type.TIMESTAMP, Type.INTERVAL): Type.TIMESTAMP,
+    ("add", Type.INTERVAL, Type.TIMESTAMP): Type.TIMESTAMP,
+    ("add", Type.INTERVAL, Type.INTERVAL): Type.INTERVAL,
+    ("subtract", Type.TIMESTAMP, Type.INTERVAL): Type.TIMESTAMP,
+    ("subtract", Type.TIMESTAMP, Type.TIMESTAMP): Type.INTERVAL,
+    ("subtract", Type.INTERVAL, Type.INTERVAL): Type.INTERVAL,
+    ("subtract", Type.JSON, Type.TEXT): Type.JSON,
+    **{("multiply", number, Type.INTERVAL): Type.INTERVAL for number in NUMBERS},
+    **{(name, Type.INTERVAL, number): Type.INTERVAL for name in ("multiply", "divide") for number in NUMBERS},
+}
 
 
 def sign(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     (a,) = operands
-    return Item(f"{'negate' if step.op == pb.OP_NEGATE else 'plus'}({a.code})", a.depth + 1, a.type)
+    code = f"{'negate' if step.op == pb.OP_NEGATE else 'plus'}({a.code})"
+    return Item(code, a.depth + 1, a.type, may_be=a.types & (NUMBERS | {Type.INTERVAL}))
 
 
 def cast(builder: Builder, name: str, operands: list[Item]) -> Item:
@@ -74,7 +101,7 @@ def declared(builder: Builder, item: Item, field: Field) -> Item:
     JSON stores times and bytes as text, and some decimals as integers."""
     target = casts.ALIASES[field.type]
     if target in (Type.TEXT, Type.INTEGER, Type.BOOLEAN, Type.JSON):
-        item.type = target
+        item.type, item.may_be = target, None
         return item
     convert = builder.bind(casts.caster(field.type, ()))
     path = None if item.location is None or item.location[0] != "e.value" else item.location[1]
@@ -100,34 +127,65 @@ def call(builder: Builder, name: str, operands: list[Item]) -> Item:
         raise errors.error(errors.UNKNOWN_FUNCTION, f"function {name} takes {wanted} argument{plural}, not {count}")
     if name == "coalesce":
         return _coalesce(builder, operands)
-    code = f"{builder.bind(builder.checked(function.call))}({builder.spread([o.code for o in operands])})"
-    kind = function.type
-    if kind is None and operands and len({o.type for o in operands}) == 1:
-        # ``round(x)`` has a result of the same type as x, but the result of ``round(x, n)`` is always DECIMAL
-        kind = operands[0].type if name in _KEEP_TYPE or (name == "round" and count == 1) else None
-    return Item(code, deepest(operands), kind)
+    if name == "nullif":
+        return _nullif(builder, *operands)
+    if name in ("greatest", "least"):
+        operands = meetings.meet_all(builder, operands)
+        arguments = meetings.arguments(builder, operands)
+    else:
+        if name == "json_contains":
+            operands = [operands[0], meetings.item_of(builder, operands[1])]
+        arguments = builder.spread([o.code for o in operands])
+    code = f"{builder.bind(builder.checked(function.call))}({arguments})"
+    types = _function_types(name, operands) if function.type is None else frozenset({function.type})
+    return Item(code, deepest(operands, 2), only(types), may_be=types)
 
 
-_KEEP_TYPE: Final = frozenset({"abs", "floor", "ceil", "nullif", "greatest", "least"})
+def _function_types(name: str, operands: list[Item]) -> Types:
+    """Return the types that the result of a function can have, if they depend on its arguments."""
+    if name in ("greatest", "least"):
+        return types_of(operands)
+    if name == "round" and len(operands) == 2:
+        return frozenset({Type.DECIMAL})
+    if name in ("abs", "floor", "ceil", "round"):
+        return operands[0].types & NUMBERS
+    return operands[0].types & {Type.TEXT, Type.BYTES} if name in ("trim", "substr") else ANY
+
+
+def _nullif(builder: Builder, value: Item, other: Item) -> Item:
+    """Translate ``nullif``. It compares as ``=`` does, but a text that is no value of the type is just not equal."""
+    was_lenient, builder.is_lenient = builder.is_lenient, True
+    both = meetings.meet(builder, (value, other))
+    builder.is_lenient = was_lenient
+    left = builder.name("t")
+    first = "" if both[0] is not value else f"({left} := {value.code})"
+    code = f"(None if equal({meetings.arguments(builder, both, first)}) else {left if first else value.code})"
+    return Item(code, deepest(both, 4), value.type, may_be=value.types)
+
+
+def _one_of(code: str, depth: int, results: list[Item]) -> Item:
+    """Return an operand whose value is that of one of ``results``."""
+    types = types_of(results)
+    return Item(code, depth, only(types), may_be=types, is_glued=any(result.is_glued for result in results))
 
 
 def _coalesce(builder: Builder, operands: list[Item]) -> Item:
     """Translate ``coalesce`` to Python code. It returns the first value that is not NULL, and the values after it are
     not computed."""
-    kinds = {o.type for o in operands}
-    kind = kinds.pop() if len(kinds) == 1 else None
+    if builder.is_new_value and any(meetings.quoted(builder, o, operands[0]).kind is Quoted for o in operands[1:]):
+        meetings.note(builder, "JSON in single quotes stays TEXT in coalesce", "write it without quotes: [] or {}")
     if len(operands) > PIECE:
         pieces = [_coalesce(builder, operands[at : at + PIECE]) for at in range(0, len(operands), PIECE)]
-        return dataclasses.replace(_coalesce(builder, pieces), type=kind)
+        return _coalesce(builder, pieces)
     *first, last = operands
     if len(operands) <= WIDE:
         code = last.code
         for operand in reversed(first):
             left = builder.name("t")
             code = f"({left} if ({left} := {operand.code}) is not None else {code})"
-        return Item(code, deepest(operands) + len(operands), kind)
+        return _one_of(code, deepest(operands) + len(operands), operands)
     lines = [f" if (t := {o.code}) is not None: return t" for o in first]
-    return Item(builder.function("\n".join([*lines, f" return {last.code}"])), 1, kind)
+    return _one_of(builder.function("\n".join([*lines, f" return {last.code}"])), 1, operands)
 
 
 def unknown(name: str) -> errors.Error:
@@ -172,21 +230,28 @@ def case(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     if not step.arity:
         raise malformed("CASE needs a branch")
     operands = list(operands)
-    otherwise = operands.pop().code if step.flags & HAS_ELSE else "None"
+    otherwise = operands.pop() if step.flags & HAS_ELSE else builder.constant(None)
     lines: list[str] = []
     pieces: list[str] = []
-    if step.flags & HAS_OPERAND:
-        lines.append(f" v = {operands.pop(0).code}")
+    subject = operands.pop(0) if step.flags & HAS_OPERAND else None
+    if subject is not None:
+        lines.append(f" v = {subject.code}")
     head, results = list(lines), operands[1::2]
     for condition, result in zip(operands[::2], results, strict=True):
         if len(lines) > PIECE:
             pieces.append(builder.function("\n".join([*lines, " return NO_BRANCH"])))
             lines = list(head)
-        test = f"equal(v, {condition.code}) is True" if step.flags & HAS_OPERAND else condition.truth
+        test = condition.truth if subject is None else _is_equal(builder, subject, condition)
         lines.append(f" if {test}: return {result.code}")
-    lines = [*[f" if (t := {piece}) is not NO_BRANCH: return t" for piece in pieces], *lines, f" return {otherwise}"]
-    kinds = {r.type for r in results}
-    return Item(builder.function("\n".join(lines)), 1, kinds.pop() if len(kinds) == 1 else None)
+    lines = [*[f" if (t := {piece}) is not NO_BRANCH: return t" for piece in pieces], *lines]
+    return _one_of(builder.function("\n".join([*lines, f" return {otherwise.code}"])), 1, [*results, otherwise])
+
+
+def _is_equal(builder: Builder, subject: Item, other: Item) -> str:
+    """Return the Python code that compares the operand of CASE, which is in the variable ``v``, with that of a WHEN."""
+    a, b = meetings.meet(builder, (subject, other))
+    meetings.mismatch(builder, a, [b])
+    return f"equal({meetings.arguments(builder, (a, b), 'v' if a is subject else '')}) is True"
 
 
 # ── JSON ──────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -198,7 +263,7 @@ def index(builder: Builder, base: Item, step: Item) -> Item:
         value, steps = base.location if base.location is not None else (base.code, ())
         return builder.path_item(value, (*steps, step.value))
     raw = f"index({base.raw or base.code}, {step.raw or step.code})"
-    return Item(f"present({raw})", max(base.depth, step.depth) + 2, raw=raw)
+    return Item(f"present({raw})", max(base.depth, step.depth) + 2, raw=raw, may_be=OF_FIELD)
 
 
 def json_object(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:

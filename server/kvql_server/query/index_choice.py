@@ -138,7 +138,7 @@ def for_order(query: Query, orders: Sequence[tuple[pb.Ordering, Item]], count: i
         equal = _equal(index, found)[:first]
         if len(equal) == first and all(len(parts) == 1 for parts in equal):
             rest = [r for r in found if r.path == index.paths[first] and r.operator != pb.OP_EQ]
-            lookup = _lookup(index, equal, rest)
+            lookup = _lookup(index, equal, [r for r in rest if not r.allows_others])
             if lookup is not None:
                 order: Literal["first", "last"] = "last" if descending else "first"
                 return lookup._replace(search=lookup.search._replace(limit=max(2 * count, 64), order=order))
@@ -180,6 +180,8 @@ def _lookup(index: Index, equal: Sequence[Sequence[str]], rest: Sequence[Restric
         if equal:
             ranges = [entries_of(term) if whole else (term + PART, term + terms.UNTIL) for term in terms_found]
         return Lookup(index, Search(index, tuple(ranges), FOUND_MAX), None, len(equal))
+    first = type(rest[0].constants[0])
+    rest = [r for r in rest if not r.allows_others] or [r for r in rest if type(r.constants[0]) is first]
     bounds = [_bounds(one) for one in rest]
     start, end = max([low for low, _ in bounds]), min([high for _, high in bounds])
     kinds = _kinds(terms.part(rest[0].constants[0])[0])
@@ -188,6 +190,8 @@ def _lookup(index: Index, equal: Sequence[Sequence[str]], rest: Sequence[Restric
     before = [term + PART if term else "" for term in terms_found]
     found = Search(index, tuple([(b + start, b + end) for b in before]), FOUND_MAX)
     others = Search(index, tuple([(b + low, b + high) for b in before for low, high in _without(*kinds)]), FOUND_MAX)
+    if rest[0].allows_others:
+        return Lookup(index, found._replace(ranges=found.ranges + others.ranges), None, len(equal))
     return Lookup(index, found, others, len(equal))
 
 

@@ -19,7 +19,7 @@ from kvql.values.limits import KEY_BYTES_MAX
 from kvql_server import expressions
 from kvql_server.catalog import Field
 from kvql_server.engines.base import Entry, Page
-from kvql_server.expressions import Builder, Scope
+from kvql_server.expressions import Builder, Item, Scope, meetings
 from kvql_server.expressions import text as sql
 from kvql_server.expressions.access_path import Path
 from kvql_server.expressions.items import names_of
@@ -38,6 +38,8 @@ _SPLIT_STEPS_MAX: Final = 300
 GUARDED_MAX: Final = 10_000
 """The maximum number of keys that a JOIN guards one by one. If it looks up more, its transaction conflicts with every
 change of the namespace."""
+
+_KEY: Final = Item("k", type=Type.TEXT, column="key")
 
 Find = Callable[[list[str]], Awaitable[list[Entry | None]]]
 """A function that returns the entries of some keys, and None for keys that do not exist."""
@@ -183,7 +185,8 @@ class Joins:
                 )
             steps, alone = found
             part = _part(join.condition, steps)
-            keys = expressions.page_function(builder, builder.program(part, base + steps.start).code)
+            key = meetings.meet(builder, (_KEY, builder.program(part, base + steps.start)))[1]
+            keys = expressions.page_function(builder, key.code)
             test = None if alone else expressions.test_function(builder, condition.truth)
             run = _joining(source, join, keys, test, _Numbers(builder, source, part), builder, self._work)
             detail = f"by the key of namespace {source.namespace}: {self._text(join.condition)}"

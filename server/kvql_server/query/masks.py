@@ -45,7 +45,7 @@ from kvql_server.engines.hashtable.frame import PAGE, View
 from kvql_server.expressions import Builder
 from kvql_server.expressions.fields import MISSING, kvql
 from kvql_server.expressions.items import NEGATED, WIDE
-from kvql_server.expressions.library import casts
+from kvql_server.expressions.library.readings import Types, read_all
 from kvql_server.expressions.scope import Scope
 from kvql_server.expressions.steps import operands
 from kvql_server.expressions.terms import CONVERTED
@@ -122,7 +122,8 @@ class Block(NamedTuple):
 class Leaf:
     """A part of a condition that reads one field, such as ``status = 'paid'``."""
 
-    def __init__(self, builder: Builder, expression: pb.Expression, path: Path, *, is_converted: bool) -> None:
+    def __init__(self, builder: Builder, expression: pb.Expression, path: Path, types: Types) -> None:
+        is_converted = types <= CONVERTED
         self.path = path
         self._is_converted = is_converted
         """Whether the field has another type than the JSON value that contains it."""
@@ -154,6 +155,8 @@ class Leaf:
         if self._is_plain:
             constants = decode_values(expression.constants, intervals=True)
             self._constants = [constants[step.argument] for step in self._steps if step.op == pb.OP_CONSTANT]
+            if self._op in _NUMERIC:
+                self._constants = read_all(self._constants, types)
         is_search = self._is_plain and self._steps[0].op == pb.OP_COLUMN and self._op in SEARCHES and not is_converted
         self.pattern = pattern_of(self._operator, self._constants) if is_search else None
         """A pattern that finds the texts for which the condition is TRUE, or None."""
@@ -392,8 +395,7 @@ class Mask:
         builder = Builder(self._scope, self._now, len(steps))
         builder.clause = "WHERE"
         expression = pb.Expression(steps=steps, names=where.names, constants=where.constants)
-        path, is_converted = field_of(self._scope, expression)
-        leaf = Leaf(builder, expression, path, is_converted=is_converted)
+        leaf = Leaf(builder, expression, *field_of(self._scope, expression))
         self.leaves.append(leaf)
         return Node(op, [], leaf)
 
@@ -445,10 +447,10 @@ class Mask:
         return Tests(decided if node.op == pb.OP_OR else ~(decided | unknown), unknown)
 
 
-def field_of(scope: Scope, expression: pb.Expression) -> tuple[Path, bool]:
-    """Return the field that an expression reads, and whether it is converted to a declared type, such as TIMESTAMP.
-    Raise ``Unusual`` if the expression reads several fields, or something else."""
-    paths, is_converted = set[Path](), False
+def field_of(scope: Scope, expression: pb.Expression) -> tuple[Path, Types]:
+    """Return the field that an expression reads, and the types that it can have. Raise ``Unusual`` if the expression
+    reads several fields, or something else."""
+    fields = set[tuple[Path, Types]]()
     for step in expression.steps:
         if step.op in (pb.OP_SUBQUERY, pb.OP_INDEX, pb.OP_FIELD):
             raise Unusual
@@ -457,17 +459,15 @@ def field_of(scope: Scope, expression: pb.Expression) -> tuple[Path, bool]:
             if scope.alias(parts) is not None:
                 raise Unusual
             found = scope.find(parts)
-            if found.column != "value" or found.entry != "e" or found.nullable:
+            if found.clock and not found.path:
+                continue
+            # the numbers in the JSON value are exact, but those of a FLOAT field are not
+            if not found.is_plain_field or found.nullable or found.types == {Type.FLOAT}:
                 raise Unusual
-            if found.declared is not None:
-                kind = casts.ALIASES[found.declared.type]
-                if kind is Type.FLOAT:
-                    raise Unusual  # the numbers in the JSON value are exact, but those of the field are not
-                is_converted = is_converted or kind in CONVERTED
-            paths.add(found.path)
-    if len(paths) != 1:
+            fields.add((found.path, found.types))
+    if len(fields) != 1:
         raise Unusual
-    return paths.pop(), is_converted
+    return fields.pop()
 
 
 def blocks(view: View, mask: Mask | None) -> Iterator[Block]:

@@ -32,6 +32,7 @@ async def check(transaction: Transaction, call: Call) -> Result:
     builder.subqueries = answers.values
     steps = len(command.condition.steps)
     value = await scheduling.aside(call.work, costs([command.condition]), lambda: _value(builder, command.condition))
+    answers.notices.extend(builder.notes)
     if value is not True:
         raise errors.error(
             errors.ASSERTION_FAILED,

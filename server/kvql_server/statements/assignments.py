@@ -15,8 +15,9 @@ from kvql_server.catalog import Namespace
 from kvql_server.engines.base import Entry
 from kvql_server.expressions import Builder, Item
 from kvql_server.expressions.absence import ANY, Program
-from kvql_server.expressions.fields import plain, shown, with_member
+from kvql_server.expressions.fields import holds_json, plain, shown, with_member
 from kvql_server.expressions.generated import cells
+from kvql_server.expressions.library.glue import Glued, refusal
 from kvql_server.expressions.library.ordering import json_python
 from kvql_server.expressions.runtime import ttl_of
 from kvql_server.request.context import Call
@@ -61,7 +62,7 @@ class Assignments:
                 e.item, e.part = number, pb.PART_COLUMN
                 raise
             builder.may_change = True
-            items.append(builder.program(assignment.expression, base))
+            items.append(builder.new_value(assignment.expression, base))
             builder.may_change = False
             builder.constants.before += len(assignment.expression.constants.types)
             self.programs.append(Program(assignment.expression, base, ANY))
@@ -114,6 +115,8 @@ class Assignments:
         target = self.targets[0]
         try:
             for target, new in zip(self.targets, values, strict=True):
+                if type(new) is Glued:
+                    new = unglued(new, None if target.column.startswith("key.") else entry.value, target.path)
                 if target.column == "value":
                     value = stored(new)
                 elif target.column:
@@ -149,6 +152,14 @@ def _document(key: str, value: Any, path: Path) -> Any:
         f"the value of key {key} is {what} and has no {members}",
         hint="narrow the statement: WHERE key.type = 'JSON'",
     )
+
+
+def unglued(new: Glued, old: Any, path: Path) -> str:
+    """Return a text that ``||`` has made of JSON. Raise 22P02 if it would replace an object or array, which is at
+    ``path`` in the value ``old``."""
+    if holds_json(old, path):
+        raise refusal(shown(path) or "value")
+    return new.text
 
 
 def stored(value: Any) -> Any:

@@ -20,9 +20,10 @@ from kvql_server.catalog import Field
 from kvql_server.engines.base import Entry
 from kvql_server.expressions import Builder, Scope
 from kvql_server.expressions import text as sql
+from kvql_server.expressions.library.glue import Glued
 from kvql_server.request.context import Call
 from kvql_server.request.scheduling import aside
-from kvql_server.statements.assignments import stored
+from kvql_server.statements.assignments import stored, unglued
 from kvql_server.statements.runs import UPDATE, Run
 from kvql_server.statements.wrong_names import check_pair
 from kvql_server.transaction import Transaction
@@ -53,6 +54,8 @@ async def fill_in(
             try:
                 compute = partial(expressions.of_pair, builder, value, key, entry)
                 new = stored(await aside(call.work, expressions.costs([value]), compute))
+                if type(new) is Glued:
+                    new = unglued(new, None if entry is None else entry.value, ())
                 check_pair(builder, value, key, None if entry is None else entry.value)
                 statement.values[at] = new
             except Error as e:

@@ -96,6 +96,7 @@ class _Restoring:
         self.words = words_only(call, record)
         scope = Scope(namespace, record.fields, history=True)
         self.builder = Builder(scope, transaction.time, call.settings.expression_steps_max, call.places)
+        self.builder.writes = True
         keys = call.request.restore.keys
         self.path: Path = point(*keys) if keys else FULL
         self.condition = ""

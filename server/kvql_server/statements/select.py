@@ -198,4 +198,4 @@ def _one_row(transaction: Transaction, call: Call, stages: list[Stage] | None) -
         stages.append(stage)
     end = command.limit + command.offset if command.HasField("limit") else None
     rows = [row][command.offset : end]
-    return Result(columns, rows, len(rows))
+    return Result(columns, rows, len(rows), builder.notes)

@@ -70,6 +70,7 @@ class _Search:
         if known is None:
             scope = Scope(namespace, record.fields, strangers=_STRANGERS)
             self.builder = Builder(scope, transaction.time, call.settings.expression_steps_max, call.places)
+            self.builder.writes = True
         else:
             self.targets, (self.builder, self.path, self.function) = known
         transaction.will_read(self.builder.columns, self.builder.notes)

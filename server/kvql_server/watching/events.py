@@ -142,6 +142,7 @@ def condition(call: Call, namespace: str, record: Namespace, where: pb.Expressio
     """Compile the WHERE condition of a WATCH. Raise 0A000 if it depends on the current time."""
     scope = Scope(namespace, record.fields, strangers=_STRANGERS)
     builder = Builder(scope, now, call.settings.expression_steps_max, call.places)
+    builder.shows_notices = False
     if where is None:
         return Condition(builder, FULL, "", b"", call.request)
     path, code = expressions.condition_of(builder, where, 0)
@@ -155,8 +156,8 @@ def _check_timeless(where: pb.Expression, scope: Scope) -> None:
     for at, step in enumerate(where.steps):
         names = where.names[step.argument : step.argument + max(step.arity, 1)]
         shown = ""
-        if step.op == pb.OP_COLUMN and scope.find(list(names)).column == "key.ttl":
-            shown = "key.ttl"
+        if step.op == pb.OP_COLUMN and ((found := scope.find(list(names))).column == "key.ttl" or found.clock):
+            shown = found.clock or "key.ttl"
         elif step.op == pb.OP_CALL and names[0].lower() == "now":
             shown = "now()"
         if shown:

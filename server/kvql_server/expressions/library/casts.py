@@ -230,5 +230,3 @@ _CASTS: Final[dict[Type, Callable[[Any], Any]]] = {
     Type.TEXT: display, Type.BYTES: _to_bytes, Type.TIMESTAMP: _to_timestamp, Type.JSON: _to_json,
     Type.INTERVAL: _to_interval,
 }  # fmt: skip
-TIME_OF: Final = caster("timestamp", ())
-"""Casts a value to TIMESTAMP."""

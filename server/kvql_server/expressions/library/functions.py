@@ -24,6 +24,7 @@ from kvql.errors import Error
 from kvql.values import DECIMAL_DIGITS_MAX, EXACT, INTEGER_MAX, Json, Type, check_decimal, type_of
 from kvql_server.expressions.library.operators import check_length, equal, joined, text_length
 from kvql_server.expressions.library.ordering import has_item, order_key
+from kvql_server.expressions.library.readings import meanings
 
 
 class Function(NamedTuple):
@@ -347,8 +348,8 @@ def json_length(value: Any) -> Any:
 def json_contains(value: Any, item: Any) -> Any:
     """Return whether a JSON array has this item, or a JSON object a member of this name."""
     if type(value) is Json and item is not None:
-        return has_item(value, item)
-    return _null("json_contains", "JSON", value, item)
+        return any(has_item(value, one) for one in meanings([item]))
+    return _null("json_contains", "JSON", value, *meanings([item])[:1])
 
 
 FUNCTIONS: Final[dict[str, Function]] = {

@@ -29,6 +29,7 @@ from kvql.values import (
     type_of,
 )
 from kvql_server.expressions.library.ordering import group_key, order_key
+from kvql_server.expressions.library.readings import Quoted
 
 NUMBERS: Final = frozenset((int, Decimal, float))
 
@@ -121,7 +122,7 @@ def between(value: Any, low: Any, high: Any, skipped: Skipped, row: object) -> b
     return None if above is None or below is None else True
 
 
-def among(value: Any, items: tuple[Any, ...]) -> bool | None:
+def among(value: Any, *items: Any) -> bool | None:
     """Compute ``value IN (items)``: TRUE if an item is equal, else NULL if an item is NULL, else FALSE."""
     if value is None:
         return None
@@ -322,6 +323,10 @@ def concat(a: Any, b: Any) -> Any:
         return a + b
     if a is None or b is None:
         return None
+    if type(a) is Quoted:
+        a = a.beside([type(b)])
+    if type(b) is Quoted:
+        b = b.beside([type(a)])
     if type(a) is bytes and type(b) is bytes:
         check_length(len(a) + len(b))
         return a + b
@@ -368,7 +373,7 @@ def text_length(text: str) -> int:
 def concat_all(values: tuple[Any, ...]) -> Any:
     """Compute ``a || b || c …`` without copying the intermediate results."""
     if str in (type(values[0]), type(values[1])):
-        return None if any(v is None for v in values) else joined(values)
+        return None if any(v is None for v in values) else joined([str(v) if type(v) is Quoted else v for v in values])
     first = values[0]
     for value in values[1:]:
         first = concat(first, value)
