@@ -6,7 +6,9 @@ PYTHON ?= $(shell for p in python3.11 python3 python3.12 python3.13 python; do \
 	if $$p -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then echo $$p; break; fi; done)
 VENV := .venv
 RUN := $(VENV)/bin/python
-STAMP := $(VENV)/.installed
+RUN_STAMP := $(VENV)/.installed
+RUN_LOCK := requirements/run.txt
+STAMP := $(VENV)/.installed-dev
 LOCK := requirements/dev.txt
 
 # how many pytest workers: one more than the two cores that the time budget was made on, because tests often wait
@@ -19,29 +21,37 @@ SECONDS ?= 1800
 # without the compiled files of tests and of changed modules, each process compiles them again
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install shell cluster cluster-down edge edge-down test check check-types check-others format proto grammar sync reference pictures golden bench fuzz soak soak-kill mutants examples lock dist clean
+.PHONY: help install shell cluster cluster-down edge edge-down test test-long test-all check check-types check-others format proto grammar sync reference pictures golden bench fuzz soak soak-kill mutants examples lock dist clean
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## (.*)/  make \1\t\2/' | expand -t 20
 
-$(STAMP): $(LOCK) pyproject.toml
+PIP := $(RUN) -m pip install --quiet --disable-pip-version-check
+
+# what KVQL needs to run; pip removes the tool that builds the package again
+$(RUN_STAMP): $(RUN_LOCK) pyproject.toml
 	@if [ -z "$(PYTHON)" ]; then echo "kvql needs Python 3.11 or newer; install it, or say make PYTHON=/path/to/python" >&2; exit 1; fi
-	@echo "making .venv with $(PYTHON) from $(LOCK): once, some minutes" >&2
-	@$(PYTHON) -m venv $(VENV)
-	@$(RUN) -m pip install --quiet --disable-pip-version-check --require-hashes -r $(LOCK)
-	@$(RUN) -m pip install --quiet --disable-pip-version-check --no-deps --no-build-isolation -e .
+	@echo "making .venv with $(PYTHON) from $(RUN_LOCK)" >&2
+	@[ -x $(RUN) ] || $(PYTHON) -m venv $(VENV)
+	@$(PIP) --require-hashes -r $(RUN_LOCK)
+	@$(PIP) --no-deps -e .
 	@$(RUN) -m compileall -q kvql server shell # where PYTHONDONTWRITEBYTECODE is set, each start would compile them anew
 	@touch $@
 
-install: $(STAMP) ## make .venv from the lock (the other targets do it by themselves)
+$(STAMP): $(LOCK) | $(RUN_STAMP)
+	@echo "adding the tools for development from $(LOCK): once, a minute or two" >&2
+	@$(PIP) --require-hashes -r $(LOCK)
+	@touch $@
 
-shell: $(STAMP) ## a shell against a server of your own on ./data; piped input works too
+install: $(STAMP) ## make .venv with the tools for development (the other targets do it by themselves)
+
+shell: $(RUN_STAMP) ## a shell against a server of your own on ./data; piped input works too
 	@$(RUN) tools/dev_shell.py
 
-cluster: $(STAMP) ## three servers with one store in etcd, on this machine
+cluster: $(RUN_STAMP) ## three servers with one store in etcd, on this machine
 	@$(RUN) tools/cluster.py up
 
-cluster-down: $(STAMP) ## stop them
+cluster-down: $(RUN_STAMP) ## stop them
 	@$(RUN) tools/cluster.py down
 
 edge: $(STAMP) ## a server, gateways, memcached and nginx, on this machine
@@ -51,8 +61,16 @@ edge-down: $(STAMP) ## stop them
 	@$(RUN) tools/edge.py down
 
 # if a worker is lost, end the run: pytest-xdist 3.8 would wait forever for the tests of a new one
-test: $(STAMP) ## all tests
-	@$(RUN) -m pytest -q -n $(WORKERS) --dist loadgroup --max-worker-restart 0 $(PYTEST)
+TESTS = $(RUN) -m pytest -q -n $(WORKERS) --dist loadgroup --max-worker-restart 0
+
+test: $(STAMP) ## the quick tests of every part: about five minutes, without root and without other servers
+	@$(TESTS) -m 'not long' $(PYTEST)
+
+test-long: $(STAMP) ## the other tests: slow ones, and those that need root, etcd, Redis, nginx or another program
+	@$(TESTS) -m long $(PYTEST)
+
+test-all: $(STAMP) ## both
+	@$(TESTS) $(PYTEST)
 
 check: $(STAMP) ## format, lint, types, layers, drift of generated code, golden coverage
 	@$(MAKE) --no-print-directory --jobs=2 check-types check-others
@@ -115,9 +133,12 @@ examples: $(STAMP) ## write examples/unicode.kvql and examples/manifest.kvql
 	@$(RUN) examples/make_unicode.py examples/unicode.kvql
 	@$(RUN) examples/make_manifest.py examples/manifest.kvql
 
-lock: $(STAMP) ## write requirements/dev.txt anew from pyproject.toml
-	@$(VENV)/bin/uv pip compile pyproject.toml --extra dev --extra bench --universal --python-version 3.11 \
-		--generate-hashes --no-header --no-emit-index-url --no-emit-find-links --upgrade --quiet -o $(LOCK)
+COMPILE = $(VENV)/bin/uv pip compile pyproject.toml --universal --python-version 3.11 --generate-hashes --no-header \
+	--no-emit-index-url --no-emit-find-links --quiet
+
+lock: $(STAMP) ## write requirements/ anew from pyproject.toml
+	@$(COMPILE) --extra dev --extra bench --upgrade -o $(LOCK)
+	@$(COMPILE) --constraint $(LOCK) --no-annotate --upgrade -o $(RUN_LOCK)
 
 dist: $(STAMP) ## wheel and sdist in dist/
 	@$(RUN) -m build --no-isolation --outdir dist . >/dev/null && ls dist

@@ -8,10 +8,11 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+from hypothesis import settings
+from hypothesis.internal.conjecture import providers
 
 from tests.cluster.members import EtcdCluster
 from tests.hash_tables import killed_store
-from tests.portions import TODAY
 from tests.servers import Server
 
 # tests fork children while gRPC runs threads; gRPC's fork handlers could end such a child before it starts
@@ -22,8 +23,13 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--golden-rewrite", action="store_true", help="write the golden transcripts anew")
 
 
-def pytest_report_header() -> str:
-    return f"slow tests: the third that is chosen for {TODAY}; KVQL_ALL_TESTS=1 runs all"
+def pytest_configure(config: pytest.Config) -> None:
+    """Give property tests the same examples in every run, unless ``make soak`` passes a seed."""
+    is_fixed = config.getoption("--hypothesis-seed") is None
+    settings.register_profile("kvql", derandomize=is_fixed, database=None, deadline=None)
+    settings.load_profile("kvql")
+    # Hypothesis also takes examples from the constants of loaded modules, and these depend on the tests before
+    providers._get_local_constants = providers.Constants
 
 
 @pytest.fixture(autouse=True)

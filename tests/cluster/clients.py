@@ -144,7 +144,7 @@ class Clients:
             key = self.made[-1]
             assert await _value(connection, key) == 1, f"{key} was confirmed, and is not there"
         await self._check_counter(connection, f"count{name[-1]}")
-        await self._check_large(connection, random.choice((0, LARGE_PAIRS - 1)))
+        await self._check_large(connection, (0, LARGE_PAIRS - 1)[len(self.made) % 2])
 
     async def _check_counter(self, connection: kvql.aio.Connection, name: str) -> None:
         before = self.confirmed[name]

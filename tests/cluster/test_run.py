@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 import subprocess
 import sys
 import warnings
@@ -14,7 +13,7 @@ from tests.cluster import members, network
 
 def test_a_cluster_under_faults() -> None:
     command = [sys.executable, "-m", "tools.soak", "--only", "cluster", "--seconds", "1", "--turn-seed"]
-    done = subprocess.run([*command, str(random.randrange(2**32))], text=True, stdout=subprocess.PIPE, check=False)
+    done = subprocess.run([*command, "1"], text=True, stdout=subprocess.PIPE, check=False)
     print(done.stdout)
     assert not done.returncode
     if members.MISSING in done.stdout:

@@ -20,7 +20,6 @@ from tests.engine.conformance import Conformance
 from tests.engine.fake_etcd import FakeEtcd, Faults
 from tests.engine.history_conformance import HistoryConformance
 from tests.engine.index_conformance import IndexConformance
-from tests.portions import todays
 
 
 class TestMemory(IndexConformance, HistoryConformance):
@@ -87,8 +86,3 @@ class TestHashTablesInARealEtcd(TestHashTablesInEtcd):
     async def make(self, clock: ManualClock, tmp_path: Any) -> HashTableEngine:
         found = address.read(self.etcd.url(tmp_path.name))
         return await self.reopened(clock, lambda: [EtcdMember(each, found) for each in found.members], found.prefix)
-
-
-_NAMES = sorted(name for name in dir(TestHashTablesInARealEtcd) if name.startswith("test_"))
-for _name in set(_NAMES) - set(todays(_NAMES)):
-    setattr(TestHashTablesInARealEtcd, _name, None)  # pytest does not collect it

@@ -12,13 +12,12 @@ import pytest
 
 from tests.engine import mutants
 from tests.engine.mutants import MUTANTS, Mutant
-from tests.portions import todays
 
 DURABLE = {"sync", "sync_folder", "rename"}
 """File operations that make something durable or complete."""
 
 
-@pytest.mark.parametrize("mutant", todays([m for m in MUTANTS if not m.equivalent]), ids=lambda mutant: mutant.what)
+@pytest.mark.parametrize("mutant", [m for m in MUTANTS if not m.equivalent], ids=lambda mutant: mutant.what)
 def test_the_fault_is_caught(mutant: Mutant) -> None:
     seen = mutants.caught(mutant, seeds=1)
     assert seen is not None, f"nobody notices that {mutant.what}"
@@ -27,7 +26,7 @@ def test_the_fault_is_caught(mutant: Mutant) -> None:
 
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.what)
 def test_the_fault_still_fits_the_source(mutant: Mutant) -> None:
-    """Each day tests only some of the faults. Only ``make mutants`` checks that no test finds the equivalent ones."""
+    """Only ``make mutants`` checks that no test finds the equivalent ones."""
     assert mutants.mutated(mutant) != mutants.function_of(mutant).__code__
 
 

@@ -1,7 +1,6 @@
-"""Power loss anywhere in a workload, and again anywhere in the recovery, with more than 5,000 disk states each day.
+"""Power loss anywhere in a workload, and again anywhere in the recovery.
 
-``make soak ONLY=states`` runs many more. ``KVQL_CRASH_SEEDS=20`` has 20 seeds for each mode here; a third of the
-workloads runs each day (``tests.portions``).
+``make soak ONLY=states`` runs many more. ``KVQL_CRASH_SEEDS=20`` has 20 seeds for each mode here.
 """
 
 from __future__ import annotations
@@ -15,17 +14,16 @@ from kvql_server.engines.hashtable.log import SyncMode
 from tests.engine import crash_states
 from tests.engine.disk import Change, Disk, Inode
 from tests.engine.powerloss import explore
-from tests.portions import todays
 
 SEEDS = range(int(os.environ.get("KVQL_CRASH_SEEDS", "2")))
 STATES_MIN = 1_700
 """The fewest disk states that each workload must give."""
 SYNC_MODES: tuple[SyncMode, ...] = ("always", "interval", "checkpoint")
 WORKLOADS = [(seed, SYNC_MODES[(seed + number) % 3]) for seed in SEEDS for number in range(3)]
-"""Each seed with each mode. The order gives each day another mode for each seed."""
+"""Each seed with each mode."""
 
 
-@pytest.mark.parametrize(("seed", "mode"), todays(WORKLOADS))
+@pytest.mark.parametrize(("seed", "mode"), WORKLOADS)
 def test_every_state_that_a_crash_can_leave(seed: int, mode: SyncMode) -> None:
     judged(seed, mode)
 

@@ -1,4 +1,4 @@
-"""A short run of ``make fuzz`` with a fixed seed and one that changes daily."""
+"""A short run of ``make fuzz`` with fixed seeds."""
 
 from __future__ import annotations
 
@@ -7,10 +7,9 @@ from pathlib import Path
 import pytest
 
 from tests.fuzz import driver
-from tests.portions import TODAY
 
 
-@pytest.mark.parametrize("seed", [1, int(TODAY.strftime("%Y%m%d"))])
+@pytest.mark.parametrize("seed", [1, 2])
 def test_only_documented_errors(seed: int, tmp_path: Path) -> None:
     tally = driver.run(1000, seed)
     assert not tally.failures, "\n".join(tally.failures)

@@ -13,7 +13,6 @@ import pytest
 
 import kvql
 from tests.golden import harness
-from tests.portions import todays
 from tests.servers import ADMIN, Server
 
 LOCAL = [p for p in harness.scripts() if not harness.read(p).server and not harness.read(p).sessions]
@@ -32,8 +31,8 @@ for folder in sys.stdin:
 
 
 def in_etcd(paths: list[Path]) -> list[tuple[Path, str]]:
-    """Return the scripts that run on a store in etcd today. Its engine is that of ``hashtable``, with other files."""
-    return [(path, "etcd") for path in todays(paths)]
+    """Return the cases for a store in etcd. Its engine is that of ``hashtable``, with other files."""
+    return [(path, "etcd") for path in paths]
 
 
 def _session(server: Server, script: harness.Script, name: str) -> Any:
@@ -91,7 +90,7 @@ def sharing() -> Iterator[subprocess.Popen[str]]:
         yield process
 
 
-@pytest.mark.parametrize("path", todays(LOCAL + SESSIONS), ids=name)
+@pytest.mark.parametrize("path", LOCAL + SESSIONS, ids=name)
 def test_through_a_shell(path: Path, sharing: subprocess.Popen[str], tmp_path: Path) -> None:
     """Another process has opened the folder, and shares it."""
     assert sharing.stdin is not None and sharing.stdout is not None

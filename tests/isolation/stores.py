@@ -16,15 +16,9 @@ from kvql.client.drive import step
 from kvql.client.sync import Client
 from kvql.transport.local import LocalTransport
 from tests.cluster.members import EtcdCluster
-from tests.portions import todays
 from tests.servers import Server
 
 ENGINES: Final = ("memory", "hashtable")
-
-
-def with_etcd(test: str, *engines: str) -> tuple[str, ...]:
-    """Return the engines of a test with a server. One of the three modules also uses a store in etcd each day."""
-    return (*engines, "etcd") if test in todays(("appends", "linear", "ring")) else engines
 
 
 @contextmanager

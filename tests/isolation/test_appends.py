@@ -18,7 +18,7 @@ from kvql_server.engines.memory import MemoryEngine
 import kvql
 from tests.isolation.append_clients import History, IndexedClient, Lane, in_turns, over_killed_server, over_network
 from tests.isolation.appends import check
-from tests.isolation.stores import ENGINES, killed_often, open_store, with_etcd
+from tests.isolation.stores import ENGINES, killed_often, open_store
 from tests.servers import ADMIN, PASSWORD, Server
 
 SEED = 20_000
@@ -55,7 +55,7 @@ def test_interleaved_transactions_that_read_by_an_index(engine: str, tmp_path: P
     assert committed > 2_000 and history.conflicts > 100, "it was not worth its name"
 
 
-@pytest.mark.parametrize("engine", with_etcd("appends", *ENGINES))
+@pytest.mark.parametrize("engine", [*ENGINES, "etcd"])
 def test_concurrent_clients_over_tls(engine: str, server_of: Callable[[str], Server]) -> None:
     server = server_of(engine)
     server.drop_namespaces()
@@ -80,7 +80,7 @@ def test_concurrent_clients_over_tls(engine: str, server_of: Callable[[str], Ser
     assert sum(t.outcome == "committed" for t in history.transactions) > 400
 
 
-@pytest.mark.parametrize("engine", with_etcd("appends", "hashtable"))
+@pytest.mark.parametrize("engine", ["hashtable", "etcd"])
 def test_across_kills(engine: str, tmp_path: Path) -> None:
     """Clients ask for the outcome of a COMMIT without an answer, but may not get one. Every confirmed append must be
     there once, in an order that explains all reads."""

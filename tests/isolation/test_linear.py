@@ -15,14 +15,14 @@ from kvql.errors import Error
 from kvql.transport import repeats
 from tests.isolation.linear import Operation, explain
 from tests.isolation.linear_clients import Clients, carry_out, with_kills
-from tests.isolation.stores import ENGINES, killed_often, open_store, with_etcd
+from tests.isolation.stores import ENGINES, killed_often, open_store
 from tests.servers import Server
 
 SEED = 417
 
 
 @pytest.mark.parametrize(
-    ("engine", "keeps_port"), [*((each, True) for each in with_etcd("linear", "hashtable")), ("hashtable", False)]
+    ("engine", "keeps_port"), [*((each, True) for each in ["hashtable", "etcd"]), ("hashtable", False)]
 )
 def test_across_kills(engine: str, keeps_port: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """If the server returns on the same port, clients ask for the outcome of a write. Otherwise it stays unknown."""
@@ -38,7 +38,7 @@ def test_across_kills(engine: str, keeps_port: bool, tmp_path: Path, monkeypatch
     assert clients.count > 500
 
 
-@pytest.mark.parametrize("engine", with_etcd("linear", *ENGINES))
+@pytest.mark.parametrize("engine", [*ENGINES, "etcd"])
 def test_concurrent_clients(engine: str, server_of: Callable[[str], Server]) -> None:
     server = server_of(engine)
     server.drop_namespaces()

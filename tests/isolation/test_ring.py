@@ -13,7 +13,7 @@ from kvql_server.engines.memory import MemoryEngine
 
 from kvql.errors import Error
 from tests.isolation import ring
-from tests.isolation.stores import ENGINES, Store, killed_often, open_store, with_etcd
+from tests.isolation.stores import ENGINES, Store, killed_often, open_store
 from tests.servers import Server
 
 SEED, SIZE = 1729, 12
@@ -34,7 +34,7 @@ def test_faults_of_a_ring(following: dict[str, str], wrong: str | None) -> None:
     assert found is None if wrong is None else found is not None and wrong in found
 
 
-@pytest.mark.parametrize("engine", with_etcd("ring", "hashtable"))
+@pytest.mark.parametrize("engine", ["hashtable", "etcd"])
 def test_across_kills(engine: str, tmp_path: Path) -> None:
     print(f"seed {SEED}")
     rng = random.Random(SEED)
@@ -59,7 +59,7 @@ def test_across_kills(engine: str, tmp_path: Path) -> None:
             assert ring.look(connection, rng, SIZE) is None
 
 
-@pytest.mark.parametrize("engine", with_etcd("ring", *ENGINES))
+@pytest.mark.parametrize("engine", [*ENGINES, "etcd"])
 def test_concurrent_transactions(engine: str, server_of: Callable[[str], Server]) -> None:
     server = server_of(engine)
     server.drop_namespaces()

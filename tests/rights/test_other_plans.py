@@ -7,13 +7,11 @@ import sys
 
 import pytest
 
-from tests.portions import todays
-
 RUNS = [(plugin, tests) for plugin in ("with_columns", "with_indexes") for tests in ("hidden_pairs", "privileges")]
 """A plugin of pytest in ``tests/server``, and the tests that run with it."""
 
 
-@pytest.mark.parametrize(("plugin", "tests"), todays(RUNS))
+@pytest.mark.parametrize(("plugin", "tests"), RUNS)
 def test_rights_are_the_same(plugin: str, tests: str) -> None:
     plugins = ["-p", f"tests.server.{plugin}", "-p", "no:cacheprovider"]
     command = [sys.executable, "-m", "pytest", "-q", "-n0", *plugins, f"tests/rights/test_{tests}.py"]

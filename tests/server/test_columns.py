@@ -28,7 +28,6 @@ from kvql.compiler import compile_statement
 from kvql.parser import parse
 from kvql.values import Json
 from tests.golden import harness
-from tests.portions import todays
 from tests.server.timed import TimedStore
 from tests.servers import WAIT_S
 from tests.soak import columns
@@ -43,7 +42,7 @@ def test_random_statements_answer_as_without_columns(seed: int) -> None:
     assert answered, "columns have answered none of them"
 
 
-@pytest.mark.parametrize("path", todays(harness.scripts()), ids=lambda path: f"{path.parent.name}/{path.stem}")
+@pytest.mark.parametrize("path", harness.scripts(), ids=lambda path: f"{path.parent.name}/{path.stem}")
 def test_golden_scripts_answer_as_without_columns(path: Path, tmp_path: Path) -> None:
     """Use columns for every namespace, however small. Only EXPLAIN may differ."""
     script = harness.read(path)

@@ -22,7 +22,6 @@ import kvql.aio
 from kvql import errors
 from kvql.values import Json
 from tests.golden import harness
-from tests.portions import todays
 from tests.server.busy import BusyStore
 from tests.server.with_indexes import forced
 from tests.servers import ADMIN, PASSWORD, WAIT_S, Server
@@ -162,7 +161,7 @@ def test_declared_fields_give_the_same_answers() -> None:
             assert plain == indexed, asked
 
 
-@pytest.mark.parametrize("path", todays(harness.scripts()), ids=lambda path: f"{path.parent.name}/{path.stem}")
+@pytest.mark.parametrize("path", harness.scripts(), ids=lambda path: f"{path.parent.name}/{path.stem}")
 def test_golden_scripts_answer_as_without_indexes(path: Path, tmp_path: Path) -> None:
     """Index every field that a condition names. Only statements that show the indexes may differ."""
     script = harness.read(path)

@@ -14,7 +14,6 @@ import pytest
 
 import kvql
 import kvql.aio
-from tests.portions import todays
 from tests.servers import ADMIN, PASSWORDS, WAIT_S, Server
 
 PAIRS = 100_000
@@ -63,7 +62,7 @@ STATEMENTS: dict[str, tuple[str, list[tuple[int, int]]]] = {
 }  # fmt: skip
 
 
-@pytest.mark.parametrize("name", todays([*STATEMENTS]))
+@pytest.mark.parametrize("name", [*STATEMENTS])
 def test_a_server_killed_in_the_middle_has_all_or_nothing(tmp_path: Path, name: str) -> None:
     server = Server(tmp_path / "server").start()
     statement, states = STATEMENTS[name]
