@@ -162,6 +162,10 @@ BUILT_IN: Final = {GATEWAY: Role(id=-1)}
 """The roles that always exist, and that nobody can change. They are not stored, and no stored role has their ids."""
 
 _Record = TypeVar("_Record", Namespace, Dropped, User, Role)
+_DECODERS: Final[dict[type, Callable[[str], Any]]] = {
+    kind: msgspec.json.Decoder(kind).decode for kind in (Namespace, Dropped, User, Role)
+}
+"""They are made at once, because msgspec cannot resolve annotations while Python exits, as in a ``__del__``."""
 
 
 def encode(record: Namespace | Dropped | User | Role) -> Json:
@@ -172,7 +176,8 @@ def encode(record: Namespace | Dropped | User | Role) -> Json:
 def decode(value: Any, kind: type[_Record]) -> _Record:
     """Return the user, role or namespace that a stored JSON value describes."""
     assert isinstance(value, Json)
-    return msgspec.json.decode(value.text, type=kind)
+    record: _Record = _DECODERS[kind](value.text)
+    return record
 
 
 class Catalog:

@@ -454,6 +454,9 @@ class Engine(Protocol):
     def oldest(self, namespace: str) -> int:
         """Return the oldest revision at which the namespace can be read. Without history, this is the newest one."""
 
+    def oldest_time(self, namespace: str) -> int | None:
+        """Return the time of the revision that :meth:`oldest` has just returned, or None if no history was removed."""
+
     def revision_at(self, namespace: str, time: int) -> int:
         """Return a revision that shows the namespace as it was at ``time``. This is usually the revision of the last
         change before that time.

@@ -207,6 +207,9 @@ class MemoryEngine:
     def oldest(self, namespace: str) -> int:
         return self._journal(namespace).oldest(self._clock.now(), self._revision)
 
+    def oldest_time(self, namespace: str) -> int | None:
+        return self._journal(namespace).floor_time
+
     def revision_at(self, namespace: str, time: int) -> int:
         self._check()
         return self._journal(namespace).revision_at(time, self._clock.now(), self._revision)

@@ -11,11 +11,12 @@ from __future__ import annotations
 
 import os
 import threading
-from functools import cached_property
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
 from kvql import errors
+from kvql_server.cached import cached
 from kvql_server.clock import SystemClock
 from kvql_server.engines import base
 from kvql_server.local.lock import StoreLock
@@ -49,7 +50,7 @@ class Shared:
         if KEYS_VARIABLE in os.environ:
             settings()  # fail now if it is invalid
 
-    @cached_property
+    @cached
     def executor(self) -> Executor:
         from kvql_server.executor import Executor, step
 
@@ -59,11 +60,24 @@ class Shared:
 
     def tick(self) -> None:
         """Run the store's maintenance, such as the removal of expired pairs. The caller must hold the lock."""
+        self.engine.tick()
+        self._remove_due()
+        self.erase()
+
+    def _remove_due(self) -> None:
         from kvql_server.executor import step
 
-        self.engine.tick()
         while step(self.executor.tick()):
             pass
+
+    def erase(self) -> None:
+        """Remove the values of purged namespaces from the files. The caller must hold the lock.
+
+        A server leaves this to its next checkpoint. A program may end before that, or run no further statement.
+        """
+        if getattr(self.engine, "has_purged", False):  # other engines have no files
+            self._remove_due()
+            self.engine.shorten_log()
 
     def sync(self, revision: int) -> None:
         """Wait until the commit with this revision, and all commits before it, are durable."""
@@ -221,12 +235,14 @@ class LocalStore:
                 del _open[self._place]
             if self._shared.sharing is not None:
                 self._shared.sharing.stop()
-            from kvql_server.executor import engine_error, step
-
             with self._shared.lock:
                 try:
-                    step(self._shared.engine.close())
+                    # import nothing here: a program may close the store while Python exits, as in a ``__del__``
+                    with suppress(StopIteration):
+                        self._shared.engine.close().send(None)  # without a server, this coroutine never waits
                 except base.EngineError as e:
+                    from kvql_server.executor import engine_error
+
                     raise engine_error(e) from e
 
     def __enter__(self) -> LocalStore:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from functools import cached_property
 from importlib import import_module
 from typing import Any, Final
 
 from kvql import errors
+from kvql_server.cached import cached
 from kvql_server.clock import SystemClock
 from kvql_server.engines.foreign.engine import ForeignEngine
 from kvql_server.local import Shared, settings
@@ -22,7 +22,7 @@ class ForeignShared(Shared):
 
     engine: ForeignEngine
 
-    @cached_property
+    @cached
     def executor(self) -> Any:
         from kvql_server.auth import LOCAL
         from kvql_server.catalog import NAMESPACE, Namespace, encode

@@ -28,6 +28,7 @@ removal of expired pairs."""
 TICK_S: Final = 0.1
 """The interval, in seconds, at which a WATCH that waits for changes runs the store's maintenance. Without a server,
 this maintenance otherwise runs only together with statements."""
+_MAY_PURGE: Final = frozenset({"drop_namespace", "transaction", "text"})
 _LONG_QUERIES: Final = frozenset(name for name, command in COMMANDS.items() if command.query and command.long)
 
 
@@ -73,6 +74,8 @@ class LocalSession:
             finally:
                 if work.revision:
                     shared.sync(work.revision)
+                if command in _MAY_PURGE:
+                    shared.erase()
         finally:
             shared.lock.release()
 

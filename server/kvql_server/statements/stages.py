@@ -5,13 +5,14 @@ from __future__ import annotations
 import sys
 from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import replace
-from functools import cached_property, partial
+from functools import partial
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server import expressions
+from kvql_server.cached import cached
 from kvql_server.catalog import Namespace
 from kvql_server.engines.base import Order, Page
 from kvql_server.expressions import Builder, Scope
@@ -97,11 +98,11 @@ class Stages:
         self.condition_left = ""
         """The part of WHERE that is checked after JOIN, as text for EXPLAIN. It is empty without JOIN."""
 
-    @cached_property
+    @cached
     def memory(self) -> Memory:
         return Memory(self.call.settings.query_bytes_max, self.call.work.held)
 
-    @cached_property
+    @cached
     def rows(self) -> indexed.Rows:
         return indexed.Rows()
 

@@ -46,6 +46,8 @@ class Checkpoints:
         self._job: Job | None = None
         self._last: int | None = None
         self._next = clock.steady() + self._interval
+        self._overdue = self._next - (0 if recovered.began is None else clock.now() - recovered.began)
+        """When the interval ends if it is counted from the last checkpoint, even one of an earlier opening."""
         self._revision = recovered.revision if not recovered.records else -1
         """The revision of the newest checkpoint. It is -1 if the log had later commits when the store was opened, so
         that a new checkpoint is written."""
@@ -57,7 +59,7 @@ class Checkpoints:
         """Begin a checkpoint if it is time for one, or start the next step of the one that is being written."""
         job = self._job
         if job is None:
-            if self._clock.steady() >= self._next and self._is_stale():
+            if (self._clock.steady() >= self._next and self._is_stale()) or self.is_overdue():
                 self._job = Job(self._folder, self._log, self._store, gently=True)
                 self._job.start()
         elif not job.busy:
@@ -88,6 +90,13 @@ class Checkpoints:
             job.write()
         self._end(job)
         return job.error
+
+    def is_overdue(self) -> bool:
+        """Return whether the files contain values whose history has ended, and the interval has passed since the last
+        checkpoint. Otherwise these values would stay for ever if the store is never open for a whole interval."""
+        if self._clock.steady() < self._overdue or not self._is_stale():
+            return False
+        return self._store.trimmed != self._trimmed or self._store.has_unkept
 
     def is_log_long(self) -> bool:
         """Return whether a checkpoint now would save more time when the store is opened next than it takes."""
@@ -134,3 +143,4 @@ class Checkpoints:
             self._revision, self._trimmed = job.revision, job.trimmed
         else:
             self._next = now + min(self._interval, round(RETRY_S * 1_000_000))
+        self._overdue = self._next

@@ -43,8 +43,8 @@ class HashTableEngine:
     """The default storage engine, with all pairs in memory and its files in a folder. Use :meth:`open` to make one."""
 
     shortens_log = False
-    """Whether to write a checkpoint when the store is closed, if the log is long. Programs that open the store briefly
-    need this, because no other checkpoint is ever due."""
+    """Whether to write a checkpoint when the store is closed, if the log is long or contains values that must leave
+    the disk. Programs that open the store briefly need this, because no other checkpoint is ever complete."""
 
     def __init__(
         self,
@@ -144,6 +144,9 @@ class HashTableEngine:
 
     def oldest(self, namespace: str) -> int:
         return self._store.journal_of(namespace).oldest(self._clock.now(), self._store.revision)
+
+    def oldest_time(self, namespace: str) -> int | None:
+        return self._store.journal_of(namespace).floor_time
 
     def revision_at(self, namespace: str, time: int) -> int:
         self._check()
@@ -431,6 +434,17 @@ class HashTableEngine:
         if error is not None:
             raise base.EngineError(f"the checkpoint failed: {error}")
 
+    @property
+    def has_purged(self) -> bool:
+        """Whether a namespace was removed permanently since the last call of :meth:`shorten_log`."""
+        return self._store.purged
+
+    def shorten_log(self) -> None:
+        """Write a checkpoint now. If this fails, the reason is logged, and the log still contains all commits."""
+        self._store.purged = False
+        with suppress(base.EngineError):
+            self.checkpoint()
+
     # ── the end ───────────────────────────────────────────────────────────────────────────────────────────────
 
     def announce(self, url: str, command: str = "") -> None:
@@ -467,9 +481,9 @@ class HashTableEngine:
         if self._closed:
             return
         self._check_lock()
-        if self.shortens_log and self.failed is None and self._checkpoints.is_log_long():
-            with suppress(base.EngineError):  # the log still contains all commits
-                self.checkpoint()
+        due = (self._checkpoints.is_log_long, self._checkpoints.is_overdue, lambda: self.has_purged)
+        if self.shortens_log and self.failed is None and any(is_due() for is_due in due):
+            self.shorten_log()
         self._closed = True
         self._lock.hurry()
         self._checkpoints.cancel()

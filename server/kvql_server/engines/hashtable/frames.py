@@ -6,6 +6,7 @@ This module does not import numpy. Without it, no table has columns.
 from __future__ import annotations
 
 import logging
+import os
 import threading
 from collections.abc import Iterator
 from importlib import import_module
@@ -47,6 +48,14 @@ class _Import:
     has_begun = False
     has_ended = False
     made: type[Frame] | None = None
+
+
+def _after_fork() -> None:
+    """Let a forked child begin the import again if a thread of its parent had begun it."""
+    _Import.has_begun = _Import.has_ended
+
+
+os.register_at_fork(after_in_child=_after_fork)
 
 
 def import_in_thread(*others: str) -> None:

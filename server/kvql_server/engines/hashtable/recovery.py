@@ -42,6 +42,8 @@ class Recovered:
     crc: int = 0
     revision: int = 0
     time: int = 0
+    began: int | None = None
+    """The time of the checkpoint, or else of the first record of the log. None for a new store."""
     reserved: int = 0
     epoch: int = 0
     """The number of times that the store had been opened when the last log file was written."""
@@ -98,7 +100,7 @@ def read_all(files: Reader, folder: str, state: Recovered, store: Store) -> None
             raise base.Corrupted(
                 f"{found.checkpoint.file} in {folder} is not the checkpoint that MANIFEST names; {SEE}"
             )
-        state.revision, state.time = header.revision, header.time
+        state.revision, state.time, state.began = header.revision, header.time, header.time
     for segment in found.segments:
         state.scans.append(_replay(files, folder, segment, state, store))
 
@@ -173,6 +175,8 @@ def _replay(files: Reader, folder: str, segment: Segment, state: Recovered, stor
                     f"so earlier records are missing; {SEE}"
                 )
             crc_before, first = read.previous, False
+            if state.began is None:
+                state.began = read.time
         synced.take(read)
         commits += carry_out(read, state, store, path, offset)
         state.crc = read.crc

@@ -77,6 +77,8 @@ class Store:
         """Expired pairs that must stay for now, because :meth:`hold_expiry` was called for their namespace."""
         self.abandoned: set[str] = set()
         """Namespaces that were dropped and cannot be restored. Their memory is freed after the next checkpoint."""
+        self.purged = False
+        """Whether the files may still contain values of such a namespace."""
         self._unused: list[Table] = []
         self.unsettled = True
         """Whether the store was just opened. Until the limits of its history are set, no history is removed."""
@@ -181,7 +183,9 @@ class Store:
     def forget(self, namespace: str) -> None:
         """Free all memory of a namespace that is empty and no longer used, after the next checkpoint."""
         with self.mutex:
-            self.journal(namespace).keep(0, 0)
+            journal = self.journal(namespace)
+            self.purged |= bool(journal.newest > journal.floor or journal.trimmed or self.size(namespace)[0])
+            journal.keep(0, 0)
             self.abandoned.add(namespace)
 
     def first_puts(self, namespace: str, after: int, until: int) -> Iterator[tuple[str, Entry]]:
@@ -387,6 +391,12 @@ class Store:
         """The number of times that old changes were removed from the history of any namespace. If it is the same as at
         the last checkpoint, no history was removed since."""
         return sum(journal.trimmed for journal in self.journals.values() if journal.keep_us)
+
+    @property
+    def has_unkept(self) -> bool:
+        """Whether a namespace without history has changed since the last checkpoint."""
+        journals = (journal for name, journal in self.journals.items() if name != base.SYSTEM_NAMESPACE)
+        return any(not journal.keep_us and journal.newest > journal.floor for journal in journals)
 
     def forget_unkept(self, revision: int) -> None:
         """Free changes that were kept only for watchers, and namespaces that were dropped and cannot be restored."""
