@@ -66,7 +66,7 @@ def test_an_empty_namespace(store: Any) -> None:
 def test_many_fields(store: Any) -> None:
     store.execute("PUT a ?", [{f"f{i}": i for i in range(FIELDS_MAX + 23)}])
     rows = store.execute("DESCRIBE shop").fetchall()
-    assert rows[-1] == ("values", None, "23 more fields")
+    assert rows[-2] == ("values", None, "23 more fields")
     assert len(rows) < FIELDS_MAX + 10
 
 
@@ -84,13 +84,37 @@ def test_large_values_make_the_sample_smaller(store: Any) -> None:
     assert contents(store)[None] == "8, described by a sample of 3"
 
 
-def test_a_transaction_describes_its_own_writes_and_has_no_conflict(tmp_path: Path) -> None:
+def test_a_transaction_describes_its_own_writes(tmp_path: Path) -> None:
     with kvql.connect(str(tmp_path / "store")) as mine, kvql.connect(str(tmp_path / "store"), autocommit=True) as other:
         for connection in (other, mine):
             connection.execute("USE shop")
         other.execute("CREATE NAMESPACE shop")
         mine.execute("PUT a 1, b 2")
         assert contents(mine) == {None: "2", "value": "integer in 100 %: 1 to 2"}
-        other.execute("PUT c 3")
         mine.commit()
+        other.execute("PUT c 3")
         assert contents(mine)[None] == "3"
+
+
+def oldest(store: Any) -> str:
+    (text,) = [text for *row, text in store.execute("DESCRIBE shop") if row == ["history", "oldest"]]
+    return str(text)
+
+
+def test_how_far_back_the_history_reaches(store: Any) -> None:
+    store.execute("CREATE NAMESPACE shop WITH (history_bytes = 1048576)")
+    store.execute("PUT a 0")
+    assert oldest(store) == "the creation of the namespace"
+    for n in range(30):
+        store.execute("UPDATE a ?", [f"{n} {'x' * 100_000}"])
+    revision, time = oldest(store).removeprefix("revision ").split(", ")
+    at_revision = store.execute(f"SELECT key.revision FROM shop AS OF REVISION {revision}").fetchall()
+    assert at_revision == store.execute(f"SELECT key.revision FROM shop AS OF TIMESTAMP '{time}'").fetchall()
+    assert at_revision == [(int(revision),)]
+    with pytest.raises(kvql.Error, match="72000"):
+        store.execute(f"SELECT * FROM shop AS OF REVISION {int(revision) - 1}")
+    store.execute("ALTER NAMESPACE shop SET (history = '0s')")
+    assert oldest(store) == "none is kept"
+    store.execute("DROP NAMESPACE shop PURGE")
+    store.execute("PUT a 0")
+    assert oldest(store) == "the creation of the namespace"

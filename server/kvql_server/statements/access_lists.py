@@ -1,9 +1,13 @@
 """Carry out SHOW USERS, SHOW ROLES and SHOW GRANTS. Administrators see all users, roles and rights. Others see only
-their own, and those on the namespaces that they administer."""
+their own, and those on the namespaces that they administer.
+
+A transaction that has read a list cannot commit after the list has changed."""
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
+from typing import Final, TypeVar
 
 from kvql import errors
 from kvql.result import Result, ResultColumn
@@ -25,6 +29,7 @@ GRANTS: Final = (
     ResultColumn("keys", Type.TEXT),
 )  # fmt: skip
 
+T = TypeVar("T")
 _Rows = list[tuple[str, str, str, str | None]]
 
 
@@ -32,20 +37,26 @@ async def show(transaction: Transaction, call: Call) -> Result:
     command = call.request.access_list
     if command.what == pb.AccessListCommand.SESSIONS:
         return await sessions.show(transaction, call)
-    with transaction.looking():
-        subject = await call.access.subject(transaction, call.principal)
-        if command.what == pb.AccessListCommand.USERS:
-            return await _users(transaction, call, subject)
-        if command.what == pb.AccessListCommand.ROLES:
-            return await _roles(transaction, call, subject)
-        if command.what == pb.AccessListCommand.GRANTS:
-            return await _grants(transaction, call, subject)
+    subject = await call.access.subject(transaction, call.principal)
+    if command.what == pb.AccessListCommand.USERS:
+        return await _users(transaction, call, subject)
+    if command.what == pb.AccessListCommand.ROLES:
+        return await _roles(transaction, call, subject)
+    if command.what == pb.AccessListCommand.GRANTS:
+        return await _grants(transaction, call, subject)
     raise errors.error(errors.INVALID, "unknown list")
+
+
+async def _listed(transaction: Transaction, subject: Subject, read: Callable[[Transaction], Awaitable[T]]) -> T:
+    """Read all users or all roles. Guard the list only for administrators: others see just their own records, which
+    ``Access.subject`` has guarded, and a conflict would reveal changes of the rest."""
+    with nullcontext() if subject.is_admin else transaction.looking():
+        return await read(transaction)
 
 
 async def _users(transaction: Transaction, call: Call, subject: Subject) -> Result:
     rows = []
-    for name, user in await call.access.catalog.users(transaction):
+    for name, user in await _listed(transaction, subject, call.access.catalog.users):
         await call.work.turn()
         if subject.is_admin or name == subject.name:
             held = await call.access.with_roles(transaction, name, user)
@@ -57,7 +68,7 @@ async def _users(transaction: Transaction, call: Call, subject: Subject) -> Resu
 async def _roles(transaction: Transaction, call: Call, subject: Subject) -> Result:
     users = await call.access.catalog.users(transaction) if subject.is_admin else []
     rows = []
-    for name, role in await call.access.catalog.roles(transaction):
+    for name, role in await _listed(transaction, subject, call.access.catalog.roles):
         await call.work.turn()
         if subject.is_admin:
             rows.append((name, ", ".join(user for user, record in users if record.roles.get(name) == role.id)))
@@ -103,7 +114,10 @@ async def _everywhere(
     administrators."""
     catalog = call.access.catalog
     rows: _Rows = []
-    holders: list[tuple[str, User | Role]] = [*await catalog.users(transaction), *await catalog.roles(transaction)]
+    holders: list[tuple[str, User | Role]] = [
+        *await _listed(transaction, subject, catalog.users),
+        *await _listed(transaction, subject, catalog.roles),
+    ]
     for name, holder in sorted(holders, key=lambda pair: pair[0]):
         await call.work.turn()
         is_seen = subject.is_admin or (name, holder.id) in subject.names

@@ -29,6 +29,7 @@ from kvql_server.catalog import DROPPED, NAMESPACE, PUBLIC, STORAGE, Catalog, Dr
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict, Engine
 from kvql_server.history import retention
+from kvql_server.reach import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.statements.insert import SEQUENCE
 from kvql_server.transaction import Transaction
@@ -65,6 +66,8 @@ async def drop(transaction: Transaction, call: Call) -> Result:
     if not keep_us:
         return Result()
     time = display(timedelta(microseconds=keep_us))
+    if call.settings.max_bytes:
+        time += ", unless the store becomes full"
     return Result(notices=[Notice(f"namespace {name} dropped; it can be restored for {time}", restoring(name))])
 
 
@@ -87,6 +90,7 @@ async def restore(transaction: Transaction, call: Call) -> Result:
     command = call.request.restore_namespace
     name, new = command.namespace, command.name or command.namespace
     rules.check_namespace(name)
+    transaction.guard(SYSTEM_NAMESPACE, f"{DROPPED}{name}/", prefix_end(f"{DROPPED}{name}/"))
     found = await anext(call.access.dropped(transaction, call.principal, name), None)
     if found is None:
         raise errors.error(
@@ -103,8 +107,6 @@ async def restore(transaction: Transaction, call: Call) -> Result:
             e.item, e.part = 1, pb.PART_NAME
         raise
     key, dropped = found
-    # read the record of the dropped namespace: so if two sessions restore it at the same time, only one can commit
-    await transaction.get(SYSTEM_NAMESPACE, key)
     record = dropped.namespace
     if record.storage == new:
         record = msgspec.structs.replace(record, storage="")

@@ -12,11 +12,12 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Type, display
+from kvql.values import Type, display, from_micros, timestamp_text
 from kvql_server import content_types
 from kvql_server.auth import ADMIN, CREATES, READ
-from kvql_server.catalog import MAX_BYTES, MAX_KEYS, NAMESPACE, PUBLIC, encode
+from kvql_server.catalog import MAX_BYTES, MAX_KEYS, NAMESPACE, PUBLIC, Namespace, encode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.history import retention
 from kvql_server.request.context import Call
 from kvql_server.statements import declared, indexes, options, roles, sample
 from kvql_server.statements.key_rule import KEYS, TEXT, WORD, change_rule
@@ -103,8 +104,8 @@ async def _give(transaction: Transaction, call: Call, name: str, owner: str) -> 
 
 
 async def describe(transaction: Transaction, call: Call) -> Result:
-    """Carry out ``DESCRIBE n``: return the owner, the declared fields, the indexes and the options of a namespace, and
-    what its pairs contain."""
+    """Carry out ``DESCRIBE n``: return the owner, the declared fields, the indexes and the options of a namespace, what
+    its pairs contain, and how far back its history reaches."""
     name = call.namespace(call.request.describe.namespace)
     record = await call.access.existing(transaction, call.principal, name)
     rows: list[tuple[str, str | None, str]] = [("owner", None, record.owner)]
@@ -114,7 +115,22 @@ async def describe(transaction: Transaction, call: Call) -> Result:
     rows += [("index", index.name, indexes.described(index)) for index in record.indexes]
     rows += [("setting", option, _shown(option, value)) for option, value in sorted(record.options.items())]
     rows += await sample.contents(transaction, call, name)
+    if not transaction.is_foreign:
+        rows.append(("history", "oldest", _oldest(transaction, call, name, record)))
     return Result(DESCRIPTION, rows, len(rows))
+
+
+def _oldest(transaction: Transaction, call: Call, name: str, record: Namespace) -> str:
+    """Return in words the oldest state of a namespace that AS OF and RESTORE can read now."""
+    if not all(retention.of(record)):
+        return "none is kept"
+    storage, reach = record.storage_of(name), transaction.reach(name)
+    revision, time = call.engine.oldest(storage), call.engine.oldest_time(storage)
+    if time is None or revision <= record.since:
+        return "the creation of the namespace"
+    if reach is not None and reach.reads is not None:
+        return f"revision {revision}"  # the time may be that of a pair that the user may not read
+    return f"revision {revision}, {timestamp_text(from_micros(time))}"
 
 
 def _shown(option: str, value: Any) -> str:

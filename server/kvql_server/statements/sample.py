@@ -37,8 +37,7 @@ Row = tuple[str, str | None, str]
 
 async def contents(transaction: Transaction, call: Call, namespace: str) -> list[Row]:
     """Return the rows that DESCRIBE adds for the pairs that the user may read. There are none if there are no pairs."""
-    with transaction.looking():
-        count = await transaction.count(namespace, call.work.turn)
+    count = await transaction.count(namespace, call.work.turn)  # this also guards the pairs of the sample
     # a foreign store returns its pairs in no particular order, so the first ones are a sample
     values = await _sample(transaction, call, namespace, min(count, PAIRS_MAX) if transaction.is_foreign else count)
     if not values:
