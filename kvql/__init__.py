@@ -10,6 +10,8 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
+from kvql import imports as _imports  # noqa: F401 - it must be in force before the first lazy import
+
 if TYPE_CHECKING:
     from kvql import aio as aio
     from kvql.dbapi import BINARY as BINARY
@@ -23,6 +25,7 @@ if TYPE_CHECKING:
     from kvql.dbapi import Date as Date
     from kvql.dbapi import DateFromTicks as DateFromTicks
     from kvql.dbapi import Event as Event
+    from kvql.dbapi import Position as Position
     from kvql.dbapi import Time as Time
     from kvql.dbapi import TimeFromTicks as TimeFromTicks
     from kvql.dbapi import Timestamp as Timestamp
@@ -36,6 +39,7 @@ if TYPE_CHECKING:
     from kvql.errors import InterfaceError as InterfaceError
     from kvql.errors import InternalError as InternalError
     from kvql.errors import KeyNotFound as KeyNotFound
+    from kvql.errors import MetadataWarning as MetadataWarning
     from kvql.errors import NotSupportedError as NotSupportedError
     from kvql.errors import OperationalError as OperationalError
     from kvql.errors import ProgrammingError as ProgrammingError
@@ -44,7 +48,7 @@ if TYPE_CHECKING:
     from kvql.pool import ConnectionPool as ConnectionPool
     from kvql.printer import unparse as unparse
 
-__version__: Final = "0.1.0"
+__version__: Final = "0.2.0"
 
 apilevel: Final = "2.0"
 threadsafety: Final = 1
@@ -54,9 +58,9 @@ _HOME: Final = {
     name: module
     for module, names in {
         "kvql.dbapi": "connect Connection Cursor Binary Date Time Timestamp DateFromTicks TimeFromTicks "
-        "TimestampFromTicks STRING BINARY NUMBER DATETIME ROWID Watch Event",
+        "TimestampFromTicks STRING BINARY NUMBER DATETIME ROWID Watch Event Position",
         "kvql.errors": "Warning Error InterfaceError DatabaseError DataError OperationalError IntegrityError "
-        "InternalError ProgrammingError NotSupportedError KeyNotFound",
+        "InternalError ProgrammingError NotSupportedError KeyNotFound MetadataWarning",
         "kvql.parser": "parse",
         "kvql.pool": "ConnectionPool",
         "kvql.printer": "unparse",

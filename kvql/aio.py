@@ -33,9 +33,10 @@ from kvql.compiler import Given
 from kvql.errors import Error
 from kvql.result import Result as _Raw
 from kvql.transport import Transport
+from kvql.transport.fetching import Position
 from kvql.transport.target import parse_target
 
-__all__ = ["Attempts", "Connection", "Cursor", "Event", "Result", "Transaction", "Watch", "connect"]
+__all__ = ["Attempts", "Connection", "Cursor", "Event", "Position", "Result", "Transaction", "Watch", "connect"]
 
 Result = Cursor
 """The result of ``await con.execute(…)``. It is a cursor, from which the caller fetches the rows."""

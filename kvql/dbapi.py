@@ -43,6 +43,7 @@ from kvql.errors import NotSupportedError as NotSupportedError
 from kvql.errors import OperationalError as OperationalError
 from kvql.errors import ProgrammingError as ProgrammingError
 from kvql.errors import Warning as Warning
+from kvql.transport.fetching import Position as Position
 from kvql.transport.target import parse_target
 
 apilevel: Final = "2.0"

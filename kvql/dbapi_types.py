@@ -46,6 +46,7 @@ def Time(hour: int, minute: int, second: int) -> str:
 
 
 def Timestamp(year: int, month: int, day: int, hour: int, minute: int, second: int) -> datetime:
+    """Return the given time in UTC."""
     return datetime(year, month, day, hour, minute, second, tzinfo=UTC)
 
 
@@ -59,4 +60,5 @@ def TimeFromTicks(ticks: float) -> str:
 
 
 def TimestampFromTicks(ticks: float) -> datetime:
-    return datetime.fromtimestamp(ticks, UTC)
+    """Return the moment in the local time zone, so that its date and time are those of the other two constructors."""
+    return datetime.fromtimestamp(ticks, UTC).astimezone()

@@ -71,6 +71,10 @@ class Warning(Exception):
     """The class for important messages to the user that are not errors. PEP 249 requires it."""
 
 
+class MetadataWarning(Warning, UserWarning):
+    """A statement has read a field such as ``version`` that no row has. It probably means ``key.version``."""
+
+
 class Error(Exception):
     """Base class of all KVQL errors. ``str(error)`` is the text that the shell prints.
 

@@ -27,6 +27,14 @@ CLOCKS: Final = frozenset({"current_timestamp", "localtimestamp", "current_date"
 """The names that mean the time of the statement, unless a pair has a field of that name."""
 EVENT: Final = "event"
 """The column ``key.event``, which exists only in the history of a namespace. It says how the pair was changed."""
+ABSENT_FIELD: Final = "no row has a field "
+"""The beginning of the notice about a field that no row has. Released clients recognise the notice by it."""
+
+
+def metadata_meant(message: str, hint: str | None) -> str | None:
+    """Return ``key.ttl`` for a notice which says that no row has a field ``ttl``, and suggests the metadata."""
+    meant = f"{KEY}.{message.removeprefix(ABSENT_FIELD).lower()}"
+    return meant if hint == f"did you mean {meant}?" else None
 
 
 def part(name: str) -> str:

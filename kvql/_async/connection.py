@@ -111,7 +111,7 @@ class AsyncConnection:
         repeat a write whose answer was lost: requests with the same key are executed once.
         """
         cursor = AsyncCursor(self)
-        cursor.take(await self._run(statement, parameters, timeout, idempotency_key))
+        cursor.take(await self._run(statement, parameters, timeout, idempotency_key), statement)
         return cursor
 
     async def get(self, key: str, default: Any = None, *, timeout: float | None = None) -> Any:

@@ -7,6 +7,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import ast
+from kvql.client import bare_names
 from kvql.client.rows import AsyncRows, Row, as_python
 from kvql.compiler import Given
 from kvql.errors import InterfaceError, ProgrammingError
@@ -37,6 +38,8 @@ class AsyncCursor:
         self._before = 0
         """Number of rows of the result that came before the rows in ``_rows``."""
         self._stream: AsyncRows | None = None
+        self._statement: str | ast.Statement | None = None
+        """The statement of a large result, whose notices arrive after the last row."""
         self._count = -1
         self._closed = False
 
@@ -105,19 +108,22 @@ class AsyncCursor:
         key are executed once, and all get the first result.
         """
         self._begin()
-        self.take(await self.connection._run(statement, parameters, timeout, idempotency_key))
+        self.take(await self.connection._run(statement, parameters, timeout, idempotency_key), statement)
         return self
 
-    def take(self, result: Result) -> None:
+    def take(self, result: Result, statement: str | ast.Statement | None = None) -> None:
         """Use ``result`` as the result of this cursor, as if the cursor had executed the statement."""
         self._result = result
         rows = result.rows
         if type(rows) is list:
             self._rows = as_python(rows)
         elif isinstance(rows, AsyncRows):
-            self._stream = rows
+            self._stream, self._statement = rows, statement
             # end a cycle of references, so that the statement stops as soon as nobody uses the cursor
             result.rows = ()
+            return
+        if result.notices and statement is not None:
+            bare_names.warn(result.notices, statement)
 
     async def executemany(
         self, statement: str | ast.Statement, rows: Iterable[Given], *, timeout: float | None = None
@@ -132,6 +138,7 @@ class AsyncCursor:
         self._count = tally.row_count
         if tally.error is not None:
             raise tally.first_error()
+        bare_names.warn(list(dict.fromkeys(tally.notices)), statement)
         return self
 
     def setinputsizes(self, sizes: Sequence[Any]) -> None:
@@ -156,6 +163,8 @@ class AsyncCursor:
 
     async def fetchone(self) -> Row | None:
         """Return the next row, or None at the end."""
+        if not self._closed:
+            self.connection._client.check_open()
         if self._index == len(self._rows) and not await self._more():
             return None
         row = self._rows[self._index]
@@ -179,6 +188,8 @@ class AsyncCursor:
 
     def _take(self, size: int) -> list[Row]:
         """Return up to ``size`` rows that have already arrived, without fetching more from the server."""
+        if not self._closed:
+            self.connection._client.check_open()
         rows = self._rows[self._index : self._index + max(size, 0)]
         self._index += len(rows)
         return rows
@@ -189,13 +200,14 @@ class AsyncCursor:
         if stream is None:
             self._check_rows()
             return False
-        self.connection._client.check_open()
         self._stream = None
         rows = await stream.more()
         if rows:
             self._stream = stream
             self._before += len(self._rows)
             self._rows, self._index = as_python(rows), 0
+        elif self._statement is not None:
+            bare_names.warn(self.notices, self._statement)
         return bool(rows)
 
     def __aiter__(self) -> AsyncCursor:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from types import TracebackType
 
 from kvql.client.events import AsyncEvents, Event
+from kvql.transport.fetching import Position
 
 
 class AsyncWatch:
@@ -26,9 +27,10 @@ class AsyncWatch:
         return self
 
     @property
-    def position(self) -> str | None:
+    def position(self) -> Position | None:
         """The position after the last event returned. To continue from there, use ``con.watch(…, after=position)``."""
-        return self._events.position
+        text = self._events.position
+        return None if text is None else Position(text)
 
     @property
     def closed(self) -> bool:

@@ -112,7 +112,7 @@ class Connection:
         repeat a write whose answer was lost: requests with the same key are executed once.
         """
         cursor = Cursor(self)
-        cursor.take(self._run(statement, parameters, timeout, idempotency_key))
+        cursor.take(self._run(statement, parameters, timeout, idempotency_key), statement)
         return cursor
 
     def get(self, key: str, default: Any = None, *, timeout: float | None = None) -> Any:

@@ -8,6 +8,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import ast
+from kvql.client import bare_names
 from kvql.client.rows import Row, Rows, as_python
 from kvql.compiler import Given
 from kvql.errors import InterfaceError, ProgrammingError
@@ -38,6 +39,8 @@ class Cursor:
         self._before = 0
         """Number of rows of the result that came before the rows in ``_rows``."""
         self._stream: Rows | None = None
+        self._statement: str | ast.Statement | None = None
+        """The statement of a large result, whose notices arrive after the last row."""
         self._count = -1
         self._closed = False
 
@@ -106,19 +109,22 @@ class Cursor:
         key are executed once, and all get the first result.
         """
         self._begin()
-        self.take(self.connection._run(statement, parameters, timeout, idempotency_key))
+        self.take(self.connection._run(statement, parameters, timeout, idempotency_key), statement)
         return self
 
-    def take(self, result: Result) -> None:
+    def take(self, result: Result, statement: str | ast.Statement | None = None) -> None:
         """Use ``result`` as the result of this cursor, as if the cursor had executed the statement."""
         self._result = result
         rows = result.rows
         if type(rows) is list:
             self._rows = as_python(rows)
         elif isinstance(rows, Rows):
-            self._stream = rows
+            self._stream, self._statement = rows, statement
             # end a cycle of references, so that the statement stops as soon as nobody uses the cursor
             result.rows = ()
+            return
+        if result.notices and statement is not None:
+            bare_names.warn(result.notices, statement)
 
     def executemany(
         self, statement: str | ast.Statement, rows: Iterable[Given], *, timeout: float | None = None
@@ -133,6 +139,7 @@ class Cursor:
         self._count = tally.row_count
         if tally.error is not None:
             raise tally.first_error()
+        bare_names.warn(list(dict.fromkeys(tally.notices)), statement)
         return self
 
     def setinputsizes(self, sizes: Sequence[Any]) -> None:
@@ -157,6 +164,8 @@ class Cursor:
 
     def fetchone(self) -> Row | None:
         """Return the next row, or None at the end."""
+        if not self._closed:
+            self.connection._client.check_open()
         if self._index == len(self._rows) and not self._more():
             return None
         row = self._rows[self._index]
@@ -180,6 +189,8 @@ class Cursor:
 
     def _take(self, size: int) -> list[Row]:
         """Return up to ``size`` rows that have already arrived, without fetching more from the server."""
+        if not self._closed:
+            self.connection._client.check_open()
         rows = self._rows[self._index : self._index + max(size, 0)]
         self._index += len(rows)
         return rows
@@ -190,13 +201,14 @@ class Cursor:
         if stream is None:
             self._check_rows()
             return False
-        self.connection._client.check_open()
         self._stream = None
         rows = stream.more()
         if rows:
             self._stream = stream
             self._before += len(self._rows)
             self._rows, self._index = as_python(rows), 0
+        elif self._statement is not None:
+            bare_names.warn(self.notices, self._statement)
         return bool(rows)
 
     def __iter__(self) -> Cursor:

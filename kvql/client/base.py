@@ -11,6 +11,7 @@ from kvql.compiler.parameters import encodable
 from kvql.compiler.single_keys import SingleKeyStatement, single_key_template
 from kvql.errors import Error
 from kvql.transport import OnCommit, Transport, forks
+from kvql.transport.fetching import resume
 from kvql.v1 import kvql_pb2 as pb
 
 
@@ -74,7 +75,7 @@ class BaseClient:
 
     def check_open(self) -> None:
         """Raise ``InterfaceError`` if the connection is closed."""
-        if self.closed:
+        if self._transport.closed:
             raise forks.closed(forked=self._transport.forked)
 
     def cancel(self) -> None:
@@ -154,7 +155,7 @@ class BaseClient:
             raise located(e, source) from None
         request.namespace = self.namespace
         if after is not None:
-            request.resume = after
+            resume(request, after)
         return request, source
 
     def _failed(self, statement: ast.Statement, error: Error, source: str | None) -> Error:

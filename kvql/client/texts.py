@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+import kvql
 from kvql import ast, errors
 from kvql.compiler import Given, compile_statement
 from kvql.compiler.single_keys import SingleKeyTemplate, single_key_template
@@ -60,9 +61,8 @@ class Texts:
         known = self._known.get(text)
         if known is not None:
             return known
-        from kvql.parser import parse
-
-        statements = parse(text)
+        # this loads the parser once; an import statement would fail while Python exits, as in a ``__del__``
+        statements = kvql.parse(text)
         if len(statements) != 1:
             raise _not_one(text, len(statements), statements[1].span if len(statements) > 1 else None)
         if len(text) <= _LENGTH_MAX:

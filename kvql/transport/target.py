@@ -5,7 +5,7 @@
 ``kvql://ann@db1:7443,db2:7443/shop``           servers with the same data; the client finds the one that leads
 ``kvql+unix://ann@/run/kvql.sock?ns=shop``      a server on a Unix socket
 ``data/shop``                                   a folder, opened in this process; the first namespace is ``main``
-``shop``                                        the same, but the folder must exist; use ``./shop`` to create it
+``shop``                                        the same; the shell creates a folder only if its name has a slash
 ``kvql+file:data/shop?ns=orders``               a folder, with another first namespace
 ``:memory:``                                    a store in memory, deleted when the connection closes
 ``redis://localhost:6379/0``                    a Redis or Valkey, read-only; its database 0 is the namespace ``db0``
@@ -88,7 +88,7 @@ class Target:
 def parse_target(text: str | os.PathLike[str]) -> Target:
     """Parse the address of a server or store.
 
-    Fail with 08001 if it is invalid, or is probably a misspelt name of a folder.
+    Fail with 08001 if it is invalid, or is probably a server without ``kvql://``.
     """
     if isinstance(text, os.PathLike):
         return Target("folder", os.fspath(text))
@@ -109,12 +109,8 @@ def parse_target(text: str | os.PathLike[str]) -> Target:
             raise _invalid(text, _TARGETS)
         if _HOST_AND_PORT.fullmatch(text) and not os.path.exists(text):
             raise _invalid(text, f"a server is written kvql://{text}; a folder of that name ./{text}")
-        if is_missing_name(text):
-            if "@" in text:  # do not show the text in the error, because it may contain a password
-                raise errors.error(errors.CANNOT_CONNECT, "there is no such folder", hint=SERVER_HINT)
-            raise errors.error(
-                errors.CANNOT_CONNECT, f"there is no folder {text}", hint=f"to make a new store, write ./{text}"
-            )
+        if "@" in text and is_missing_name(text):  # do not show the text, because it may contain a password
+            raise errors.error(errors.CANNOT_CONNECT, "there is no such folder", hint=SERVER_HINT)
         return Target("folder", text)
     match scheme[1].lower():
         case "kvql":
@@ -129,7 +125,7 @@ def parse_target(text: str | os.PathLike[str]) -> Target:
 def is_missing_name(text: str) -> bool:
     """Return whether ``text`` is a name without a slash, and no such folder exists.
 
-    No store is created for it, because it is probably a typing error. Users write ``./name`` to create one.
+    The shell creates no store for it, because it is probably a typing error. Users write ``./name`` to create one.
     """
     if text == MEMORY or text.startswith("kvql+file:") or "/" in text or os.sep in text:
         return False

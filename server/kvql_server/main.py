@@ -12,6 +12,7 @@ from typing import Any, Final
 
 import click
 
+from kvql import __version__
 from kvql_server import audit, config, event_loop
 from kvql_server.exits import StartError
 from kvql_server.exits import fail as _fail
@@ -26,6 +27,7 @@ default of 5 ms would delay short requests."""
 
 
 @click.group(context_settings={"help_option_names": ["-h", "--help"]})
+@click.version_option(__version__, message="kvql-server %(version)s", help="Show the version and exit.")
 def main() -> None:
     """Run a KVQL server, and manage its certificates, users and store."""
     if find_spec("fcntl") is None:

@@ -79,6 +79,18 @@ class Arguments:
     replace: bool = False
     rejected: str = "copy.rejected.jsonl"
 
+    @property
+    def for_server(self) -> list[str]:
+        """The given options that only have an effect on a server."""
+        values = {
+            "--user": self.user,
+            "--password": self.password,
+            "--password-file": self.password_file,
+            "--ca": self.ca,
+            "--plain-text": self.plain_text or None,
+        }
+        return [option for option, value in values.items() if value is not None]
+
 
 def parse(words: Sequence[str]) -> Arguments:
     """Parse the command line. Raise ``Misuse`` if it is invalid, and ``SystemExit`` after --help and --version."""

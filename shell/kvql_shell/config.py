@@ -3,7 +3,7 @@
 The file is TOML. Its path is ``KVQL_CONFIG``, or ``config.toml`` in the user's configuration folder::
 
     url = "kvql://ann@localhost:7443/shop"
-    ca = "/home/ann/kvql/certs/ca.pem"
+    ca = "certs/ca.pem"     # relative to this file
     password = "…"          # refused if others can read the file
     format = "table"
     pager = "less -SR"
@@ -99,16 +99,20 @@ def load(environ: Mapping[str, str]) -> Config:
 
 
 def _check_paths(path: Path, content: dict[str, Any]) -> None:
-    """Refuse relative paths in the configuration file: they would name another file in every working folder."""
+    """Make ``ca`` a full path, and refuse relative folders that do not exist.
+
+    A relative ``ca`` begins at the configuration file, because anybody could plant a certificate in the working folder.
+    A relative folder begins at the working folder, so it would create another store in each one.
+    """
     from kvql.transport.target import parse_target
 
-    if "ca" in content:
-        content["ca"] = os.path.expanduser(content["ca"])
+    if content.get("ca"):
+        content["ca"] = str(path.absolute().parent / os.path.expanduser(content["ca"]))
     urls: dict[str, str] = {**content.get("targets", {}), **({"url": content["url"]} if "url" in content else {})}
     targets = [(name, parse_target(url)) for name, url in urls.items() if not url.startswith("@")]
     folders = [(name, target.place) for name, target in targets if target.kind == "folder"]
-    for name, place in (*folders, ("ca", content.get("ca"))):
-        if place is not None and not os.path.isabs(os.path.expanduser(place)):
+    for name, place in folders:
+        if not os.path.isabs(os.path.expanduser(place)) and not os.path.isdir(place):
             raise ConfigError(f"{path}: '{name}' is a relative path, \"{place}\"; write the full path")
 
 
@@ -124,10 +128,17 @@ class Target:
 
     @property
     def parsed(self) -> ParsedTarget:
-        """The parts of the address, such as host and port. An invalid address raises 08001."""
-        from kvql.transport.target import parse_target
+        """The parts of the address, such as host and port. Raises 08001 if it is invalid, or probably misspelt."""
+        from kvql.transport.target import is_missing_name, parse_target
 
-        return parse_target(self.text)
+        parsed = parse_target(self.text)
+        if is_missing_name(self.text):
+            raise errors.error(
+                errors.CANNOT_CONNECT,
+                f"there is no folder {self.text}",
+                hint=f"to make a new store, write ./{self.text}",
+            )
+        return parsed
 
     @property
     def is_missing(self) -> bool:

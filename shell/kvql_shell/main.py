@@ -141,10 +141,14 @@ def _access(options: Arguments, settings: Config, output: Output) -> Access:
 
     They come from the options, the environment and the configuration file.
     """
+    from kvql.transport.target import SERVER_HINT
     from kvql_shell.session import Access
 
     chosen = config.target(options.target, os.environ, settings)
+    unused = ", ".join(options.for_server)
     if not chosen.named:
+        if unused:
+            raise Misuse(f"a login needs a server, but no target is given ({unused}); {SERVER_HINT}")
         output.info("NOTICE: no target given: using a store in memory, which is lost at the end (see kvql --help)")
     if chosen.is_missing:
         if not options.create:
@@ -155,6 +159,8 @@ def _access(options: Arguments, settings: Config, output: Output) -> Access:
     if chosen.parsed.kind == "folder" and os.path.isfile(chosen.parsed.place):
         file = chosen.parsed.place
         raise Misuse(f"{file} is a file; to run its statements: kvql run {file} TARGET")
+    if unused and chosen.parsed.kind in ("folder", "memory"):
+        output.warning(f"a login needs a server, but {chosen.text} is opened without one; ignored: {unused}")
     is_redis = chosen.parsed.kind == "redis"
     if options.password is not None or (options.target == chosen.text and chosen.holds_password):
         other = "REDISCLI_AUTH" if is_redis else "KVQL_PASSWORD"
@@ -241,7 +247,9 @@ def _copy(options: Arguments) -> int:
     from kvql_shell.session import Session
 
     output, settings = Output.standard(None), config.load(os.environ)
-    source = connect(config.target(options.source, os.environ, settings).text)
+    named = config.target(options.source, os.environ, settings)
+    _ = named.parsed  # refuse a misspelt name, for which ``connect`` would create an empty store
+    source = connect(named.text)
     try:
         target = Session(_access(options, settings, output))
         try:

@@ -7,6 +7,9 @@ this; KVQL follows psycopg and sqlite3, where the second call does nothing.
 
 from __future__ import annotations
 
+import os
+import subprocess
+import sys
 import unittest
 from pathlib import Path
 from typing import Any
@@ -69,3 +72,19 @@ def test_the_suite_is_whole(suite: type[unittest.TestCase]) -> None:
     assert len(names) == 36
     changed = {name for name in names if getattr(suite, name) is not getattr(dbapi20.DatabaseAPI20Test, name)}
     assert changed == {"test_nextset", "test_setoutputsize", "test_non_idempotent_close"}
+
+
+@pytest.mark.parametrize("fetch", ["fetchone", "fetchmany", "fetchall", "__next__"])
+def test_no_rows_are_fetched_after_the_connection_is_closed(fetch: str) -> None:
+    with kvql.connect(":memory:") as con:
+        con.execute("PUT a 1, b 2")
+        cursor = con.execute("SHOW DATA")
+    with pytest.raises(kvql.InterfaceError, match="the connection is closed"):
+        getattr(cursor, fetch)()
+    assert cursor.rows == [("a", 1), ("b", 2)]
+
+
+def test_the_constructors_agree_on_ticks_outside_utc() -> None:
+    code = "import kvql; print(kvql.TimestampFromTicks(0), kvql.DateFromTicks(0).date(), kvql.TimeFromTicks(0))"
+    shown = subprocess.check_output([sys.executable, "-c", code], env=os.environ | {"TZ": "EST5"}, text=True)
+    assert shown == "1969-12-31 19:00:00-05:00 1969-12-31 19:00:00\n"

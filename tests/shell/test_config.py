@@ -59,12 +59,19 @@ def test_a_good_file(tmp_path: Path) -> None:
         ("url = 5", 0o600, "must be text"),
         ('url = "data/shop"', 0o600, "'url' is a relative path"),
         ('url = "kvql+file:shop?ns=orders"', 0o600, "'url' is a relative path"),
-        ('ca = "certs/ca.pem"', 0o600, "'ca' is a relative path"),
     ],
 )
 def test_bad_files(tmp_path: Path, text: str, mode: int, complaint: str) -> None:
     with pytest.raises(ConfigError, match=complaint):
         config.load(write(tmp_path / "c.toml", text, mode))
+
+
+def test_relative_paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for folder in ("settings", "data/shop"):
+        (tmp_path / folder).mkdir(parents=True)
+    monkeypatch.chdir(tmp_path)
+    loaded = config.load(write(Path("settings/c.toml"), 'ca = "certs/ca.pem"\nurl = "data/shop"'))
+    assert loaded == Config(url="data/shop", ca=str(tmp_path / "settings/certs/ca.pem"))
 
 
 def test_a_named_file_must_exist(tmp_path: Path) -> None:

@@ -65,15 +65,29 @@ def test_a_new_store_on_purpose(kvql: Kvql, tmp_path: Path) -> None:
         assert kvql(store, "--no-header", "-c", "GET a").stdout == "a\t1\n", "it opens with its plain name"
 
 
-def test_connect_has_the_same_rule(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
-    with pytest.raises(kvql_module.OperationalError, match="there is no folder shop") as refused:
-        kvql_module.connect("shop")
-    assert refused.value.sqlstate == "08001" and refused.value.hint == "to make a new store, write ./shop"
-    assert os.listdir(tmp_path) == []
-    for target in ("./shop", "shop", Path("other"), "kvql+file:third"):
-        kvql_module.connect(target).close()
-    assert sorted(os.listdir(tmp_path)) == ["other", "shop", "third"]
+def test_the_source_of_a_copy_is_not_created(kvql: Kvql, tmp_path: Path) -> None:
+    done = kvql("copy", "shpo", ":memory:")
+    assert (done.returncode, os.listdir(tmp_path)) == (2, [])
+    assert "there is no folder shpo" in done.stderr
+
+
+@pytest.mark.parametrize(
+    "login",
+    [("--username", "nobody", "--password", "wrong"), ("--password-file", "a.kvql"), ("--ca", "ca"), ("--plain-text",)],
+)
+def test_a_login_needs_a_server(kvql: Kvql, tmp_path: Path, login: tuple[str, ...]) -> None:
+    (tmp_path / "a.kvql").write_text("PUT a 1;")
+    for command in (("-c", "PUT a 1"), ("run", "a.kvql"), ("ping",)):
+        done = kvql(*command, *login)
+        assert (done.returncode, done.stdout) == (1, "")
+        assert "a login needs a server, but no target is given" in done.stderr
+
+
+@pytest.mark.parametrize("store", [":memory:", "./shop"])
+def test_a_login_for_a_store_without_a_server_is_ignored_with_a_warning(kvql: Kvql, store: str) -> None:
+    done = kvql(store, "--user", "nobody", "--no-header", "-c", "PUT a 1; GET a")
+    assert (done.returncode, done.stdout) == (0, "a\t1\n")
+    assert f"WARNING: a login needs a server, but {store} is opened without one; ignored: --user\n" in done.stderr
 
 
 def test_no_store_inside_another_one(kvql: Kvql, tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from typing import Any, Final, TypeAlias
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.names import RESERVED, nearest, short
+from kvql.names import ABSENT_FIELD, RESERVED, nearest, short
 from kvql.result import Notice, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, type_of
@@ -221,4 +221,4 @@ def absent(path: FieldPath, scope: Scope) -> Notice:
     hints = [f"did you mean {near}?"] if near else []
     if path.may_be_text and not (near and near.startswith("key.")):
         hints.append(f"text needs single quotes: {shorten('.'.join(map(str, path.steps)))}")
-    return Notice(f"no row has a field {short(shown(path.steps))}", " ".join(hints) or None)
+    return Notice(ABSENT_FIELD + short(shown(path.steps)), " ".join(hints) or None)

@@ -302,7 +302,7 @@ class Pages:
     def __init__(self, pages: AsyncIterator[list[tuple[Any, ...]]], release: Callable[[], None]) -> None:
         self._pages = pages
         self._release: Callable[[], None] | None = release
-        self.at_end: Callable[[], None] | None = None
+        self.at_end: Callable[[], Awaitable[None]] | None = None
         """A function that is called after the last row, to add notices to the result that are known only then."""
         self.check: Callable[[], Awaitable[None]] | None = None
         """A function that raises an error if the user may no longer read the rows. It is called about once a second."""
@@ -337,7 +337,7 @@ class Pages:
         except Error as e:
             raise e if self.on_error is None else self.on_error(e) from None
         if page is None and self.at_end is not None:
-            self.at_end()
+            await self.at_end()
             self.at_end = None
         return page
 

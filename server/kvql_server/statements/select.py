@@ -27,6 +27,7 @@ from kvql_server.statements.joined import Table, joined_of, tables_of
 from kvql_server.statements.keys import AT_ONCE_MAX
 from kvql_server.statements.planner import Planner, bases
 from kvql_server.statements.plans import Shape, shape_of
+from kvql_server.statements.sparse_fields import correct_hints
 from kvql_server.statements.stages import Plan, Rows, Stages
 from kvql_server.transaction import Transaction
 from kvql_server.transaction_types import SharedSnapshot
@@ -55,7 +56,10 @@ async def select(transaction: Transaction, call: Call, stages: list[Stage] | Non
     if command.joins:
         return await _join(transaction, call, namespace, record, stages)
     if not command.history and not command.HasField("as_of"):
-        return await _from(transaction, transaction, call, namespace, record, stages)
+        result = await _from(transaction, transaction, call, namespace, record, stages)
+        if result.notices:
+            await correct_hints(transaction, call, namespace, result.notices)
+        return result
     before = await as_of.of_select(transaction, call, namespace, record, bases(command)["as_of"])
     try:
         return await _from(before, transaction, call, namespace, record, stages)
@@ -131,7 +135,14 @@ async def _result(
     used = [(table.namespace, table.record) for table in tables]
     rows.check = call.access.check_while_reading(transaction, call.principal, used)
     rows.on_error = lambda e: _failed(e, transaction, call)
-    rows.at_end = lambda: result.notices.extend(expressions.notices(plan.builder))
+
+    async def at_end() -> None:
+        result.notices.extend(expressions.notices(plan.builder))
+        for table in tables:
+            if table.reader is transaction:
+                await correct_hints(transaction, call, table.namespace, result.notices)
+
+    rows.at_end = at_end
     return result
 
 

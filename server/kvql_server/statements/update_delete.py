@@ -32,6 +32,7 @@ from kvql_server.statements.batches import Batches
 from kvql_server.statements.new_fields import NewFields
 from kvql_server.statements.plans import shape_of_change
 from kvql_server.statements.returning import Returning
+from kvql_server.statements.sparse_fields import correct_hints
 from kvql_server.statements.targets import Target
 from kvql_server.statements.wrong_names import WrongNames
 from kvql_server.transaction import Transaction
@@ -199,7 +200,7 @@ async def update(transaction: Transaction, call: Call, some: Batches | None = No
     started = time.perf_counter()
     count = await _checked(search, command, _change(search, assignments, returning, words_only(call, record)))
     search.keep(assignments.targets)
-    return _done(search, returning, count, started, assignments.new_fields)
+    return await _done(search, returning, count, started, assignments.new_fields)
 
 
 async def _change(search: _Search, assignments: Assignments, returning: Returning, words: bool) -> int:
@@ -242,7 +243,7 @@ async def delete(transaction: Transaction, call: Call, some: Batches | None = No
     started = time.perf_counter()
     count = await _checked(search, command, _remove(search, returning))
     search.keep([])
-    return _done(search, returning, count, started)
+    return await _done(search, returning, count, started)
 
 
 async def _remove(search: _Search, returning: Returning) -> int:
@@ -290,7 +291,7 @@ async def truncate(transaction: Transaction, call: Call) -> Result:
     return Result(row_count=count)
 
 
-def _done(
+async def _done(
     search: _Search, returning: Returning, count: int, started: float, new_fields: NewFields | None = None
 ) -> Result:
     if search.call.request.mode == pb.MODE_EXPLAIN_ANALYZE:
@@ -299,6 +300,7 @@ def _done(
         return search.batches.result(count)
     result = returning.result(count)
     result.notices = [*expressions.notices(search.builder), *result.notices]
+    await correct_hints(search.transaction, search.call, search.namespace, result.notices)
     if new_fields is not None and new_fields.missing:
         result.notices += new_fields.notices()
     return result

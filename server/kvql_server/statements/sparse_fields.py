@@ -1,0 +1,43 @@
+"""Suggest ``key.version`` for ``version`` only if the namespace seems to have no such field.
+
+A notice reports a field that none of the statement's rows has. If the field has the name of metadata, its hint suggests
+``key.``, and Python clients turn this into a warning. That would be wrong for a field that only some pairs have.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from kvql.names import ABSENT_FIELD, metadata_meant
+from kvql.result import Notice
+from kvql.values import Json
+from kvql_server.request.context import Call
+from kvql_server.transaction import Transaction
+
+PAIRS_MAX: Final = 1000
+"""About how many pairs are searched, so that a statement on one key does not read the whole namespace."""
+_CHARACTERS_MAX: Final = 1 << 20
+
+
+async def correct_hints(transaction: Transaction, call: Call, namespace: str, notices: list[Notice]) -> None:
+    """Remove these hints from ``notices`` where another pair has the field. The search causes no conflict."""
+    for at, notice in enumerate(notices):
+        is_suspect = metadata_meant(notice.message, notice.hint) and not transaction.is_foreign
+        if is_suspect and await _exists(transaction, call, namespace, notice.message.removeprefix(ABSENT_FIELD)):
+            notices[at] = notice._replace(hint=None)
+
+
+async def _exists(transaction: Transaction, call: Call, namespace: str, name: str) -> bool:
+    quoted, pairs, characters = f'"{name}"', PAIRS_MAX, _CHARACTERS_MAX
+    async for page in transaction.look(namespace, order="entries"):
+        await call.work.turn()
+        for entry in page.entries:
+            value = entry.value
+            if type(value) is Json and value.text.startswith("{"):
+                if quoted in value.text and name in value.load():
+                    return True
+                characters -= len(value.text)
+            pairs -= 1
+            if pairs <= 0 or characters <= 0:
+                return False
+    return False
