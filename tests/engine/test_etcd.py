@@ -161,7 +161,7 @@ async def test_a_new_leader_does_not_believe_a_member_with_old_data(monkeypatch:
 
     def call(method: str, request: Any, timeout_s: float) -> Any:
         if method != "Range":
-            return etcd.call(method, request)
+            return etcd.member().call(method, request, timeout_s)
         answer = etcd.call(method, pb.RangeRequest(key=request.key, range_end=request.range_end, revision=then))
         answer.header.revision = then
         return answer

@@ -134,7 +134,7 @@ class Leadership:
                 return False
         if lease.ttl > self._lease_s and not self._lease:
             _log.warning(
-                "etcd grants a lease of %d s instead of %d s, because of its election timeout; a takeover takes as long",
+                "etcd grants a lease of %d s instead of %d s, because of its election timeout; takeovers take as long",
                 lease.ttl,
                 self._lease_s,
             )
