@@ -90,11 +90,13 @@ COMMANDS: Final[dict[str, Command]] = {
     "insert": Command({"Insert": "{pairs} inserted"}, writes=True, explain="plan", as_of=True, right="WRITE"),
     "update_rows": Command({"Update": "{pairs} updated"}, writes=True, long=True, explain="plan", right="WRITE"),
     "delete_rows": Command({"Delete": "{pairs} deleted"}, writes=True, long=True, explain="plan", right="WRITE"),
-    "truncate": Command({"Truncate": "namespace truncated"}, writes=True, long=True, explain="plan", right="ADMIN"),
+    "truncate": Command(
+        {"Truncate": "namespace truncated"}, writes=True, long=True, explain="plan", audit=True, right="ADMIN"
+    ),
     "describe": Command({"Describe": ""}, query=True, long=True, right="READ"),
     "assertion": Command({"Assert": "assertion holds"}, long=True, as_of=True, right="READ"),
     "restore": Command(
-        {"Restore": "{pairs} restored"}, writes=True, long=True, explain="plan", as_of=True, right="WRITE"
+        {"Restore": "{pairs} restored"}, writes=True, long=True, explain="plan", as_of=True, audit=True, right="WRITE"
     ),
     "alter_namespace": Command({"AlterNamespace": "namespace altered"}, writes=True, audit=True, right="ADMIN"),
     "watch": Command({"Watch": ""}, long=True, large=True, repeat=False, right="READ"),

@@ -2,8 +2,8 @@
 client cannot add false lines to the log.
 
 Security events, such as logins and denied requests, go to the logger ``kvql.audit``. They have the fields actor, peer
-(the client's address), what and result. They never contain values, passwords or tokens. Long fields are shortened,
-because clients choose some of them.
+(the client's address), what, result, detail and transaction. They never contain values of pairs, passwords or tokens.
+Long fields are shortened, because clients choose some of them.
 """
 
 from __future__ import annotations
@@ -20,10 +20,22 @@ _FREQUENT: Final = frozenset({"login", "refresh", "logout"})
 """Events that each client causes. If they succeed, they are not shown on a terminal."""
 
 
-def event(action: str, result: str, *, actor: str = "", peer: str = "", what: str = "") -> None:
+def event(
+    action: str,
+    result: str,
+    *,
+    actor: str = "",
+    peer: str = "",
+    what: str = "",
+    detail: str = "",
+    transaction: str = "",
+) -> None:
     """Log a security event: the user ``actor``, whose client has the address ``peer``, did ``action`` to the object
-    ``what``. ``result`` is ``ok``, ``denied``, ``throttled`` or ``failed …``."""
-    fields = {"actor": actor, "peer": peer, "what": what, "result": result}
+    ``what``. ``result`` is ``ok``, ``denied``, ``throttled`` or ``failed …``. ``detail`` says how, and ``transaction``
+    is the id of the transaction whose COMMIT decides whether the change takes effect."""
+    fields = {
+        "actor": actor, "peer": peer, "what": what, "result": result, "detail": detail, "transaction": transaction,
+    }  # fmt: skip
     level = logging.INFO if result == "ok" else logging.WARNING
     _AUDIT.log(level, action, extra={"fields": {name: _short(value) for name, value in fields.items() if value}})
 

@@ -6,17 +6,16 @@ import asyncio
 import logging
 import secrets
 from collections import Counter
-from typing import Any, Final
+from typing import Final
 
 from kvql import errors
-from kvql.commands import COMMANDS
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server import audit, rules
+from kvql_server import audit, audited, rules
 from kvql_server.catalog import User
 from kvql_server.engines import base
 from kvql_server.engines.base import Engine
-from kvql_server.executor import Executor, engine_error
+from kvql_server.executor import Executor, Lane, engine_error
 from kvql_server.passwords import Verifier
 from kvql_server.request.scheduler import Scheduler
 from kvql_server.request.sessions import OpenSession
@@ -130,23 +129,12 @@ class Backend:
         if not self.failed.done():
             self.failed.set_result(why)
 
-    def note(self, user: str, peer: str, request: pb.Request, error: Error | None) -> None:
-        """Log requests that change namespaces or were denied. If the error shows that the storage engine has failed,
-        shut the server down."""
-        command = request.WhichOneof("command")
-        if command is not None and COMMANDS[command].audit:
-            outcome = "ok" if error is None else f"failed {error.sqlstate}"
-            audit.event(command, outcome, actor=user, peer=peer, what=_what(getattr(request, command)))
-        elif error is not None and error.sqlstate == errors.PERMISSION_DENIED:
-            audit.event(command or "request", "denied", actor=user, peer=peer, what=request.namespace)
+    def note(self, user: str, peer: str, request: pb.Request, error: Error | None, lane: Lane) -> None:
+        """Log a request that is audited or was denied. If the error shows that the storage engine has failed, shut the
+        server down."""
+        audited.note(user, peer, request, error, lane)
         if error is not None and error.sqlstate == errors.OUTCOME_UNKNOWN:
             self.fail(str(error.__cause__ or error.message))
-
-
-def _what(command: Any) -> str:
-    """Return what a command changes, for the audit log: the names in its fields, never a password."""
-    names = ("namespace", "owner", "user", "role", "grantee", "session")
-    return " ".join(filter(None, [getattr(command, name, "") for name in names]))
 
 
 def wrong_login() -> Error:

@@ -150,6 +150,8 @@ async def exec_(connection: Connection) -> Any:
                     if type(replies[-1]) is bytes:
                         call.work.take(len(replies[-1]))
             except (Error, Refusal) as e:
+                if isinstance(e, Error):
+                    session.note(e)
                 session.namespace = start
                 raise Refusal(
                     f"EXECABORT Transaction discarded because command {len(replies) + 1} has failed: {error_text(e)}"

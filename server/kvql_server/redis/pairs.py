@@ -33,6 +33,8 @@ class Pairs:
     def __init__(self, transaction: Transaction, call: Call, cursors: Cursors) -> None:
         self.call = call
         self.cursors = cursors
+        self.cleared: list[str] = []
+        """The namespaces for which ``clear`` was called, for the audit log."""
         self._transaction = transaction
         self._is_readable: bool | None = None
 
@@ -132,6 +134,7 @@ class Pairs:
 
     async def clear(self) -> None:
         """Delete all pairs that the user can read."""
+        self.cleared.append(self.namespace)
         if not await self._writable():
             return
         if self._transaction.reach(self.namespace) is None:

@@ -15,7 +15,7 @@ from kvql.codec import encode_values
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server import text
+from kvql_server import audited, text
 from kvql_server.accounts import Held
 from kvql_server.auth import Principal
 from kvql_server.backend import Backend
@@ -133,6 +133,8 @@ class Session(OpenSession):
         self._cursors = cursors
         self._client = client
         self._unread = 0
+        self._cleared: list[str] = []
+        """The namespaces for which the last attempt of the running command has run FLUSHDB."""
         self._lane = Lane(group=self, account=self.account)
         self._call = backend.executor.call(pb.Request(), self._lane, self.principal, Work(float("inf")))
         """The call of all short commands that only read."""
@@ -289,12 +291,28 @@ class Session(OpenSession):
 
     def pairs(self, transaction: Transaction, call: Call) -> Pairs:
         """Return the pairs that a transaction sees."""
-        return Pairs(transaction, call, self._cursors)
+        pairs = Pairs(transaction, call, self._cursors)
+        self._cleared = pairs.cleared
+        return pairs
 
     async def execute(self, function: Statement, count: int, *, writes: bool, long: bool = True) -> Result:
         """Carry out a function that stands for ``count`` commands as one transaction. It is called again after a
         conflict with another commit."""
-        return await self._execute(pb.Request(namespace=self.namespace), Steps(function, count, writes), long=long)
+        request, outcome, self._cleared = pb.Request(namespace=self.namespace), "failed", []
+        try:
+            result = await self._execute(request, Steps(function, count, writes), long=long)
+            outcome = "ok"
+            return result
+        except Error as e:
+            outcome = f"failed {e.sqlstate}"
+            raise
+        finally:
+            for namespace in self._cleared:
+                audited.record("flushdb", outcome, self.user, self._peer, self._lane, namespace)
+
+    def note(self, error: Error) -> None:
+        """Log the error of a command inside MULTI if it was denied. The client gets another error."""
+        self._backend.note(self.user, self._peer, pb.Request(namespace=self.namespace), error, self._lane)
 
     async def carry_out_text(self, command: pb.TextCommand, *, maps: bool) -> Any:
         """Carry out the statements of a KVQL text, and return the reply for the last one."""
@@ -306,11 +324,11 @@ class Session(OpenSession):
                 async for _, one, _ in statements:
                     asked = one.request
                     result = await text.carry_out(backend.executor, one, self._lane, self.principal, work)
-                    backend.note(self.user, self._peer, asked, None)
+                    backend.note(self.user, self._peer, asked, None, self._lane)
                     self.namespace = result.namespace or self.namespace
                     reply = await shown(result, work, maps=maps)
         except Error as e:
-            backend.note(self.user, self._peer, asked, e)
+            backend.note(self.user, self._peer, asked, e, self._lane)
             if self._lane.transaction is not None:
                 self._lane.transaction.failed = True
             raise
@@ -325,7 +343,7 @@ class Session(OpenSession):
             self._begin(work, long=long)
             return await executor.execute(request, self._lane, self.principal, work, steps)
         except Error as e:
-            backend.note(self.user, self._peer, request, e)
+            backend.note(self.user, self._peer, request, e, self._lane)
             raise
         finally:
             self._ended(work)

@@ -210,7 +210,7 @@ class Lane:
     """The state of a lane (a sequence of requests that run in order): its current namespace, and its open transaction
     or None."""
 
-    __slots__ = ("account", "group", "namespace", "transaction")
+    __slots__ = ("account", "audited", "group", "namespace", "transaction")
 
     def __init__(self, namespace: str = "", group: object = None, account: Account | None = None) -> None:
         self.namespace = namespace
@@ -220,6 +220,8 @@ class Lane:
         """An object that is the same for all lanes (sequences of requests that run in order) of a session. It is used
         to limit the number of watches in a session."""
         self.transaction: Transaction | None = None
+        self.audited = ""
+        """The id of the transaction in the audit log, if it has entries there."""
 
     @property
     def transaction_state(self) -> int:

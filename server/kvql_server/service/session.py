@@ -303,16 +303,16 @@ class Session(OpenSession):
                     async for number, one, last in statements:
                         asked = one.request
                         result = await text.carry_out(self._executor, one, state.lane, self.principal, work)
-                        self._service.note(self.principal.name, self.peer, asked, None)
+                        self._service.note(self.principal.name, self.peer, asked, None, state.lane)
                         await self._answer(state, request, work, result, number, last)
                         number += 1  # an error before the next statement belongs to that one
             else:
                 result = await self._executor.execute(request, state.lane, self.principal, work)
-                self._service.note(self.principal.name, self.peer, request, None)
+                self._service.note(self.principal.name, self.peer, request, None, state.lane)
                 await self._answer(state, request, work, result, 0, True)
         except Exception as e:  # noqa: BLE001 - the exception is logged, and the client gets the id of the log entry
             error = e if isinstance(e, Error) else unforeseen("a request")
-            self._service.note(self.principal.name, self.peer, asked, error)
+            self._service.note(self.principal.name, self.peer, asked, error, state.lane)
             self._fail(state, request, work, error, number)
 
     def _fail(self, state: LaneState, request: pb.Request, work: Work, error: Error, number: int) -> None:

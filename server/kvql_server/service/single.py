@@ -93,7 +93,7 @@ class SingleCall(OpenSession):
         return await text.carry_out(self._service.executor, one, self._lane, self.principal, self._work)
 
     def _note(self, request: pb.Request, error: Error | None) -> None:
-        self._service.note(self.claims.user, self._context.peer(), request, error)
+        self._service.note(self.claims.user, self._context.peer(), request, error, self._lane)
 
     async def _add(self, reply: pb.ExecuteReply, result: Result, number: int, left: int) -> int:
         """Add the result of a statement to the reply, in which ``left`` bytes are free. Returns the number of bytes

@@ -59,7 +59,7 @@ class WatchCall(OpenSession):
                 raise
             raise self._why from None
         except Error as e:
-            service.note(self.claims.user, self._context.peer(), request, e)
+            service.note(self.claims.user, self._context.peer(), request, e, Lane())
             await service.durable(work.revision)
             raise
         finally:
