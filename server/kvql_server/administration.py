@@ -61,7 +61,7 @@ class _ServerFound(Exception):
         self.url = url
 
 
-def _find_server(leader: Any) -> None:
+def _find_server(leader: Any, _lives: bool) -> None:
     """Do not wait until the server ends that has opened the store, but connect to it."""
     if leader.url:
         raise _ServerFound(leader.url)

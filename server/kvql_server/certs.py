@@ -239,6 +239,15 @@ def name_for(folder: Path, host: str) -> str | None:
     return known[0] if known and host not in known else None
 
 
+def authorities(folder: Path) -> bytes | None:
+    """Return the content of ``ca.pem``, or None if there is no such file. Raises CertificateError if it is unusable."""
+    if not (folder / CA).exists():
+        return None
+    content = _read(folder / CA)
+    _certificates(folder / CA, content)
+    return content
+
+
 def load(folder: Path) -> tuple[bytes, bytes]:
     """Return the server's private key and certificate, as the bytes of their files.
 

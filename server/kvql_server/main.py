@@ -13,7 +13,7 @@ from typing import Any, Final
 import click
 
 from kvql import __version__
-from kvql_server import audit, config, event_loop
+from kvql_server import audit, config, event_loop, hangup
 from kvql_server.exits import StartError
 from kvql_server.exits import fail as _fail
 from kvql_server.gateway.command import gateway
@@ -70,10 +70,11 @@ def _settings(flags: dict[str, Any], file: str | None) -> Settings:
 @click.option(
     "--print-port",
     is_flag=True,
-    help="Print the port (and that of --redis) to standard output once the server answers.",
+    help="Print the port (and that of --redis) to standard output once the server answers, or stands by.",
 )
 def start(file: str | None, print_port: bool, **flags: Any) -> None:
-    """Serve until SIGTERM or Ctrl-C."""
+    """Serve until SIGTERM or Ctrl-C. SIGHUP reloads the certificate and reopens the log."""
+    hangup.listen()
     settings = _settings(flags, file)
     audit.start_logging(settings.log_format, settings.log_level)
     from kvql_server.engines.hashtable import frames

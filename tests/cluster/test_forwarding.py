@@ -21,7 +21,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.v1 import kvql_pb2_grpc
 from tests.cluster.members import EtcdCluster
 from tests.cluster.test_takeover import Pair
-from tests.servers import ADMIN, PASSWORD, wait_until
+from tests.servers import ADMIN, PASSWORD
 
 
 @pytest.fixture(scope="module")
@@ -29,7 +29,6 @@ def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
     folder = tmp_path_factory.mktemp("forwarding")
     etcd = EtcdCluster(folder)
     pair = Pair(etcd, folder)
-    wait_until(lambda: "forwarded to the leader" in pair.other.logs[0].read_text())
     yield pair
     pair.stop()
     etcd.stop()

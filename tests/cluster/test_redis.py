@@ -13,17 +13,13 @@ import redis
 from tests.cluster.members import EtcdCluster
 from tests.cluster.test_takeover import Pair
 from tests.servers import ADMIN, PASSWORD, WAIT_S, wait_until
-from tools.processes import free_ports
 
 
 @pytest.fixture
 def pair(tmp_path: Path) -> Iterator[Pair]:
     """The leader itself has no port for Redis clients."""
     etcd = EtcdCluster(tmp_path)
-    (port,) = free_ports(1)
-    pair = Pair(etcd, tmp_path, "--redis", f"localhost:{port}")
-    pair.other.redis_port = port
-    wait_until(lambda: "forwarded to the leader" in pair.other.logs[0].read_text())
+    pair = Pair(etcd, tmp_path, "--redis", "localhost:0")
     yield pair
     pair.stop()
     etcd.stop()

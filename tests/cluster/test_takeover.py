@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import os
 import signal
 import subprocess
@@ -37,25 +36,16 @@ class Pair:
     def __init__(self, etcd: EtcdCluster, folder: Path, *arguments: str, lease_s: int = 2) -> None:
         engine = ("--engine", etcd.url("shop", lease=lease_s))
         self.leader = Server(folder / "a", arguments=engine).start()
-        (port,) = free_ports(1)
-        self.other = Server(folder / "b", arguments=(*engine, *arguments), port=port, keeps_port=True)
+        self.other = Server(folder / "b", arguments=(*engine, *arguments))
         self.other.prepare()
         certs.renew(folder / "b" / "certs", ["localhost"], folder / "a" / "certs")
-        self.url = f"kvql://admin@localhost:{self.leader.port},localhost:{port}/shop"
+        self.other.start()
+        self.url = f"kvql://admin@localhost:{self.leader.port},localhost:{self.other.port}/shop"
         self.leader_lives = True
-        self._starting = threading.Thread(target=self._start_other)
-        self._starting.start()
-        log = folder / "b" / "server-0.log"
-        wait_until(lambda: log.exists() and "standing by" in log.read_text())
-
-    def _start_other(self) -> None:
-        with contextlib.suppress(AssertionError):  # a test may end before the leader does
-            self.other.start()
 
     def taken_over(self) -> Server:
         """Wait until the other server leads, and return it."""
-        self._starting.join(WAIT_S)
-        assert not self._starting.is_alive(), "nobody has taken over"
+        wait_until(lambda: "this server leads" in self.other.logs[0].read_text())
         return self.other
 
     def stop(self) -> None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from kvql_server import audit, config, event_loop
+from kvql_server import audit, config, event_loop, hangup
 from kvql_server.exits import FAILED, PORT_IN_USE, USAGE, fail
 
 if TYPE_CHECKING:
@@ -44,8 +44,9 @@ def gateway(
     """Serve the public namespaces of the servers at URL by HTTP.
 
     URL is kvql://USER@HOST:PORT; name all servers of a store in etcd. The password is in KVQL_PASSWORD. The user needs
-    the role gateway, and must not be an administrator.
+    the role gateway, and must not be an administrator. SIGHUP reopens the log.
     """
+    hangup.listen()
     from kvql.client.opening import access_of
     from kvql.errors import Error
     from kvql.transport.target import parse_target

@@ -1,4 +1,5 @@
-"""Use a new certificate of the server without a restart: after its files have changed, new connections get it."""
+"""Use a new certificate of the server without a restart: after its files have changed, or after SIGHUP, new
+connections get it."""
 
 from __future__ import annotations
 
@@ -41,9 +42,7 @@ class Certificates:
 
     def context(self) -> ssl.SSLContext:
         """Return an SSL context that uses the newest certificate for each connection."""
-        context = self._new_context()
-        context.sni_callback = self._begin
-        return context
+        return self._context
 
     def _begin(self, connection: ssl.SSLObject | ssl.SSLSocket, name: str | None, context: ssl.SSLContext) -> None:
         self.look()
@@ -52,6 +51,7 @@ class Certificates:
     def _new_context(self) -> ssl.SSLContext:
         context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
         context.load_cert_chain(self._folder / certs.CERTIFICATE, self._folder / certs.KEY)
+        context.sni_callback = self._begin
         return context
 
     def look(self) -> None:
@@ -60,9 +60,12 @@ class Certificates:
         if now_s < self._looked_s + _LOOK_S:
             return
         self._looked_s = now_s
-        if (versions := self._versions()) == self._seen:
-            return
-        self._seen = versions
+        if self._versions() != self._seen:
+            self.reload()
+
+    def reload(self) -> None:
+        """Read the files again. If they cannot be used, keep the old certificate."""
+        self._seen = self._versions()
         try:
             self._current, self._context = certs.load(self._folder), self._new_context()
         except (certs.CertificateError, OSError) as e:

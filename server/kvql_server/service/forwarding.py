@@ -110,12 +110,15 @@ class Forwarder(grpc.GenericRpcHandler):
         self.leader: Leader | None = None
         self._reported: Leader | None = None
         """The last leader that could not be reached. This is logged once, not for each call."""
+        self._roots: bytes | None = None
+        """The content of ``ca.pem`` that the connection to the leader uses."""
         self._reading: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
 
     async def follow(self, url: str, secret: str) -> None:
         """Forward calls to the leader at this URL from now on, and end the calls to the old one. Without a URL, refuse
-        calls."""
-        if self.leader is not None and (self.leader.url, self.leader.secret) == (url, secret):
+        calls. If the leader is the same, connect again only if ``ca.pem`` has changed."""
+        roots, self._roots = self._roots, await asyncio.to_thread(self._read_roots)
+        if self.leader is not None and (self.leader.url, self.leader.secret, roots) == (url, secret, self._roots):
             return
         old, self.leader = self.leader, Leader(url, secret, self._channel(url)) if url else None
         if old is not None:
@@ -127,9 +130,15 @@ class Forwarder(grpc.GenericRpcHandler):
             return grpc.aio.insecure_channel(f"unix:{unquote(parts.path)}", _OPTIONS)
         if self._settings.plain_text:
             return grpc.aio.insecure_channel(parts.netloc, _OPTIONS)
-        authority = Path(self._settings.certs) / certs.CA
-        roots = authority.read_bytes() if authority.exists() else None
-        return grpc.aio.secure_channel(parts.netloc, grpc.ssl_channel_credentials(roots), _OPTIONS)
+        return grpc.aio.secure_channel(parts.netloc, grpc.ssl_channel_credentials(self._roots), _OPTIONS)
+
+    def _read_roots(self) -> bytes | None:
+        """Return the content of ``ca.pem``, or the old one if the file cannot be used."""
+        try:
+            return certs.authorities(Path(self._settings.certs))
+        except certs.CertificateError as e:
+            _LOG.error("the server keeps the authorities that it has: %s", e)
+            return self._roots
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
         method: Any = handler_call_details.method

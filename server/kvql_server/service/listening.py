@@ -13,7 +13,7 @@ from typing import Final
 
 import grpc
 
-from kvql_server import certs, exits
+from kvql_server import certs, exits, hangup
 from kvql_server.config import address
 from kvql_server.exits import StartError
 from kvql_server.redis.listener import listen
@@ -28,14 +28,16 @@ _PICKED_UP_S: Final = 3_600
 
 
 def certificates(settings: Settings, port: int) -> Certificates | None:
-    """Load the server's certificate, unless no client uses TLS."""
+    """Load the server's certificate, unless no client uses TLS. From now on, SIGHUP reloads it."""
     plain = settings.plain_text or port < 0
     if plain and (not settings.redis or certs.are_missing(Path(settings.certs))):
         return None
     try:
-        return Certificates(Path(settings.certs))
+        loaded = Certificates(Path(settings.certs))
     except certs.CertificateError as e:
         raise StartError(str(e), exits.CERTIFICATES) from e
+    hangup.also(loaded.reload)
+    return loaded
 
 
 def credentials(settings: Settings, port: int, certificates: Certificates | None) -> grpc.ServerCredentials | None:

@@ -15,6 +15,7 @@ import socket
 import sys
 import threading
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -24,7 +25,7 @@ import grpc
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
 from kvql.v1 import kvql_pb2, kvql_pb2_grpc
-from kvql_server import audit, certs, exits, first_start, passwords, private_file, users
+from kvql_server import audit, certs, exits, first_start, hangup, passwords, private_file, users
 from kvql_server.catalog import Catalog
 from kvql_server.clock import SystemClock
 from kvql_server.config import address, is_loopback
@@ -36,6 +37,7 @@ from kvql_server.redis.server import RedisServer
 from kvql_server.request.idempotency import count_stored
 from kvql_server.service import listening
 from kvql_server.service.calls import Service
+from kvql_server.service.certificates import Certificates
 from kvql_server.service.entrance import Entrance
 from kvql_server.service.forwarding import Forwarder
 from kvql_server.service.redis_clients import RedisEntrance, RedisForwarder
@@ -47,16 +49,38 @@ _LOG: Final = logging.getLogger("kvql.server")
 _NAME: Final = "kvql.v1.Kvql"
 
 
+@dataclass
+class _Ports:
+    """The ports of a server, and their certificate. A server that stands by keeps them when it takes over."""
+
+    host: str
+    port: int
+    unprinted: bool
+    """Whether the ports are still to be printed."""
+    certificates: Certificates | None = None
+    sockets: list[socket.socket] | None = None
+    """The sockets on which Redis clients wait."""
+
+    def load_certificates(self, settings: Settings) -> Certificates | None:
+        self.certificates = self.certificates or listening.certificates(settings, self.port)
+        return self.certificates
+
+    def lines(self, bound: int, redis: RedisServer | RedisForwarder | None) -> list[str]:
+        """Return the lines for ``--print-port``, but only once."""
+        unprinted, self.unprinted = self.unprinted, False
+        return [str(bound), *([str(redis.port)] if redis is not None and redis.port else [])] if unprinted else []
+
+
 def open_engine(
     settings: Settings,
     clock: SystemClock,
-    on_leader: Callable[[Any], None] = lambda leader: None,
+    on_leader: Callable[[Any, bool], None] = lambda leader, lives: None,
     own_url: Callable[[], str] = lambda: "",
 ) -> Any:
     """Open the storage engine that the settings name. Raises StartError if the store cannot be used.
 
-    If another server has opened a store in etcd, wait until it ends; ``on_leader`` is called with each such server.
-    ``own_url`` returns the URL of this server, as soon as it is known.
+    If another server has opened a store in etcd, wait until it ends; ``on_leader`` is called with each such server,
+    and with whether it lives. ``own_url`` returns the URL of this server, as soon as it is known.
     """
     if settings.engine == "memory":
         from kvql_server.engines.memory import MemoryEngine
@@ -86,7 +110,7 @@ def open_engine(
 
 
 def _open_in_etcd(
-    settings: Settings, clock: SystemClock, on_leader: Callable[[Any], None], own_url: Callable[[], str]
+    settings: Settings, clock: SystemClock, on_leader: Callable[[Any, bool], None], own_url: Callable[[], str]
 ) -> Any:
     from kvql_server.engines import etcd
 
@@ -164,63 +188,67 @@ async def serve(settings: Settings, *, print_port: bool) -> int:
     if public and (commands := first_start.commands_needed(settings)):
         needed = "a server that other machines can reach needs certificates and a user; run first:"
         raise StartError("\n  ".join((needed, *commands)), exits.CERTIFICATES)
+    ports = _Ports(host, port, print_port)
     if not certs.are_missing(Path(settings.certs)):
-        listening.certificates(settings, port)  # if the certificates are invalid, stop before any file is created
+        ports.load_certificates(settings)  # if the certificates are invalid, stop before any file is created
     clock = SystemClock()
     if settings.in_etcd:
         read_users(settings, public=public)  # hash passwords now, not when this server takes over
-        engine, port, sockets = await _open_or_forward(settings, clock, host, port)
+        engine = await _open_or_forward(settings, clock, ports)
     else:
-        engine, sockets = open_engine(settings, clock), None
+        engine = open_engine(settings, clock)
     try:
         try:
-            return await _serve_engine(settings, engine, clock, host, port, sockets, print_port=print_port)
+            return await _serve_engine(settings, engine, clock, ports)
         finally:
             await engine.close()
     except base.EngineError as e:
         raise engine_failed(e) from e
 
 
-async def _open_or_forward(
-    settings: Settings, clock: SystemClock, host: str, port: int
-) -> tuple[Any, int, list[socket.socket] | None]:
-    """Open a store in etcd. While another server leads, listen already, and forward all calls to that server. Returns
-    the engine, the port on which to listen, and the sockets on which Redis clients wait."""
-    from kvql_server.engines.etcd import Leader
-
+async def _open_or_forward(settings: Settings, clock: SystemClock, ports: _Ports) -> Any:
+    """Open a store in etcd, and return the engine. While another server leads, listen already, and forward all calls to
+    that server."""
     loop = asyncio.get_running_loop()
-    events: asyncio.Queue[Any] = asyncio.Queue()  # contains each new leader, and at the end the engine or an exception
+    # contains each new leader with whether it lives, None after SIGHUP, and at the end the engine or an exception
+    events: asyncio.Queue[Any] = asyncio.Queue()
+
+    def report(event: Any) -> None:
+        loop.call_soon_threadsafe(events.put_nowait, event)
 
     def work() -> None:
-        def report(event: Any) -> None:
-            loop.call_soon_threadsafe(events.put_nowait, event)
-
         try:
-            report(open_engine(settings, clock, report, lambda: url))
+            report(open_engine(settings, clock, lambda *state: report(state), lambda: url))
         except Exception as e:  # noqa: BLE001 - the event loop raises it again, below
             report(e)
 
-    forwarder, server, redis, url = Forwarder(settings), None, None, ""
+    forwarder, server, redis, url, bound, state = Forwarder(settings), None, None, "", 0, None
+    hangup.also(lambda: report(None) if forwarder.leader else None)
     threading.Thread(target=work, name="kvql-open", daemon=True).start()
     try:
         while True:
             event = await events.get()
-            if isinstance(event, Exception):
-                raise event
-            if not isinstance(event, Leader):
-                return event, port, None if redis is None else redis.release()
-            await forwarder.follow(event.url, event.token)
-            if server is None and event.url:
-                certificates = listening.certificates(settings, port)
+            state = state if event is None else event
+            if isinstance(state, Exception):
+                raise state
+            if not isinstance(state, tuple):
+                ports.sockets = None if redis is None else redis.release()
+                return state
+            leader, lives = state
+            await forwarder.follow(leader.url, leader.token)
+            if server is None and leader.url:
+                host, port, certificates = ports.host, ports.port, ports.load_certificates(settings)
                 server = listening.listener(settings, host, port)
                 server.add_generic_rpc_handlers((forwarder,))
                 bound = listening.bind(server, listening.credentials(settings, port, certificates), host, port)
-                port = port if port < 0 else bound
+                ports.port = port if port < 0 else bound
                 await server.start()
                 if settings.redis:
                     redis = RedisForwarder(forwarder, settings, *listening.for_redis(settings, certificates))
-                url = advertised_url(settings, host, port)
+                url = advertised_url(settings, host, ports.port)
                 _LOG.info("the others reach this server at %s; calls are forwarded to the leader", url)
+            if lives and leader.url:  # after a leader was killed, nobody answers until a server has taken over
+                _print(ports.lines(bound, redis))
     finally:
         await forwarder.follow("", "")
         if server is not None:
@@ -233,21 +261,13 @@ def _is_public(settings: Settings) -> bool:
     return not (redis and is_loopback(*address(settings.listen)))
 
 
-async def _serve_engine(
-    settings: Settings,
-    engine: Any,
-    clock: SystemClock,
-    host: str,
-    port: int,
-    sockets: list[socket.socket] | None,
-    *,
-    print_port: bool,
-) -> int:
+async def _serve_engine(settings: Settings, engine: Any, clock: SystemClock, ports: _Ports) -> int:
+    host, port = ports.host, ports.port
     executor = Executor(engine, clock, settings)
     await executor.start()
     await count_stored(engine, executor.sessions)
     await _make_users(engine, settings, port)
-    certificates = listening.certificates(settings, port)
+    certificates = ports.load_certificates(settings)
     tokens = Tokens(engine, executor.catalog, settings.token_lifetime_s, settings.refresh_lifetime_s, clock)
     await engine.synced(await tokens.load())
     service = Service(engine, executor, tokens, settings)
@@ -255,7 +275,7 @@ async def _serve_engine(
     bound = listening.bind(server, listening.credentials(settings, port, certificates), host, port)
     redis = None
     if settings.redis or engine.secret:  # a store in etcd can have clients that other servers forward
-        redis = RedisServer(service, *listening.for_redis(settings, certificates, sockets))
+        redis = RedisServer(service, *listening.for_redis(settings, certificates, ports.sockets))
         server.add_generic_rpc_handlers((RedisEntrance(redis),))
     await server.start()
     maintenance = [asyncio.create_task(work) for work in (service.tick(), service.show_gateways())]
@@ -269,7 +289,7 @@ async def _serve_engine(
     announce(engine, announced, command or "")
     if settings.in_etcd:
         _LOG.info("this server leads; the others reach it at %s", announced)
-    lines = [str(bound), *([] if redis is None or not redis.port else [str(redis.port)])] if print_port else []
+    lines = ports.lines(bound, redis)
     if command:
         shown = ["to connect:", f"  {command}"]
         # on a terminal, an empty line before and after the command separates it from the log
@@ -365,8 +385,7 @@ async def _until_stopped(
         loop.add_signal_handler(number, on_signal)
     for name in ("", _NAME):
         await healthy.set(name, health_pb2.HealthCheckResponse.SERVING)
-    with contextlib.suppress(OSError):  # ignore the error if standard output is closed
-        click.echo("\n".join(lines), nl=bool(lines))
+    _print(lines)
     stopped: asyncio.Future[Any] = asyncio.create_task(stop.wait())
     failed: asyncio.Future[Any] = service.failed
     await asyncio.wait([stopped, failed], return_when=asyncio.FIRST_COMPLETED)
@@ -383,6 +402,11 @@ async def _until_stopped(
     service.end_sessions()
     await server.stop(1.0)
     return 0
+
+
+def _print(lines: Sequence[str]) -> None:
+    with contextlib.suppress(OSError):  # ignore the error if standard output is closed
+        click.echo("\n".join(lines), nl=bool(lines))
 
 
 async def _drain(settings: Settings, service: Service) -> None:

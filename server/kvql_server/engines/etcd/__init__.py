@@ -57,7 +57,7 @@ def open_store(
     address: Address,
     *,
     clock: Clock,
-    on_leader: Callable[[Leader], None] = lambda leader: None,
+    on_leader: Callable[[Leader, bool], None] = lambda leader, lives: None,
     own_url: Callable[[], str] = lambda: "",
     keep_history: Callable[[Store], None] = lambda store: None,
     **options: Any,
@@ -65,8 +65,9 @@ def open_store(
     """Open the store at this address, or create it. ``options`` are those of ``HashTableEngine.open``.
 
     If another server has opened it, stand by: follow its commits, and take over as soon as it has ended.
-    Meanwhile, call ``on_leader`` each time another server leads, or has announced its URL. ``own_url`` returns the URL
-    of this server, as soon as it is known. ``keep_history`` sets how much history the copy of the store keeps.
+    Meanwhile, call ``on_leader`` each time another server leads, has announced its URL, or has first shown that it
+    lives; the second argument says whether it has. ``own_url`` returns the URL of this server, as soon as it is known.
+    ``keep_history`` sets how much history the copy of the store keeps.
     """
     files = EtcdFiles.at(address)
     advice.watch(address)
@@ -93,19 +94,22 @@ def _stand_by(
     files: EtcdFiles,
     follower: Follower,
     clock: Clock,
-    on_leader: Callable[[Leader], None],
+    on_leader: Callable[[Leader, bool], None],
     own_url: Callable[[], str],
     keep_history: Callable[[Store], None],
 ) -> None:
     """Follow the commits of the server that has opened the store, until it ends."""
     leader, tidied_s, began_s, followed, newer = None, 0.0, time.monotonic(), -1, ""
+    reported = None
     with files.show_standby(lambda: Standby(own_url(), follower.revision, time.monotonic() - began_s)):
         while files.is_locked():
             if (found := files.leader()) != leader:
                 leader = found
                 where = leader.url or "another server"
                 _log.info("standing by at revision %d; the leader is %s", follower.revision, where)
-                on_leader(leader)
+            if reported != (found, files.has_seen_life):
+                reported = found, files.has_seen_life
+                on_leader(*reported)
             began_s, last = time.monotonic(), files.last_write()
             try:
                 if last != followed and follower.follow():
@@ -122,5 +126,5 @@ def _stand_by(
                     pass
                 tidied_s = time.monotonic()
             time.sleep(_LOOK_S)
-    on_leader(Leader())
+    on_leader(Leader(), False)
     _log.info("the leader has ended; taking over at revision %d", follower.revision)

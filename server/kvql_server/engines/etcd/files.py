@@ -51,6 +51,8 @@ class EtcdFiles:
         self._beat: bytes | None = None
         self._beat_s = 0.0
         """The time at which this value of the key ``beat`` was read first."""
+        self.has_seen_life = False
+        """Whether ``is_locked`` has seen this key change. A server that was killed holds the lock too, for a while."""
         self.space = Space(cluster, quota_bytes)
         self.ends: dict[bytes, int] = {}
         """The largest offset that was read in each file. For a server that follows the leader, it is near the end."""
@@ -87,6 +89,7 @@ class EtcdFiles:
         not ended in the usual way counts for the length of its lease."""
         beat, now_s = self._cluster.get(self._prefix + BEAT), time.monotonic()
         if beat != self._beat:
+            self.has_seen_life = None not in (beat, self._beat)
             self._beat, self._beat_s = beat, now_s
         may_answer = beat is not None and now_s < self._beat_s + int(beat.split()[0])
         return may_answer or self._cluster.get(self._prefix + LEADER) is not None
