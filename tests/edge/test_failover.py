@@ -135,3 +135,41 @@ async def test_the_cache_keeps_values_that_no_gateway_serves_now(two: Two) -> No
             assert answer.status == 200
             await asyncio.sleep(0.05)
     assert (answer.status, answer.body) == (200, b"shop")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("two", ["cache"], indirect=True)
+@pytest.mark.parametrize(("event", "last"), [("UPDATE", (200, b"new")), ("DELETE", (404, b"no such pair\n"))])
+async def test_the_last_answer_is_kept_with_a_max_age_below_a_second(two: Two, event: str, last: object) -> None:
+    assert (await two.get("/shop/k1")).body == b"shop"
+    copy = two.first.answers.copies[b"shop"]
+    copy.public = copy.public._replace(max_age_ms=500)
+    copy.apply([put("k1", "new", 8, event=event)])
+    async with asyncio.timeout(WAIT_S):
+        while (await two.get("/shop/k1"))[:2] != last:
+            await asyncio.sleep(0.05)
+    answer = await two.get("/shop/k1")
+    assert answer.headers["cache-control"] == "public, max-age=0" and answer.headers["x-cache"] != "HIT"
+    await two.first.stop()
+    await two.second.stop()
+    assert (await two.get("/shop/k1"))[:2] == last
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("two", ["cache"], indirect=True)
+async def test_readers_do_not_wait_for_each_other_with_a_max_age_below_a_second(two: Two) -> None:
+    """nginx lets readers wait only for a key that is not in its cache at all."""
+    copy = two.first.answers.copies[b"shop"]
+    copy.public = copy.public._replace(max_age_ms=500)
+    assert [(await two.get("/shop/k1")).headers["x-cache"] for _ in range(3)] == ["MISS", "REVALIDATED", "REVALIDATED"]
+    copy.apply([put("k1", "new", 8, event="UPDATE")])
+    assert (await two.get("/shop/k1")).body == b"new"
+
+
+@pytest.mark.long
+async def test_a_part_of_a_value(two: Two) -> None:
+    for path in ("/shop/k1", "/shop/k1", "/other/k1"):  # from a gateway, from the cache, and from the other gateway
+        value = path.split("/")[1].encode()
+        answer = await asyncio.to_thread(get, two.nginx, path, headers={"Range": "bytes=1-2"})
+        assert (answer.status, answer.body) == (206, value[1:3])
+        assert answer.headers["content-range"] == f"bytes 1-2/{len(value)}"

@@ -141,6 +141,45 @@ async def test_a_node_is_flushed_again_after_its_first_answer(monkeypatch: pytes
     assert list(made.commands) == [b"flush_all noreply\r\n"]
 
 
+async def test_errors_are_reported_once_and_flush_nothing(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    [node], store = Memcached(["m:1"], 60).nodes, Store()
+    made = connect(node, store)
+    node.data_received(b"OK\r\n")
+    await asyncio.sleep(0)
+    made.commands.clear()
+    monkeypatch.setattr("kvql_server.gateway.memcached._SETTLED_S", 0)
+    for data in (b"SERVER_ERROR out of", b" memory\r\nSERVER_ERROR out of memory\r\n"):
+        node.data_received(data)
+    node.store(b"k", b"1", 60)
+    for _ in range(3):
+        await asyncio.sleep(0)
+    assert list(made.commands) == [b"set k 0 60 1 noreply\r\n1\r\n"]
+    warnings = [record.getMessage() for record in caplog.records if record.levelname == "WARNING"]
+    assert warnings == ["memcached m:1 has refused a command: SERVER_ERROR out of memory"]
+
+
+@pytest.mark.parametrize("reply", [b"CLIENT_ERROR flush_all not allowed", b"CLIENT_ERROR unauthenticated", b"ERROR"])
+async def test_a_node_that_refuses_the_flush_keeps_no_value(reply: bytes) -> None:
+    memcached, store, pair = Memcached(["m:1"], 60), Store(), Pair(b"x", TEXT, 1, FOREVER)
+    [node] = memcached.nodes
+    connect(node, store)
+    memcached.fill("shop", "before", pair, FOREVER)
+    node.data_received(reply + b"\r\n")
+    memcached.fill("shop", "after", pair, FOREVER)
+    await asyncio.sleep(0)
+    store.run_all(random.Random(0))
+    assert not store.values
+    node.connection_lost(None)
+    connect(node, store)
+    node.data_received(b"OK\r\n")
+    memcached.fill("shop", "again", pair, FOREVER)
+    await asyncio.sleep(0)
+    store.run_all(random.Random(0))
+    assert list(store.values) == [b"t:shop:again"]
+
+
 async def test_a_node_that_is_down_is_reported_once(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

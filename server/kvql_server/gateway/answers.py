@@ -21,9 +21,10 @@ Headers = list[tuple[bytes, bytes]]
 MAX_AGE_MS: Final = 1_000
 """The ``max_age`` of namespaces without this option."""
 _AGE_MAX_S: Final = 31_536_000
-_ABSENT_AGE: Final = (b"cache-control", b"public, max-age=1")
-"""Caches keep the answer that there is no such pair for a second. If they did not keep it, they would show the old
-value again as soon as the gateway is away."""
+_STORE_EXPIRED: Final = (b"x-accel-expires", b"@1")
+"""Makes nginx store an answer as one that has expired already (see ``proxy_cache_valid`` in its manual). It would not
+store one with ``max-age=0``: it would keep an older value for the time when the gateway is away, and let readers wait
+for each other. nginx before 1.23 needs this header before Cache-Control."""
 
 
 class Answer(NamedTuple):
@@ -63,7 +64,7 @@ class Answers:
             return _absent()
         pair = copy.pairs.get(key)
         if pair is None or pair.expires_at <= now:
-            return _absent()
+            return _absent(min(1, _age_s(copy.public)))
         return self._found(copy.public, key, pair, pair.expires_at - now, matches)
 
     def _is_fresh(self, time_us: float, now: float) -> bool:
@@ -73,19 +74,28 @@ class Answers:
         content_type = (by_ending(key, public.types) if public.types else None) or pair.content_type
         if self._memcached is not None and content_type is pair.content_type:
             self._memcached.fill(public.name, key, pair, left_us)
-        age_s = (MAX_AGE_MS if public.max_age_ms is None else public.max_age_ms) // 1000
-        age_s = int(min(age_s, left_us / 1_000_000, _AGE_MAX_S))
+        age_s = int(min(_age_s(public), left_us / 1_000_000, _AGE_MAX_S))
         # the tag changes with the headers too: after a 304, nginx sends those that it has stored with the value
         tag = b'"%s-%x-%x-%x"' % (public.id.encode(), pair.revision, age_s, crc32(content_type))
         headers: Headers = [
             (b"content-type", content_type),
             (b"etag", tag),
-            (b"cache-control", b"public, max-age=%d" % age_s),
+            *_kept_for(age_s),
             (b"x-content-type-options", b"nosniff"),
         ]
         if matches and _is_among(tag, matches):
             return Answer(304, headers, b"")
         return Answer(200, [*headers, (b"content-length", b"%d" % len(pair.body))], pair.body)
+
+
+def _age_s(public: Public) -> int:
+    return (MAX_AGE_MS if public.max_age_ms is None else public.max_age_ms) // 1000
+
+
+def _kept_for(age_s: int) -> Headers:
+    """Return the headers that let caches use an answer for this time."""
+    control = (b"cache-control", b"public, max-age=%d" % age_s)
+    return [control] if age_s else [_STORE_EXPIRED, control]
 
 
 def _is_among(tag: bytes, matches: bytes) -> bool:
@@ -98,8 +108,10 @@ def _refusal(status: int, message: bytes, *more: tuple[bytes, bytes]) -> Answer:
     return Answer(status, [*headers, (b"content-length", b"%d" % (len(message) + 1))], message + b"\n")
 
 
-def _absent() -> Answer:
-    return _refusal(404, b"no such pair", _ABSENT_AGE)
+def _absent(age_s: int = 1) -> Answer:
+    """Return the answer that there is no such pair. Caches store it too, or they would show the old value again as soon
+    as the gateway is away."""
+    return _refusal(404, b"no such pair", *_kept_for(age_s))
 
 
 def _away() -> Answer:

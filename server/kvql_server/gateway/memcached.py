@@ -6,7 +6,8 @@ the new one. Both functions run in the event loop without interruption and use o
 carries out its commands in order. So an old value never replaces a newer one.
 
 After a connection was lost, or if a node does not read, commands are missing. Then the node may contain old values, and
-the gateway removes all of them (``flush_all``) as soon as it reaches the node again.
+the gateway removes all of them (``flush_all``) as soon as it reaches the node again. A node that refuses this
+command gets no values.
 """
 
 from __future__ import annotations
@@ -37,6 +38,8 @@ _FLUSH: Final = b"flush_all\r\n"
 _RETRY_S: Final = 0.5
 _SETTLED_S: Final = 1.0
 _BROKEN_MS: Final = 10_000
+_REPLY_BYTES_MAX: Final = 200
+_REPORTED_MAX: Final = 16
 
 
 class Node(asyncio.Protocol):
@@ -50,6 +53,12 @@ class Node(asyncio.Protocol):
         self._lost = asyncio.Event()
         self._unsent: list[bytes] = []
         """Commands that are sent together, when the event loop has called all that is ready now."""
+        self._unconfirmed: set[bytes] | None = None
+        """The names that were stored before the node has answered the first ``flush_all``. None after its answer."""
+        self._refuses_flush = False
+        self._reply = b""
+        """The beginning of a line that the node is sending."""
+        self._reported: set[str] = set()
 
     async def run(self) -> None:
         """Connect, and connect again whenever the connection is lost."""
@@ -76,6 +85,14 @@ class Node(asyncio.Protocol):
             asyncio.get_running_loop().call_soon(self._write)
         self._unsent.append(command)
 
+    def store(self, name: bytes, value: bytes, expiry_s: int) -> None:
+        """Store a value, unless it could not be removed again with ``flush_all``."""
+        if self._refuses_flush or self._transport is None or self._is_behind:
+            return
+        if self._unconfirmed is not None:
+            self._unconfirmed.add(name)
+        self.send(b"set %s 0 %d %d noreply\r\n%s\r\n" % (name, expiry_s, len(value), value))
+
     def _write(self) -> None:
         commands, self._unsent = self._unsent, []
         if self._transport is not None and commands:
@@ -90,13 +107,38 @@ class Node(asyncio.Protocol):
             # end a connection on which the other side does not react; by default, this takes 15 minutes
             wire.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _BROKEN_MS)
         self._transport, self._is_behind, self._unsent = transport, False, []
+        self._unconfirmed, self._reply = set(), b""
         self.send(_FLUSH)
 
     def data_received(self, data: bytes) -> None:
-        """Flush once more after the node has answered the first ``flush_all``. It may have hung, and then it carries
-        out the commands of the old connection at the same time."""
+        """Read the replies. Only the first ``flush_all`` and one after a pause have one, and commands that fail."""
+        *lines, rest = (self._reply + data).split(b"\n")
+        self._reply = rest[:_REPLY_BYTES_MAX]
+        for line in lines:
+            reply = line[:_REPLY_BYTES_MAX].strip().decode(errors="replace")
+            stored, self._unconfirmed = self._unconfirmed, None
+            if reply == "OK":
+                self._flushed()
+            elif stored is not None:
+                self._refuses_flush = True
+                self.send(b"".join(_delete(name) for name in stored))
+                self._report(logging.ERROR, "is not used, because it refuses flush_all", reply)
+            elif not self._refuses_flush:  # for example, a value is too large; nginx then asks the gateway for it
+                self._report(logging.WARNING, "has refused a command", reply)
+
+    def _flushed(self) -> None:
+        """Flush once more in a moment. The node may have hung, and then it carries out the commands of the old
+        connection at the same time."""
+        self._refuses_flush = False
+        self._reported.clear()
         _LOG.info("memcached %s is in use", self.address)
         asyncio.get_running_loop().call_later(_SETTLED_S, self.send, b"flush_all noreply\r\n")
+
+    def _report(self, level: int, what: str, reply: str) -> None:
+        """Log each different error once."""
+        if reply not in self._reported and len(self._reported) < _REPORTED_MAX:
+            self._reported.add(reply)
+            _LOG.log(level, "memcached %s %s: %s", self.address, what, reply)
 
     def pause_writing(self) -> None:
         self._is_behind = True
@@ -131,7 +173,7 @@ class Memcached:
         if expiry_s < 1 or kind is None or len(value) > VALUE_BYTES_MAX or not _is_cached(namespace, key):
             return  # an expiry of 0 would mean: never
         name = _name(kind, namespace, key)
-        self._node(name).send(b"set %s 0 %d %d noreply\r\n%s\r\n" % (name, expiry_s, len(value), value))
+        self._node(name).store(name, value, expiry_s)
 
     def delete(self, namespace: str, keys: Iterable[str]) -> None:
         """Delete the values of changed pairs. Call this before any request can read the copy again."""
@@ -140,7 +182,7 @@ class Memcached:
             if _is_cached(namespace, key):
                 for kind in _KINDS.values():  # the value may have had another type before
                     name = _name(kind, namespace, key)
-                    commands.setdefault(self._node(name), []).append(b"delete %s noreply\r\n" % name)
+                    commands.setdefault(self._node(name), []).append(_delete(name))
         for node, lines in commands.items():
             node.send(b"".join(lines))
 
@@ -151,6 +193,10 @@ class Memcached:
 
     def _node(self, name: bytes) -> Node:
         return self.nodes[self._ring.node(name)]
+
+
+def _delete(name: bytes) -> bytes:
+    return b"delete %s noreply\r\n" % name
 
 
 def _is_cached(namespace: str, key: str) -> bool:
