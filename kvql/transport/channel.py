@@ -9,7 +9,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.transport import core
 from kvql.transport.login import Access
-from kvql.transport.probe import check_ca, explain
+from kvql.transport.probe import check_ca, explain, system_authorities
 from kvql.v1.kvql_pb2_grpc import KvqlStub
 
 MESSAGE_BYTES_MAX: Final = 16 * 1024 * 1024
@@ -63,6 +63,32 @@ class Channel:
                 self._access.try_next()
 
     async def _connect(self) -> None:
+        try:
+            try:
+                await self._open()
+            except ConnectionError:
+                if self._plain or (roots := await asyncio.to_thread(self._newest_roots)) in (None, self._roots):
+                    raise
+                self._roots = roots
+                await self._open()
+        except (TimeoutError, ConnectionError):
+            raise await self._explain() from None
+
+    def _newest_roots(self) -> bytes | None:
+        """Return the authorities to try after a failure: the CA file as it is now, or those of the system."""
+        if not self._access.ca:
+            return system_authorities(self._access.target, self._probe_s)
+        try:
+            return check_ca(self._access.ca)
+        except Error:
+            return None
+
+    @property
+    def _probe_s(self) -> float:
+        return min(1.0, self._access.timeout_s)
+
+    async def _open(self) -> None:
+        """Open a new channel. Raises TimeoutError or ConnectionError."""
         await self.drop()
         target = self._access.target
         address = f"unix:{target.place}" if target.kind == "unix" else f"dns:///{target.address}"
@@ -78,7 +104,7 @@ class Channel:
                 await self._until_ready()
         except (TimeoutError, ConnectionError):
             await self.drop()
-            raise await self._explain() from None
+            raise
 
     async def _until_ready(self) -> None:
         state = self._channel.get_state(try_to_connect=True)
@@ -89,9 +115,8 @@ class Channel:
             state = self._channel.get_state(try_to_connect=True)
 
     async def _explain(self) -> Error:
-        access = self._access
-        timeout_s = min(1.0, access.timeout_s)
-        why: Error = await asyncio.to_thread(explain, access.target, access.ca, plain=self._plain, timeout_s=timeout_s)
+        target, ca = self._access.target, self._access.ca
+        why: Error = await asyncio.to_thread(explain, target, ca, plain=self._plain, timeout_s=self._probe_s)
         assert why.sqlstate == errors.CANNOT_CONNECT
         return why
 

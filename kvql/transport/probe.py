@@ -6,6 +6,7 @@ port, TLS handshake, certificate) and reports the first one that fails.
 
 from __future__ import annotations
 
+import os
 import socket
 import ssl
 
@@ -35,6 +36,29 @@ def explain(target: Target, ca: str | None, *, plain: bool, timeout_s: float) ->
         return _cannot_speak(target, plain=plain) if plain or target.kind == "unix" else _handshake(raw, target, ca)
 
 
+def system_authorities(target: Target, timeout_s: float) -> bytes | None:
+    """Return the certificates by which this system trusts the server, in PEM format, or None if it does not. gRPC
+    has its own list of public authorities, and does not read the store of the system."""
+    try:
+        with _dial(target, timeout_s) as raw:
+            context = _context(None)
+            with context.wrap_socket(raw, server_hostname=target.place) as tls:
+                # OpenSSL reads a folder of authorities only as needed, so list them after the handshake. A self-signed
+                # certificate is never in this list.
+                trusted = [*context.get_ca_certs(binary_form=True), tls.getpeercert(binary_form=True) or b""]
+    except OSError:
+        return None
+    return "".join(map(ssl.DER_cert_to_PEM_cert, trusted)).encode()
+
+
+def _context(ca: str | None) -> ssl.SSLContext:
+    """Return a context that trusts only the CA file, or only the file that gRPC was told to use, or else the system."""
+    chosen = os.environ.get("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH", "")
+    context = ssl.create_default_context(cafile=ca or (chosen if os.path.isfile(chosen) else None))
+    context.set_alpn_protocols(["h2"])
+    return context
+
+
 def _dial(target: Target, timeout_s: float) -> socket.socket:
     if target.kind == "server":
         return socket.create_connection((target.place, target.port), timeout_s)
@@ -50,9 +74,7 @@ def _dial(target: Target, timeout_s: float) -> socket.socket:
 
 def _handshake(raw: socket.socket, target: Target, ca: str | None) -> Error:
     try:
-        context = ssl.create_default_context(cafile=ca)
-        context.set_alpn_protocols(["h2"])
-        with context.wrap_socket(raw, server_hostname=target.place) as tls:
+        with _context(ca).wrap_socket(raw, server_hostname=target.place) as tls:
             # all steps succeed now, so the server was busy or starting when the client tried to connect
             return busy(target) if tls.selected_alpn_protocol() == "h2" else _cannot_speak(target)
     except ssl.SSLCertVerificationError as e:

@@ -111,3 +111,37 @@ def test_a_running_server_takes_a_new_certificate(tmp_path: Path) -> None:
         assert new.execute("GET k").fetchone() == ("k", 1)
     connected.close()
     assert server.stop() == 0
+
+
+@pytest.mark.parametrize("variable", ["SSL_CERT_FILE", "SSL_CERT_DIR"])
+def test_an_authority_in_the_store_of_the_system(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str
+) -> None:
+    monkeypatch.delenv("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH", raising=False)
+    server = Server(tmp_path, engine="memory").start()
+    try:
+        # OpenSSL finds a file in a folder by the hash of its subject: openssl x509 -subject_hash
+        (tmp_path / "store").mkdir()
+        (tmp_path / "store" / "c1d33faf.0").write_bytes(server.ca.read_bytes())
+        monkeypatch.setenv(variable, str(server.ca if variable == "SSL_CERT_FILE" else tmp_path / "store"))
+        with kvql.connect(server.url, password=PASSWORD) as connection:
+            assert connection.execute("SELECT 1").fetchone() == (1,)
+        certs.make(tmp_path / "other", ["localhost"])
+        with pytest.raises(kvql.OperationalError, match="not signed by"):  # with a CA file, only that one counts
+            kvql.connect(server.url, password=PASSWORD, ca=str(tmp_path / "other" / certs.CA))
+        monkeypatch.setenv("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH", str(tmp_path / "other" / certs.CA))
+        with pytest.raises(kvql.OperationalError, match="not signed by"):
+            kvql.connect(server.url, password=PASSWORD)
+    finally:
+        server.stop()
+
+
+def test_a_client_reads_its_ca_file_again(tmp_path: Path) -> None:
+    server = Server(tmp_path, keeps_port=True).start()
+    with server.connect("shop") as connection:
+        connection.execute("PUT k 1")
+        server.stop()
+        certs.make(server.ca.parent, ["localhost"], force=True)
+        server.start()
+        assert connection.execute("GET k").fetchone() == ("k", 1)
+    server.stop()
