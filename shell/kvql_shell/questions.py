@@ -135,5 +135,4 @@ def _committed(client: Client, namespace: ast.Name) -> tuple[int | None, bool]:
         counts = {name: count for name, _, count in other.run(ast.ShowNamespaces()).rows}
         if namespace.text not in counts:
             return None, False
-        without = {("setting", "history", "0 seconds"), ("setting", "history_bytes", "0")}
-        return counts[namespace.text], not without.isdisjoint(other.run(ast.Describe(namespace)).rows)
+        return counts[namespace.text], ("setting", "history", "0 seconds") in other.run(ast.Describe(namespace)).rows

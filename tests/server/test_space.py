@@ -216,3 +216,9 @@ def test_a_removed_pair_frees_as_much_as_it_took(store: SmallStore, value: str |
     assert store.engine.pair_bytes - before > sys.getsizeof(text) > 2 * len(TEXT)
     bob("DELETE k")
     assert store.engine.pair_bytes == before
+
+
+def test_the_time_for_restore_is_no_promise_if_the_store_has_a_limit(store: SmallStore) -> None:
+    store("CREATE NAMESPACE shop")
+    (notice,) = store.session().result("DROP NAMESPACE shop").notices
+    assert notice.message == "namespace shop dropped; it can be restored for 1 hour, unless the store becomes full"

@@ -65,8 +65,8 @@ def main(name: str) -> None:
     (folder / "expected.json").write_text(f"[\n{lines}\n]\n", encoding="utf-8")
 
 
-CONTENTS = ("pairs", "bytes", "values")
-"""Kinds of rows with which DESCRIBE summarizes the pairs. Earlier commits did not have them."""
+CONTENTS = ("pairs", "bytes", "values", "history")
+"""Kinds of rows with which DESCRIBE summarizes the pairs and their history. Earlier commits did not have them."""
 
 
 def _fill(server: Server) -> list[Any]:

@@ -100,7 +100,8 @@ def read_all(files: Reader, folder: str, state: Recovered, store: Store) -> None
             raise base.Corrupted(
                 f"{found.checkpoint.file} in {folder} is not the checkpoint that MANIFEST names; {SEE}"
             )
-        state.revision, state.time, state.began = header.revision, header.time, header.time
+        state.revision, state.time = header.revision, header.time
+        state.began = header.time
     for segment in found.segments:
         state.scans.append(_replay(files, folder, segment, state, store))
 
