@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from kvql import ast, errors
 from kvql.client.events import as_watch
 from kvql.client.lane import Lane, TransactionState, located
@@ -68,6 +70,11 @@ class BaseClient:
     def process(self) -> int | None:
         """The id of the program that has opened the store, if this connection uses the store through it."""
         return self._transport.process
+
+    @property
+    def foreign(self) -> Any:
+        """The Redis that this connection has opened, or None. Only for KVQL's shell: its class is not public."""
+        return getattr(self._transport, "foreign", None)
 
     @property
     def closed(self) -> bool:

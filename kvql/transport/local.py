@@ -109,6 +109,7 @@ class LocalTransport:
 
     def __init__(self, store: LocalStore, namespace: str | None = None, *, owner: bool = True) -> None:
         self._store = store
+        self.foreign = getattr(store, "foreign", None)
         self._owner = owner
         self._session: LocalSession | None = None
         """The session of the first lane. It is opened with the first request, which loads most of the server's code."""

@@ -48,7 +48,7 @@ _COPY: Final = """\
 Copy all pairs of SOURCE to TARGET, and compare both. Each is an address with a
 namespace, such as redis://localhost:6379/0 and kvql://ann@localhost/shop.
 
-Pairs that TARGET does not accept are written to a file, with the reason. Then
+Pairs that cannot be copied exactly are written to a file, with the reason. Then
 the exit code is 3. The options for the login concern TARGET."""
 
 
@@ -241,7 +241,7 @@ def _copy() -> _Parser:
     parser.add_argument("source", metavar="SOURCE")
     parser.add_argument("target", metavar="TARGET")
     add = parser.add_argument
-    add("--follow", action="store_true", help="copy changes until you press Enter")
+    add("--follow", action="store_true", help="copy changes until you press Enter, or until SIGTERM")
     add("--replace", action="store_true", help="also if TARGET has pairs; those that SOURCE does not have are deleted")
     add("--rejected", metavar="FILE", help="the file for pairs that were not copied (copy.rejected.jsonl)")
     _create(parser)

@@ -117,6 +117,8 @@ def export_file(runner: Runner, statement: ast.Export, source: str, script: str 
                 return
     client = runner.client
     told, client.tells_expiry = client.tells_expiry, form == Format.KVQL
+    if client.foreign is not None:
+        client.foreign.exact = True
     part = f"{whole}.part" if regular else path
     try:
         with open(part, "w", encoding="utf-8", errors="backslashreplace", newline="") as file:
@@ -147,6 +149,8 @@ def export_file(runner: Runner, statement: ast.Export, source: str, script: str 
         raise
     finally:
         client.tells_expiry = told
+        if client.foreign is not None:
+            client.foreign.exact = False
     runner.tell(f"{_pairs(count)} written to {path}")
     for notice in result.notices:
         runner.output.notice(notice)

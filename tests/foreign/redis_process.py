@@ -11,12 +11,14 @@ import socket
 import subprocess
 import threading
 from collections import Counter
+from contextlib import suppress
 from tempfile import mkdtemp
 from typing import Any
 
 import redis
 
 import kvql
+from tests import needs
 from tests.servers import wait_until
 from tools.processes import free_ports
 
@@ -24,6 +26,7 @@ WRITABLE = range(8, 16)
 READS = {
     "HELLO", "AUTH", "SELECT", "CLIENT", "INFO", "DBSIZE", "SCAN", "MGET", "TYPE", "PTTL", "MEMORY", "EXISTS",
     "GET", "HGETALL", "LRANGE", "SMEMBERS", "ZRANGE", "XRANGE", "HLEN", "LLEN", "SCARD", "ZCARD", "XLEN",
+    "STRLEN", "GETRANGE", "HKEYS", "HSTRLEN", "HMGET", "HSCAN", "SSCAN", "HPTTL", "WATCH", "MULTI", "EXEC",
 }  # fmt: skip
 WRITES = {"EVAL", "SET", "HSET", "HDEL", "UNLINK", "PERSIST", "PEXPIRE"}
 WHOLE = {"HGETALL", "LRANGE", "SMEMBERS", "ZRANGE", "XRANGE"}
@@ -33,12 +36,12 @@ _LINE = re.compile(r'[\d.]+ \[(\d+) (\S+)\] "(\w+)"(?: "((?:[^"\\]|\\.)*)")?')
 class Redis:
     """A redis-server with 16 databases."""
 
-    def __init__(self, *options: str) -> None:
+    def __init__(self, *options: str, program: str = "redis-server", monitor: bool = True) -> None:
+        """Start the server. The replies to MONITOR take memory in it, so tests of its memory go without."""
+        path = needs.program(program, "install it from your system's packages or from conda-forge")
         [self.port] = free_ports(1)
         arguments = ["--port", str(self.port), "--bind", "127.0.0.1", "--save", "", "--dir", mkdtemp(), *options]
-        self._process = subprocess.Popen(
-            ["redis-server", *arguments], stdout=subprocess.DEVNULL, stderr=subprocess.STDOUT
-        )
+        self._process = subprocess.Popen([path, *arguments], stdout=subprocess.DEVNULL, stderr=subprocess.STDOUT)
         wait_until(self._answers)
         self._own: set[str] = set()
         """The addresses of clients that are not KVQL."""
@@ -46,7 +49,8 @@ class Redis:
         """Keys with so many items that KVQL must not read them."""
         self._commands = Counter[tuple[int, str, str, str]]()
         self._monitor = socket.create_connection(("127.0.0.1", self.port))
-        self._monitor.sendall(b"MONITOR\r\n")
+        if monitor:
+            self._monitor.sendall(b"MONITOR\r\n")
         self._thread = threading.Thread(target=self._listen, daemon=True)
         self._thread.start()
 
@@ -58,7 +62,7 @@ class Redis:
         return True
 
     def _listen(self) -> None:
-        with self._monitor.makefile(encoding="utf-8", errors="replace") as lines:
+        with suppress(ConnectionResetError), self._monitor.makefile(encoding="utf-8", errors="replace") as lines:
             for line in lines:
                 if found := _LINE.search(line):
                     self._commands[int(found[1]), found[2], found[3].upper(), found[4] or ""] += 1
@@ -87,7 +91,7 @@ class Redis:
         assert not {key for _, _, name, key in sent if name in WHOLE} & self.large
 
     def stop(self) -> None:
-        self._process.terminate()
+        self._process.kill()
         self._process.wait()
         self._thread.join()
         self._monitor.close()

@@ -126,3 +126,21 @@ def test_follow(store: Redis, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
         assert "verified: 3 pairs compared, 0 written, 0 deleted" in list(lines)[-1]
     assert process.returncode == exits.FINE
     assert copied(tmp_path / "new") == {"b": 2, "c": 4, "d": 4}
+
+
+@pytest.mark.long
+def test_follow_without_input_ends_with_sigterm(store: Redis, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    client = store.client()
+    command = [KVQL, "copy", store.url(), "./new", "--follow"]
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as process:
+        lines = iter(process.stderr or ())
+        try:
+            assert any("press Enter" in line for line in lines)
+            for count in (1, 2):
+                client.set(f"k{count}", count)
+                assert f"copied: {count} pairs compared, 1 written" in next(lines)
+        finally:
+            process.terminate()
+        assert "verified: 2 pairs compared" in list(lines)[-1]
+    assert process.returncode == exits.FINE

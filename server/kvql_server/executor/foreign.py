@@ -56,6 +56,7 @@ class ForeignExecutor(Executor):
         self, request: pb.Request, lane: Lane, principal: Principal, work: Work, steps: Steps | None = None
     ) -> Result:
         self._check(request)
+        self.engine.store.begin()
         return await super().execute(request, lane, principal, work, steps)
 
     def _check(self, request: pb.Request) -> None:

@@ -37,6 +37,9 @@ class Shared:
     """A storage engine, and the lock that lets one statement use it at a time. Several stores of one process can share
     it; ``users`` is the number of these stores."""
 
+    foreign: Any = None
+    """The foreign store behind the engine, or None."""
+
     def __init__(self, engine: Any, clock: SystemClock) -> None:
         self.engine = engine
         self.lock = StoreLock()
@@ -213,6 +216,7 @@ class LocalStore:
 
     def __init__(self, shared: Shared, place: str | None) -> None:
         self._shared = shared
+        self.foreign = shared.foreign
         self._place = place
         self._closed = False
 

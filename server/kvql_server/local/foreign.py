@@ -52,4 +52,6 @@ def open_foreign(address: str) -> ForeignShared:
             hint="run: pip install redis hiredis",
         ) from None
     clock = SystemClock()
-    return ForeignShared(ForeignEngine(store, clock), clock)
+    shared = ForeignShared(ForeignEngine(store, clock), clock)
+    shared.foreign = store
+    return shared

@@ -92,6 +92,12 @@ class ForeignStore(Protocol):
     """The store as messages show it, such as ``redis localhost:6379``. It never contains a password."""
     namespaces: Sequence[str]
     writable: bool
+    exact: bool
+    """Set this while pairs are read to be copied. Then a pair that KVQL would show with other bytes is left out with a
+    notice, like one that cannot be read."""
+
+    def begin(self) -> None:
+        """Begin a statement."""
 
     def count(self, namespace: str) -> int:
         """Return the number of pairs, without reading them."""

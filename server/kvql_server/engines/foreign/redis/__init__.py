@@ -5,21 +5,28 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Collection, Iterator, Sequence
-from typing import Final
+from typing import Any, Final
 
 from redis.exceptions import ResponseError
 
 from kvql import errors
 from kvql.result import Notice
+from kvql.values import Value
 from kvql_server.engines.base import Absent, Delete, Page, Put, Unchanged
-from kvql_server.engines.foreign import ForeignEntry
-from kvql_server.engines.foreign.redis import writing
-from kvql_server.engines.foreign.redis.link import Address, Link
+from kvql_server.engines.foreign import EXPIRES_AT, VALUE, ForeignEntry
+from kvql_server.engines.foreign.redis import originals, writing
+from kvql_server.engines.foreign.redis.escapes import Escapes
+from kvql_server.engines.foreign.redis.link import BYTES_MAX, Address, Link
+from kvql_server.engines.foreign.redis.originals import Original
+from kvql_server.engines.foreign.redis.pieces import Unreadable
 from kvql_server.engines.foreign.redis.reading import Reader
 from kvql_server.engines.foreign.redis.texts import Values, bytes_of_text, pattern_of, text_of
 
 SCAN_COUNT: Final = 1_000
 """The number of keys that one SCAN looks at. Redis answers nobody else for about 0.3 ms meanwhile."""
+_FIRST_COUNT: Final = 50
+"""The same for the first SCAN, when the length of the keys is still unknown."""
+_DATABASES_MAX: Final = 1_024
 _REMEMBERED: Final = 65_536
 _DATABASE: Final = re.compile(r"db([0-9]{1,9})")
 
@@ -29,11 +36,17 @@ class RedisStore:
 
     def __init__(self, url: str) -> None:
         address = self._address = Address.parse(url)
-        self.name, self.writable = address.shown, address.writable
-        self._values = Values(plain=address.plain)
+        self.name, self.writable, self.plain = address.shown, address.writable, address.plain
+        self.exact = False
+        self._escapes = Escapes()
         self._links: dict[str, Link] = {}
+        self._has_scanned = False
         own = f"db{address.database}"
-        self.namespaces = sorted({own, *self._databases(self._link(own))})
+        try:
+            self.namespaces = sorted({own, *self._databases(self._link(own))})
+        except BaseException:
+            self.close()
+            raise
 
     def _link(self, namespace: str) -> Link:
         """Return the connection to a database."""
@@ -46,76 +59,165 @@ class RedisStore:
         return link
 
     def _databases(self, link: Link) -> list[str]:
-        """Return the names of the databases that have pairs, if the user may ask for them. Refuse a cluster, because
-        one of its servers has only a part of the pairs."""
+        """Return the names of the databases that have pairs. Refuse a cluster, because one of its servers has only a
+        part of the pairs."""
         hello, keyspace = link.ask([("HELLO", 2), ("INFO", "keyspace")])
         if isinstance(hello, ResponseError):
+            if link.error(hello).sqlstate != errors.NOT_SUPPORTED:
+                raise link.error(hello)
             raise errors.error(errors.NOT_SUPPORTED, f"{self.name} is not a Redis 6 or newer, or a Valkey")
-        if dict(zip(hello[::2], hello[1::2], strict=True)).get(b"mode") == b"cluster":
+        mode = dict(zip(hello[::2], hello[1::2], strict=True)).get(b"mode")
+        if mode == b"cluster":
             raise errors.error(errors.NOT_SUPPORTED, "Redis Cluster is not supported")
-        return (
-            [] if isinstance(keyspace, ResponseError) else re.findall(r"^db\d+(?=:)", keyspace.decode(), re.MULTILINE)
-        )
+        if mode == b"sentinel":
+            raise errors.error(
+                errors.NOT_SUPPORTED,
+                f"{self.name} is a Sentinel, which has no pairs",
+                hint="connect to the address that SENTINEL GET-MASTER-ADDR-BY-NAME returns",
+            )
+        if not isinstance(keyspace, ResponseError):
+            return re.findall(r"^db\d+(?=:)", keyspace.decode(), re.MULTILINE)
+        if link.error(keyspace).sqlstate == errors.UNAVAILABLE:
+            raise link.error(keyspace)
+        names = []
+        for number in range(_DATABASES_MAX):  # without INFO, try each database
+            selected, count = link.ask([("SELECT", number), ("DBSIZE",)])
+            if isinstance(selected, ResponseError):
+                break
+            names += [f"db{number}"] if count != 0 else []
+        link.close()  # the next command connects again, to the link's own database
+        return names
+
+    def begin(self) -> None:
+        self._escapes.begin()
 
     def count(self, namespace: str) -> int:
         count: int = self._link(namespace).one("DBSIZE")
         return count
 
+    def _reader(self, namespace: str, parts: Collection[str], *, exact: bool) -> Reader:
+        values = Values(_exact_text if exact else self._escapes.text_of, plain=self.plain)
+        return Reader(self._link(namespace), frozenset(parts), values, exact=exact)
+
+    def _page(self, reader: Reader, entries: dict[bytes, ForeignEntry], *, exact: bool) -> Page:
+        """Return pairs with the texts of their keys. If ``exact``, leave out those that a copy would change."""
+        if not exact:
+            for data in [one.state for one in entries.values() if one.state and type(one.value) is bytes]:
+                self._escapes.add_bytes(data)
+            return Page(list(map(self._escapes.text_of, entries)), list(entries.values()))
+        kept = []
+        for key, entry in entries.items():
+            if (text := text_of(key)).encode() != key:
+                reader.on_skip(key, "the key has bytes that KVQL shows as escapes")
+                continue
+            if entry.state is not None and type(entry.state) is not bytes:
+                change = originals.changes(entry.state, entry.value)
+                if change is None:
+                    reader.on_skip(key, originals.LOSES)
+                    continue
+                if entry.state[0] != b"hash":
+                    reader.note(key, "converted", change)
+            kept.append((text, entry))
+        return Page.of(kept)
+
     def get_many(
         self, namespace: str, keys: Sequence[str], parts: Collection[str], notes: list[Notice] | None
     ) -> list[ForeignEntry | None]:
-        reader = Reader(self._link(namespace), frozenset(parts), self._values)
-        named = [(key, bytes_of_text(key)) for key in keys]
-        found: dict[bytes, ForeignEntry] = {}
-        wanted = list(dict.fromkeys([data for _, data in named if data is not None]))
-        while wanted:
-            some, wanted = wanted[: reader.at_once], wanted[reader.at_once :]
-            found.update(reader.entries(some, exist=False))
+        reader = self._reader(namespace, parts, exact=self.exact)
+        wanted = list(dict.fromkeys([data for data in map(bytes_of_text, keys) if data is not None]))
+        found: dict[str, Any] = {}
+        for entries in reader.pages(wanted, exist=False):
+            found.update(iter(self._page(reader, entries, exact=self.exact)))
         reader.report(notes)
-        return [None if data is None else found.get(data) for _, data in named]
+        return list(map(found.get, keys))
 
     def scan(self, namespace: str, prefix: str, parts: Collection[str], notes: list[Notice]) -> Iterator[Page]:
-        link, address = self._link(namespace), self._address
-        reader = Reader(link, frozenset(parts), self._values)
+        link, address, exact = self._link(namespace), self._address, self.exact
+        reader = self._reader(namespace, parts, exact=exact)
+        if VALUE in parts and not self._has_scanned:
+            self._has_scanned = True
+            notes += _touching(link)
         match = ("MATCH", pattern_of(prefix)) if prefix else ()
         seen, older = set[bytes](), set[bytes]()
-        cursor, keys = link.one("SCAN", 0, *match, "COUNT", SCAN_COUNT)
-        looked_at = SCAN_COUNT
+        count = looked_at = _FIRST_COUNT
+        cursor, keys = link.one("SCAN", 0, *match, "COUNT", count)
         while True:
+            count = max(1, min(SCAN_COUNT, len(keys) * BYTES_MAX // (sum(map(len, keys)) + 1) if keys else 2 * count))
             # Redis can return a key again if the number of keys shrinks during the scan. It then repeats only keys that
             # it has returned shortly before (see dictScan in Redis' source), so a limited memory is enough.
             keys = [key for key in dict.fromkeys(keys) if key not in seen and key not in older]
             seen.update(keys)
             if len(seen) > _REMEMBERED:
                 seen, older = set(), seen
-            following = () if cursor == b"0" else ("SCAN", cursor, *match, "COUNT", SCAN_COUNT)
-            while True:
-                some, keys = keys[: reader.at_once], keys[reader.at_once :]
-                entries = reader.entries(some, () if keys else following)
-                page = Page(list(map(text_of, entries)), list(entries.values()))
+            following = () if cursor == b"0" else ("SCAN", cursor, *match, "COUNT", count)
+            for entries in reader.pages(keys, following):
+                page = self._page(reader, entries, exact=exact)
                 yield Page.of(pair for pair in page if pair[0].startswith(prefix)) if "\\" in prefix else page
-                if not keys:
-                    break
             if not following:
                 reader.report(notes)
                 return
             cursor, keys = reader.following
-            looked_at += SCAN_COUNT
-            if looked_at > address.scan_max + SCAN_COUNT:
+            if looked_at > address.scan_max:
                 raise errors.error(
                     errors.LIMIT,
                     f"the scan was stopped after {address.scan_max:,} keys",
                     hint="a larger limit is set with ?scan_max=… in the address",
                 )
+            looked_at += count
             if address.pace_s:
                 time.sleep(address.pace_s)
 
     def commit(
         self, namespace: str, guards: Sequence[Unchanged | Absent], writes: Sequence[Put | Delete]
     ) -> int | None:
-        return writing.commit(self._link(namespace), guards, writes)
+        return writing.commit(self._link(namespace), guards, writes, self._escapes)
+
+    # ── for ``kvql copy`` ─────────────────────────────────────────────────────────────────────────────────────
+
+    text_of = staticmethod(text_of)
+    bytes_of_text = staticmethod(bytes_of_text)
+
+    def originals(
+        self, namespace: str, keys: Sequence[bytes], *, as_bytes: bool
+    ) -> Iterator[tuple[bytes, Original | str]]:
+        """Yield the pairs with these keys that exist. For a pair that cannot be read exactly, yield the reason. With
+        ``as_bytes``, the values are not converted, so that none fails for its content."""
+        values = _Unconverted(text_of, plain=True) if as_bytes else Values(_exact_text, plain=self.plain)
+        reader = Reader(self._link(namespace), frozenset((VALUE, EXPIRES_AT)), values, exact=True)
+        skipped: dict[bytes, str] = {}
+        reader.on_skip = skipped.__setitem__
+        for entries in reader.pages(keys, exist=False):
+            yield from ((key, Original(entry.state, entry.value, entry.expires_at)) for key, entry in entries.items())
+        yield from skipped.items()
 
     def close(self) -> None:
         for link in self._links.values():
             link.close()
         self._links.clear()
+
+
+class _Unconverted(Values):
+    """Makes no JSON of the values that are not strings."""
+
+    def of(self, kind: bytes, reply: Any) -> Value:
+        return self.of_string(reply) if kind == b"string" else None
+
+
+def _exact_text(data: bytes) -> str:
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        raise Unreadable("a field or member is not UTF-8, and JSON cannot hold its bytes") from None
+
+
+def _touching(link: Link) -> list[Notice]:
+    """Return a notice if reading values changes which pairs Redis evicts next."""
+    memory = link.memory() if link.touches else {}
+    if memory.get("maxmemory", "0") == "0" or not memory.get("maxmemory_policy", "").endswith(("lru", "lfu")):
+        return []
+    return [
+        Notice(
+            "Redis counts the pairs whose values were read as recently used, which changes what it evicts next",
+            "use Redis 7.2 or newer, with a user who may run CLIENT NO-TOUCH",
+        )
+    ]

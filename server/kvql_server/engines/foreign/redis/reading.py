@@ -1,67 +1,126 @@
-"""Read pairs of a Redis by their keys: only the parts that are needed, in as few round trips as possible."""
+"""Read pairs of a Redis by their keys: only the parts that are needed, in few round trips of a limited size.
+
+The size of each value is asked for before the value. ``pieces`` explains why, and reads those that are too large.
+"""
 
 from __future__ import annotations
 
+import math
 import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import Any, Final
 
 from redis.exceptions import ResponseError
 
 from kvql import errors
+from kvql.errors import Error
 from kvql.names import short
 from kvql.result import Notice
 from kvql_server.engines.foreign import EXPIRES_AT, SIZE, VALUE, ForeignEntry, entry_type
-from kvql_server.engines.foreign.redis.link import Link
+from kvql_server.engines.foreign.redis import originals, pieces
+from kvql_server.engines.foreign.redis.link import BYTES_MAX, Link
+from kvql_server.engines.foreign.redis.pieces import ITEM_BYTES, READS, Measured, Unreadable
 from kvql_server.engines.foreign.redis.texts import Values, text_of
 
 ITEMS_MAX: Final = 10_000
-"""The maximum number of items of lists, sets, hashes and streams that are read together. Redis answers nobody else
-meanwhile, so larger ones are not read."""
+"""The maximum number of items of a list, set, sorted set or stream that is read."""
+FIELDS_MAX: Final = 100_000
+"""The same for a hash. A JSON object with more fields is larger than a value of KVQL can be."""
 _SHOWN: Final = 3
-"""The maximum number of skipped keys that a notice names."""
-_BYTES_MAX: Final = 1 << 20
-"""About how many bytes of strings are read together."""
-KEYS_MAX: Final = 2_000
+"""The maximum number of keys that a notice names."""
+_ENTRY_BYTES: Final = 512
+"""The estimated bytes that a reply adds to an entry of a stream. Redis stores the names of its fields only once."""
+_KEYS_MAX: Final = 2_000
 """The maximum number of pairs that are read together. A page of SCAN has about half as many."""
-READS: Final[dict[bytes, tuple[str, tuple[str, ...]]]] = {
-    b"string": ("GET", ()),
-    b"hash": ("HGETALL", ()),
-    b"list": ("LRANGE", ("0", "-1")),
-    b"set": ("SMEMBERS", ()),
-    b"zset": ("ZRANGE", ("0", "-1", "WITHSCORES")),
-    b"stream": ("XRANGE", ("-", "+")),
-}
-"""The command that reads a value of each type of Redis. Its key comes before the other arguments."""
 _COUNTS: Final = {b"hash": "HLEN", b"list": "LLEN", b"set": "SCARD", b"zset": "ZCARD", b"stream": "XLEN"}
 
 
 class Reader:
-    """Reads the pairs for one statement."""
+    """Reads the pairs for one statement. If it is ``exact``, it skips those that KVQL's values would change."""
 
-    def __init__(self, link: Link, parts: frozenset[str], values: Values) -> None:
+    def __init__(self, link: Link, parts: frozenset[str], values: Values, *, exact: bool = False) -> None:
         self._link = link
         self._values = values
         self._parts = parts
+        self._exact = exact
         self._entry = entry_type(parts)
-        self._unread = Counter[str]()
-        """Why values could not be read, and how many."""
-        self._skipped: dict[str, list[str]] = {}
-        """The first keys of these values, by the reason."""
-        self.at_once = KEYS_MAX // 16 if VALUE in parts else KEYS_MAX
-        """The number of pairs to read next. It depends on the size of the values that were read before."""
+        self._has_others = False
+        """Whether the last keys had values that are not strings."""
+        self._counts = Counter[tuple[str, str]]()
+        """The number of pairs for which the user gets a notice, by what happened to them and why."""
+        self._first: dict[tuple[str, str], list[str]] = {}
+        """The first keys of these pairs."""
+        self.on_skip: Callable[[bytes, str], None] = lambda key, why: self.note(key, "skipped", why)
         self.following: Any = None
         """The reply to the command ``following`` of the last call."""
 
-    def entries(
+    def pages(
         self, keys: Sequence[bytes], following: tuple[Any, ...] = (), *, exist: bool = True
+    ) -> Iterator[dict[bytes, ForeignEntry]]:
+        """Yield the pairs with these keys that still exist, in at least one page. ``exist`` says that the keys were
+        found just now. Send the command ``following`` together with the last commands, to save a round trip."""
+        if not keys:
+            yield self._page((), {}, following, exist)
+        for at in range(0, len(keys), _KEYS_MAX):
+            some = keys[at : at + _KEYS_MAX]
+            sizes, others = self._measure(some) if VALUE in self._parts else ([0] * len(some), {})
+            for group in pieces.groups(sizes):
+                yield self._page(some[group], others, following if at + group.stop == len(keys) else (), exist)
+
+    # ── sizes ─────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _measure(self, keys: Sequence[bytes]) -> tuple[list[int], dict[bytes, Measured]]:
+        """Return the size of the reply for each key, and the values that MGET cannot read."""
+        link = self._link
+        # Redis counts a refused STRLEN as an error in its statistics, so ask for the types first if they are mixed
+        lengths: list[Any] = [None] * len(keys) if self._has_others else link.lengths(keys)
+        others: dict[bytes, Measured] = {}
+        if None in lengths:
+            unknown = [key for key, length in zip(keys, lengths, strict=True) if length is None]
+            kinds = list(zip(unknown, link.checked(link.ask([("TYPE", key) for key in unknown])), strict=True))
+            others = self._measure_others([(key, kind) for key, kind in kinds if kind not in (b"string", b"none")])
+            self._has_others = bool(others)
+            strings = [key for key, kind in kinds if kind == b"string"]
+            found = dict(zip(strings, link.lengths(strings), strict=True))
+            for key in [key for key, length in found.items() if length is None]:
+                [found[key]] = link.typed([("STRLEN", key)])  # this raises the reason for the refusal
+            found |= {key: BYTES_MAX + 1 if one.size is None else one.size for key, one in others.items()}
+            lengths = [found.get(key) or length or 0 for key, length in zip(keys, lengths, strict=True)]
+        if max(lengths) > BYTES_MAX:
+            large = [(key, length) for key, length in zip(keys, lengths, strict=True) if length > BYTES_MAX]
+            others = {key: Measured(key, b"string", 1, length) for key, length in large} | others
+        return lengths, others
+
+    def _measure_others(self, kinds: Sequence[tuple[bytes, bytes]]) -> dict[bytes, Measured]:
+        link = self._link
+        found = {key: Measured(key, kind, 0, 0) for key, kind in kinds}
+        known = [(key, kind) for key, kind in kinds if kind in _COUNTS]
+        for (key, kind), count in zip(known, link.typed([(_COUNTS[kind], key) for key, kind in known]), strict=True):
+            found[key] = Measured(key, kind, count or 0, 0)
+        wanted = [one for one in found.values() if one.items and not _unread(one)]
+        usages: list[Any] = []
+        # MEMORY USAGE looks at every item, and Redis answers nobody else meanwhile
+        for group in pieces.groups([one.items * BYTES_MAX // ITEMS_MAX for one in wanted]):
+            usages += link.ask([("MEMORY", "USAGE", one.key, "SAMPLES", 0) for one in wanted[group]])
+        is_refused = any(isinstance(usage, ResponseError) for usage in usages)
+        instead = 0 if is_refused and link.room() == math.inf else None
+        for one, usage in zip(wanted, usages, strict=True):
+            size = instead if isinstance(usage, ResponseError) else usage or 0
+            framing = _ENTRY_BYTES if one.kind == b"stream" else ITEM_BYTES
+            found[one.key] = one._replace(size=None if size is None else size + one.items * framing)
+        return found
+
+    # ── values ────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _page(
+        self, keys: Sequence[bytes], others: dict[bytes, Measured], following: tuple[Any, ...], exist: bool
     ) -> dict[bytes, ForeignEntry]:
-        """Return the pairs with these keys that still exist. ``exist`` says that the keys were found just now. Send the
-        command ``following`` together with the first commands, to save a round trip."""
-        parts, now = self._parts, time.time_ns() // 1_000
-        commands: list[tuple[Any, ...]] = [("MGET", *keys)] if VALUE in parts and keys else []
+        parts = self._parts
+        strings = () if VALUE not in parts else [key for key in keys if key not in others] if others else keys
+        read = self._read_others([others[key] for key in keys if key in others]) if others else {}
+        commands: list[tuple[Any, ...]] = [("MGET", *strings)] if strings else []
         if EXPIRES_AT in parts:
             commands += [("PTTL", key) for key in keys]
         if SIZE in parts:
@@ -70,10 +129,11 @@ class Reader:
             commands += [("EXISTS", key) for key in keys]
         if following:
             commands.append(following)
-        replies = self._link.checked(self._link.ask(commands)) if commands else []
+        now = time.time_ns() // 1_000
+        replies = self._link.checked(self._link.ask(commands))
         self.following = replies.pop() if following else None
         rest, columns, gone = iter(replies), list[list[Any]](), set[int]()
-        states: list[Any] = next(rest) if VALUE in parts and keys else [None] * len(keys)
+        states: list[Any] = next(rest) if strings else [None] * len(keys)
         if EXPIRES_AT in parts:
             left = list(islice(rest, len(keys)))
             gone |= _places(-2, left)
@@ -83,12 +143,16 @@ class Reader:
             gone |= _places(None, columns[-1])
         if VALUE in parts:
             of_string = self._values.of_string
-            size = sum([len(data) for data in states if data is not None])
-            self.at_once = min(max(1, (len(keys) or 1) * _BYTES_MAX // (size + 1)), 2 * self.at_once, KEYS_MAX)
-            columns.append([None if data is None else of_string(data) for data in states])
-            if None in states:
-                self._read_others(keys, states, columns[-1])
-                gone |= _places(None, states)
+            if read or len(strings) < len(keys):
+                read |= {
+                    key: (data, of_string(data)) for key, data in zip(strings, states, strict=False) if data is not None
+                }
+                found = [read.get(key, (None, None)) for key in keys]
+                states = [state for state, _ in found]
+                columns.append([value for _, value in found])
+            else:
+                columns.append([None if data is None else of_string(data) for data in states])
+            gone |= _places(None, states)
         elif not parts and not exist:
             gone |= _places(0, list(rest))
         entries = dict(zip(keys, map(self._entry, states, *columns), strict=True))
@@ -96,60 +160,81 @@ class Reader:
             del entries[keys[place]]
         return entries
 
-    def _read_others(self, keys: Sequence[bytes], states: list[Any], values: list[Any]) -> None:
-        """Read the values that are not strings, and store them in ``states`` and ``values``."""
-        places = [place for place, data in enumerate(states) if data is None]
-        kinds = self._link.checked(self._link.ask([("TYPE", keys[place]) for place in places]))
-        counted = [(place, kind) for place, kind in zip(places, kinds, strict=True) if kind in _COUNTS]
-        counts = dict(zip(counted, self._ask([(_COUNTS[kind], keys[place]) for place, kind in counted]), strict=True))
-        wanted: list[tuple[int, bytes]] = []
-        items = 0
-        for place, kind in zip(places, kinds, strict=True):
-            count = counts.get((place, kind)) or 0
-            if kind not in READS and kind != b"none":
-                self._skip(keys[place], f"values of the type {kind.decode()} cannot be read")
-            elif count > ITEMS_MAX:
-                self._skip(keys[place], f"values with more than {ITEMS_MAX:,} items are not read")
-            elif kind != b"none":
-                items += count
-                if items > ITEMS_MAX:
-                    self._read_some(wanted, keys, states, values)
-                    wanted, items = [], count
-                wanted.append((place, kind))
-        self._read_some(wanted, keys, states, values)
+    def _read_others(self, wanted: Sequence[Measured]) -> dict[bytes, tuple[Any, Any]]:
+        """Return the state and the value of the pairs that exist and can be read."""
+        small = [one for one in wanted if one.size is not None and one.size <= BYTES_MAX and not _unread(one)]
+        commands = [(READS[one.kind][0], one.key, *READS[one.kind][1]) for one in small]
+        replies = dict(zip(small, self._link.typed(commands), strict=True))
+        found = {}
+        for one in wanted:
+            try:
+                if why := _unread(one):
+                    raise Unreadable(why)
+                reply = replies[one] if one in replies else pieces.read(self._link, one)
+                if reply or (reply == [] and one.kind == b"stream" and not one.items):  # only a stream can be empty
+                    state = reply if one.kind == b"string" else (one.kind, reply)
+                    found[one.key] = state, self._values.of(one.kind, reply)
+            except Unreadable as e:
+                self.on_skip(one.key, str(e))
+            except Error as e:
+                if e.sqlstate[:2] not in ("22", "54"):
+                    raise
+                self.on_skip(one.key, e.message)  # a JSON text in it exceeds a limit of KVQL
+        if self._exact and EXPIRES_AT in self._parts:
+            for key in self._with_expiring_fields({key: state for key, (state, _) in found.items()}):
+                self.on_skip(key, "fields of the hash have times to live, which KVQL does not keep")
+                del found[key]
+        return found
 
-    def _read_some(
-        self, wanted: Sequence[tuple[int, bytes]], keys: Sequence[bytes], states: list[Any], values: list[Any]
-    ) -> None:
-        replies = self._ask([(READS[kind][0], keys[place], *READS[kind][1]) for place, kind in wanted])
-        for (place, kind), reply in zip(wanted, replies, strict=True):
-            if reply:
-                states[place] = reply if kind == b"string" else (kind, reply)
-                values[place] = self._values.of(kind, reply)
+    def _with_expiring_fields(self, states: dict[bytes, Any]) -> set[bytes]:
+        """Return the keys of the hashes in which a field has a time to live (Redis 7.4, Valkey 9)."""
+        link, commands = self._link, list[tuple[Any, ...]]()
+        for key, state in states.items() if link.has_field_expiry else ():
+            kind, reply = originals.parts_of(state)
+            names = reply[::2] if kind == b"hash" else []
+            some = [names[at : at + _KEYS_MAX] for at in range(0, len(names), _KEYS_MAX)]
+            commands += [("HPTTL", key, "FIELDS", len(part), *part) for part in some]
+        found = set()
+        try:
+            for group in pieces.groups([len(command) * ITEM_BYTES for command in commands]):
+                replies = zip(commands[group], link.typed(commands[group]), strict=True)
+                found |= {command[1] for command, left in replies if left and max(left) >= 0}
+        except Error as e:
+            if e.sqlstate != errors.NOT_SUPPORTED:
+                raise
+            link.has_field_expiry = False
+        return found
 
-    def _ask(self, commands: Sequence[tuple[Any, ...]]) -> list[Any]:
-        """Return the replies to these commands. It is None if a key has another type by now."""
-        replies = self._link.ask(commands) if commands else []
-        others = [isinstance(one, ResponseError) and str(one).startswith("WRONGTYPE") for one in replies]
-        return self._link.checked([None if other else one for one, other in zip(replies, others, strict=True)])
+    # ── notices ───────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _skip(self, key: bytes, why: str) -> None:
-        self._unread[why] += 1
-        if self._unread[why] <= _SHOWN:
-            self._skipped.setdefault(why, []).append(short(text_of(key)))
+    def note(self, key: bytes, what: str, why: str) -> None:
+        """Count a pair for a notice such as "1 pair skipped (k): why"."""
+        self._counts[what, why] += 1
+        if self._counts[what, why] <= _SHOWN:
+            self._first.setdefault((what, why), []).append(short(text_of(key)))
 
     def report(self, notes: list[Notice] | None) -> None:
-        """Add notices about the values that could not be read. Without ``notes``, raise an error."""
-        for why, count in self._unread.items():
-            if notes is None:
+        """Add the notices. Without ``notes``, raise an error if a pair was skipped."""
+        for (what, why), count in self._counts.items():
+            if notes is not None:
+                pairs = "1 pair" if count == 1 else f"{count:,} pairs"
+                keys = ", ".join(self._first[what, why]) + (" and others" if count > _SHOWN else "")
+                notes.append(Notice(f"{pairs} {what} ({keys}): {why}"))
+            elif what == "skipped":
                 raise errors.error(
                     errors.NOT_SUPPORTED, why, hint="SHOW KEYS lists the key, and DELETE FROM can delete it"
                 )
-            pairs = "1 pair" if count == 1 else f"{count:,} pairs"
-            keys = ", ".join(self._skipped[why]) + (" and others" if count > _SHOWN else "")
-            notes.append(Notice(f"{pairs} skipped ({keys}): {why}"))
-        self._unread.clear()
-        self._skipped.clear()
+        self._counts.clear()
+        self._first.clear()
+
+
+def _unread(value: Measured) -> str:
+    """Return why a value is not read at all, or an empty text."""
+    if value.kind not in READS:
+        return f"values of the type {value.kind.decode()} cannot be read"
+    if value.kind == b"hash":
+        return f"hashes with more than {FIELDS_MAX:,} fields are not read" if value.items > FIELDS_MAX else ""
+    return f"values with more than {ITEMS_MAX:,} items are not read" if value.items > ITEMS_MAX else ""
 
 
 def _places(wanted: Any, replies: list[Any]) -> set[int]:

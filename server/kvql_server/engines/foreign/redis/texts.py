@@ -59,7 +59,7 @@ def value_of(data: bytes) -> Value:
     if text[:1] in ("{", "["):
         try:
             _json(data)
-        except msgspec.MsgspecError:
+        except (msgspec.MsgspecError, RecursionError):
             return text
         return Json(text)
     return bare_value(text) if text else text
@@ -75,9 +75,11 @@ def bytes_of(value: Any) -> bytes:
 
 class Values:
     """Makes KVQL's values of the replies to commands that read a value. With ``plain``, they have the types that values
-    from Redis clients have in KVQL: no text becomes JSON, a DECIMAL or a boolean."""
+    from Redis clients have in KVQL: no text becomes JSON, a DECIMAL or a boolean. ``shown`` returns the text for
+    a name, and for an item that is not UTF-8."""
 
-    def __init__(self, *, plain: bool) -> None:
+    def __init__(self, shown: Callable[[bytes], str], *, plain: bool) -> None:
+        self._shown = shown
         self.of_string: Callable[[bytes], Value] = redis_texts.value_of if plain else value_of
         self._others = {
             b"hash": self._pairs, b"list": self._list, b"set": self._set, b"zset": self._scores,
@@ -91,11 +93,11 @@ class Values:
     def _item(self, data: bytes) -> Any:
         """Return a field or member as a part of a JSON value."""
         value = self.of_string(data)
-        return text_of(data) if type(value) is bytes else value
+        return self._shown(data) if type(value) is bytes else value
 
     def _pairs(self, items: Sequence[bytes]) -> Json:
         fields = zip(items[::2], items[1::2], strict=True)
-        return Json.dump({text_of(name): self._item(value) for name, value in fields})
+        return Json.dump({self._shown(name): self._item(value) for name, value in fields})
 
     def _list(self, items: Sequence[bytes]) -> Json:
         return Json.dump(list(map(self._item, items)))
@@ -104,10 +106,11 @@ class Values:
         return self._list(sorted(items))
 
     def _scores(self, items: Sequence[bytes]) -> Json:
-        return Json.dump({text_of(name): _score(score) for name, score in zip(items[::2], items[1::2], strict=True)})
+        scores = zip(items[::2], items[1::2], strict=True)
+        return Json.dump({self._shown(name): _score(score) for name, score in scores})
 
     def _stream(self, entries: Sequence[Any]) -> Json:
-        return Json.dump([{"id": text_of(entry), "fields": self._pairs(fields)} for entry, fields in entries])
+        return Json.dump([{"id": entry.decode(), "fields": self._pairs(fields)} for entry, fields in entries])
 
 
 def _score(score: bytes) -> Any:
