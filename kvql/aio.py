@@ -27,7 +27,7 @@ from kvql._async.watch import AsyncWatch
 from kvql.client.events import Event
 from kvql.client.lane import TransactionState, deadline_ms, ends_transaction, located
 from kvql.client.messages import Tally
-from kvql.client.opening import access_of, place_of
+from kvql.client.opening import access_of, folder_of, place_of
 from kvql.client.tasks import AsyncClient, Shared
 from kvql.compiler import Given
 from kvql.errors import Error
@@ -249,6 +249,7 @@ def connect(
     autocommit: bool = True,
     insecure: bool = False,
     timeout: float = 10.0,
+    files: str | os.PathLike[str] | None = None,
 ) -> _Opening:
     """Connect with ``async with kvql.aio.connect(url) as con`` or ``con = await kvql.aio.connect(url)``.
 
@@ -257,7 +258,7 @@ def connect(
     """
 
     async def opening() -> Connection:
-        parsed = parse_target(target)
+        parsed, folder = parse_target(target), folder_of(files)
         transport: Transport
         if parsed.remote:
             from kvql.transport.wire import WireTransport
@@ -268,7 +269,7 @@ def connect(
             from kvql.transport.local import LocalTransport
 
             transport = LocalTransport.open(place_of(parsed, user, password), namespace or parsed.namespace)
-        return Connection(Shared(transport), transport.namespace, autocommit=autocommit)
+        return Connection(Shared(transport, folder), transport.namespace, autocommit=autocommit)
 
     return _Opening(opening)
 

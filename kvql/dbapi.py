@@ -61,6 +61,7 @@ def connect(
     autocommit: bool = False,
     insecure: bool = False,
     timeout: float = 10.0,
+    files: str | os.PathLike[str] | None = None,
 ) -> Connection:
     """Connect to a server (``kvql://ann@localhost:7443/shop``), or open a folder or ``:memory:`` in this process.
 
@@ -68,6 +69,13 @@ def connect(
     the arguments and errors. A Redis has no transactions, so ``autocommit`` is always on there.
     """
     client = open_client(
-        target, user=user, password=password, ca=ca, namespace=namespace, insecure=insecure, timeout=timeout
+        target,
+        user=user,
+        password=password,
+        ca=ca,
+        namespace=namespace,
+        insecure=insecure,
+        timeout=timeout,
+        files=files,
     )
     return Connection(client, autocommit=autocommit or parse_target(target).kind == "redis")

@@ -121,3 +121,20 @@ def maker(cls: type[_T]) -> Callable[..., _T]:
     made.__defaults__ = tuple([None if d is _HIDDEN else d for d in defaults.values()])
     constructor: Callable[..., _T] = made
     return constructor
+
+
+def changed(node: Any, **fields: Any) -> Any:
+    """Return a copy of a node of the syntax tree with other fields."""
+    slots = {name: fields.get(name, getattr(node, name)) for name in node.__slots__}
+    return type(node)(**slots)
+
+
+def replaced(node: Any, kind: type[_T], replace: Callable[[_T], Any]) -> Any:
+    """Return a copy of a syntax tree in which each node of the class ``kind`` is replaced."""
+    if isinstance(node, kind):
+        return replace(node)
+    if isinstance(node, tuple):
+        return tuple([replaced(item, kind, replace) for item in node])
+    if isinstance(node, Node):
+        return changed(node, **{name: replaced(getattr(node, name), kind, replace) for name in node._fields})
+    return node

@@ -163,8 +163,6 @@ class AsyncCursor:
 
     async def fetchone(self) -> Row | None:
         """Return the next row, or None at the end."""
-        if not self._closed:
-            self.connection._client.check_open()
         if self._index == len(self._rows) and not await self._more():
             return None
         row = self._rows[self._index]
@@ -188,8 +186,6 @@ class AsyncCursor:
 
     def _take(self, size: int) -> list[Row]:
         """Return up to ``size`` rows that have already arrived, without fetching more from the server."""
-        if not self._closed:
-            self.connection._client.check_open()
         rows = self._rows[self._index : self._index + max(size, 0)]
         self._index += len(rows)
         return rows
@@ -200,6 +196,7 @@ class AsyncCursor:
         if stream is None:
             self._check_rows()
             return False
+        self.connection._client.check_open()
         self._stream = None
         rows = await stream.more()
         if rows:

@@ -164,8 +164,6 @@ class Cursor:
 
     def fetchone(self) -> Row | None:
         """Return the next row, or None at the end."""
-        if not self._closed:
-            self.connection._client.check_open()
         if self._index == len(self._rows) and not self._more():
             return None
         row = self._rows[self._index]
@@ -189,8 +187,6 @@ class Cursor:
 
     def _take(self, size: int) -> list[Row]:
         """Return up to ``size`` rows that have already arrived, without fetching more from the server."""
-        if not self._closed:
-            self.connection._client.check_open()
         rows = self._rows[self._index : self._index + max(size, 0)]
         self._index += len(rows)
         return rows
@@ -201,6 +197,7 @@ class Cursor:
         if stream is None:
             self._check_rows()
             return False
+        self.connection._client.check_open()
         self._stream = None
         rows = stream.more()
         if rows:

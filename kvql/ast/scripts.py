@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from kvql.ast.administration import Option
 from kvql.ast.expressions import Expression, Name, Operand
 from kvql.ast.sql import OnConflict
 from kvql.node import hidden, node
@@ -34,6 +35,7 @@ class Import:
     ttl: Operand | None = None
     on_conflict: OnConflict | None = None
     comment: Operand | None = None
+    options: tuple[Option, ...] = ()
     span: Span | None = hidden(default=None, kw_only=True)
 
 
@@ -43,4 +45,5 @@ class Export:
     namespace: Name | None = None
     where: Expression | None = None
     format: Name | None = None
+    options: tuple[Option, ...] = ()
     span: Span | None = hidden(default=None, kw_only=True)

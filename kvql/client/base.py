@@ -11,6 +11,7 @@ from kvql.client.texts import Texts
 from kvql.compiler import Given, compile_statement
 from kvql.compiler.parameters import encodable
 from kvql.compiler.single_keys import SingleKeyStatement, single_key_template
+from kvql.compiler.statements import uses_file
 from kvql.errors import Error
 from kvql.transport import OnCommit, Transport, forks
 from kvql.transport.fetching import resume
@@ -24,6 +25,8 @@ class BaseClient:
         self._transport = transport
         self._lane = lane
         self._texts = texts
+        self.files: str | None = None
+        """The folder whose files IMPORT and EXPORT may use. If it is None, these statements fail."""
 
     # ── state ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -119,7 +122,8 @@ class BaseClient:
     def check(self, statement: ast.Statement, parameters: Given, source: str | None) -> None:
         """Raise the errors in ``statement`` that can be found without the server, such as a missing parameter."""
         try:
-            compile_statement(statement, parameters)
+            if self.files is None or not uses_file(statement):
+                compile_statement(statement, parameters)
         except Error as e:
             raise located(e, source) from None
 

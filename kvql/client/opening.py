@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
+from kvql import errors
 from kvql.transport.target import Target, parse_target, with_login
 
 if TYPE_CHECKING:
@@ -22,6 +23,7 @@ def connect(
     insecure: bool = False,
     timeout: float = 10.0,
     share: bool = False,
+    files: str | os.PathLike[str] | None = None,
 ) -> Client:
     """Connect to a server, or open a folder or ``:memory:``. See ``kvql.transport.target`` for the forms of ``target``.
 
@@ -31,17 +33,28 @@ def connect(
     - ``insecure``: send everything in plain text. This is only allowed to a server on the same machine.
     - ``timeout``: how long connecting may take, in seconds.
     - ``share``: let other programs of the same user use the folder, too. This needs threads, so only shells do it.
+    - ``files``: the folder whose files IMPORT and EXPORT may use. Without it, they fail with 0A000.
 
     Raises 08001 if it cannot connect or does not trust the certificate, 28P01 if the login fails, and 0A000 if the
     package for stores in this process is not installed. Opening a folder may raise further errors.
     """
     from kvql.client.sync import Client  # imported only when a connection is opened, because protobuf is slow to load
 
-    parsed = parse_target(target)
+    parsed, folder = parse_target(target), folder_of(files)
     if parsed.remote:
         access = access_of(parsed, user=user, password=password, ca=ca, insecure=insecure, timeout=timeout)
-        return Client.over_network(access, namespace or parsed.namespace or "")
-    return Client.in_process(place_of(parsed, user, password), namespace or parsed.namespace, share=share)
+        client = Client.over_network(access, namespace or parsed.namespace or "")
+    else:
+        client = Client.in_process(place_of(parsed, user, password), namespace or parsed.namespace, share=share)
+    client.files = folder
+    return client
+
+
+def folder_of(files: str | os.PathLike[str] | None) -> str | None:
+    """Return the absolute path for the argument ``files``. Raise 58P01 if it is not a folder."""
+    if files is not None and not os.path.isdir(files):
+        raise errors.error(errors.NO_SUCH_FILE, f"files={os.fspath(files)!r} is not a folder")
+    return None if files is None else os.path.abspath(files)
 
 
 def place_of(target: Target, user: str | None, password: str | None) -> str:

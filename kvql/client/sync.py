@@ -20,6 +20,7 @@ from kvql.client.rows import AsyncRows, Row, Rows, computed, whole_if_small
 from kvql.client.shield import Shield
 from kvql.client.texts import Texts
 from kvql.compiler import Given
+from kvql.compiler.statements import uses_file
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.transport import Exchange, Transport, Watched, cancelled
@@ -78,7 +79,7 @@ class Client(BaseClient):
                     raise
         else:
             made = Client(step(self._transport.sibling()), step)
-        made.namespace = self.namespace
+        made.namespace, made.files = self.namespace, self.files
         return made
 
     # ── statements ────────────────────────────────────────────────────────────────────────────────────────────────
@@ -98,6 +99,12 @@ class Client(BaseClient):
         """
         if isinstance(statement, str):
             statement, source = self.read(statement)
+        if self.files is not None and uses_file(statement):
+            from kvql.client.files import Call
+
+            self.check_open()
+            call, cancels = Call(self.files, statement, parameters, timeout, source, key), self.shield.cancels
+            return call.run(self, lambda: self.shield.cancels != cancels)
         with self.shield:
             request = self._request(statement, parameters, timeout, source, key)
             if request is None:

@@ -16,6 +16,7 @@ from kvql.client.pipeline import Pipeline
 from kvql.client.rows import AsyncRows, whole_if_small
 from kvql.client.texts import Texts
 from kvql.compiler import Given
+from kvql.compiler.statements import uses_file
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.transport import Exchange, Transport, Watched
@@ -32,7 +33,8 @@ class Shared:
     A lane is a series of requests that run in order.
     """
 
-    def __init__(self, transport: Transport) -> None:
+    def __init__(self, transport: Transport, files: str | None = None) -> None:
+        self.files = files
         self.transport = transport
         self.texts = Texts()
         self.slots = asyncio.Semaphore(STATEMENTS_MAX)
@@ -69,7 +71,7 @@ class AsyncClient(BaseClient):
     def __init__(self, shared: Shared, namespace: str) -> None:
         super().__init__(shared.transport, Lane(shared.take_lane(), namespace), shared.texts)
         self._shared = shared
-        self._has_lane = True
+        self._has_lane, self.files = True, shared.files
 
     async def run(
         self,
@@ -86,6 +88,10 @@ class AsyncClient(BaseClient):
         """
         if isinstance(statement, str):
             statement, source = self.read(statement)
+        if self.files is not None and uses_file(statement):
+            from kvql.client.files import Call
+
+            return await Call(self.files, statement, parameters, timeout, source, key).run_in_thread(self)
         request = self._request(statement, parameters, timeout, source, key)
         if request is None:
             return Result()

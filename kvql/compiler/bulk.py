@@ -10,14 +10,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from itertools import islice
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 from kvql import ast
 from kvql.codec import encode_values
 from kvql.compiler.expressions import encode_constants
 from kvql.compiler.operands import pair_value
-from kvql.compiler.parameters import Given, Parameters, key_of, text_of, ttl_ms_of
-from kvql.compiler.statements import compile_statement
+from kvql.compiler.parameters import Given, Parameters, encodable, key_of, text_of, ttl_ms_of
+from kvql.compiler.statements import Prepared, compile_statement
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, check_decimal, sum_in
@@ -201,6 +201,27 @@ def _options(request: pb.Request, ttl: ast.Operand | None, comment: ast.Operand 
         request.write.ttl_ms = ttl_ms_of(ttl, Parameters())
     if comment is not None:
         request.comment = text_of(comment, Parameters(), "a comment")
+
+
+def compiled_pairs(model: ast.Put | ast.Insert, keys: list[str], values: list[Any]) -> ast.Statement:
+    """Return one statement that writes many pairs, without a node of the syntax tree for each. ``model`` has its other
+    clauses; an INSERT must have the columns key and value."""
+
+    def request() -> pb.Request:
+        made = compile_statement(model)
+        if isinstance(model, ast.Insert):
+            made.insert.values.Clear()
+            encode_constants([one for pair in zip(keys, values, strict=True) for one in pair], made.insert.values)
+            return made
+        try:
+            made.write.keys.extend(keys)
+        except ValueError:
+            for key in keys:
+                encodable(key, None)
+        encode_constants(values, made.write.values)
+        return made
+
+    return cast(ast.Statement, Prepared(request))
 
 
 # ── executemany ───────────────────────────────────────────────────────────────────────────────────────────────────

@@ -6,7 +6,8 @@ come first, because clients send them most often.
 
 from __future__ import annotations
 
-from typing import Final, get_args
+from collections.abc import Callable
+from typing import Final, NamedTuple, cast, get_args
 
 from kvql import ast, errors
 from kvql.compiler import administration, reads, writes
@@ -15,6 +16,13 @@ from kvql.compiler.operands import commented, name_of, pair_value, user_of
 from kvql.compiler.parameters import Given, Parameters, encodable, key_of, ttl_ms_of
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
+
+
+class Prepared(NamedTuple):
+    """Stands for a statement of the client itself, and builds its request."""
+
+    request: Callable[[], pb.Request]
+    span: None = None
 
 
 def compile_statement(statement: ast.Statement, parameters: Given | Parameters = None) -> pb.Request:
@@ -110,6 +118,8 @@ def _compile(statement: ast.Statement, bound: Parameters) -> pb.Request:
         case ast.Import() | ast.Let() | ast.SourceFile() | ast.Export():
             raise _scripted(statement)
         case _:
+            if isinstance(prepared := cast(object, statement), Prepared):
+                return prepared.request()
             if not isinstance(statement, _ADMIN):  # the caller passed an object that is not a statement
                 raise errors.InterfaceError(
                     f"a statement is text or a syntax tree, not {type(statement).__name__}", sqlstate=errors.INVALID
@@ -123,10 +133,16 @@ _ADMIN: Final = get_args(ast.Admin)
 _SCRIPTED: Final = {
     ast.Let: ("LET", "pass the value as a parameter"),
     ast.SourceFile: ("SOURCE", "to run a file: kvql run FILE TARGET"),
-    ast.Import: ("IMPORT", "read the file, and pass its rows to executemany"),
-    ast.Export: ("EXPORT", "read the rows, and write them to the file"),
+    ast.Import: ("IMPORT", "to allow it for the files of one folder, connect with files=FOLDER"),
+    ast.Export: ("EXPORT", "to allow it for the files of one folder, connect with files=FOLDER"),
 }
 """The statements that only the shell carries out, each with another way for programs."""
+
+
+def uses_file(statement: ast.Statement) -> bool:
+    """Return whether a statement is IMPORT, DRY RUN IMPORT or EXPORT, which ``kvql.files`` carries out."""
+    inner = statement.statement if isinstance(statement, ast.DryRun) else statement
+    return isinstance(inner, ast.Import | ast.Export)
 
 
 def _scripted(statement: ast.Statement) -> Error:

@@ -264,12 +264,14 @@ def _session(
             return text + (" WITH INITIAL" if node.with_initial else "") + _clause("FROM REVISION", revision)
         case ast.Export(path=path, namespace=target, where=where, format=form):
             text = "EXPORT" + ("" if target is None else f" {namespace(target)}") + _clause("WHERE", where)
-            return f"{text} TO {operand(path)}{_format(form)}"
+            return f"{text} TO {operand(path)}{_format(form)}" + (
+                f" WITH {_options(node.options)}" * bool(node.options)
+            )
         case ast.Import(path=path, namespace=target, format=form, key=key, on_conflict=conflict):
             text = f"IMPORT FROM {operand(path)}{_clause('INTO', target)}{_format(form)}"
             if key is not None:
                 text += f" KEY {expression(key)}" if isinstance(key, ast.Column) else f" KEY ({expression(key)})"
-            text += _clause("TTL", node.ttl)
+            text += f" WITH {_options(node.options)}" * bool(node.options) + _clause("TTL", node.ttl)
             return text + ("" if conflict is None else f" {_on_conflict(conflict)}") + _comment(node.comment)
         case _:
             assert_never(node)

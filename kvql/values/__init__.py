@@ -31,7 +31,7 @@ from kvql.values.limits import (
     VALUE_BYTES_MAX,
     check_decimal,
 )
-from kvql.values.literals import bare_value, bare_values, display, literal
+from kvql.values.literals import as_json, bare_value, bare_values, display, literal
 from kvql.values.texts import quote, sum_in
 from kvql.values.times import (
     EPOCH,
@@ -62,6 +62,7 @@ __all__ = [
     "NotJson",
     "Type",
     "Value",
+    "as_json",
     "bare_value",
     "bare_values",
     "check_decimal",

@@ -5,8 +5,10 @@ from __future__ import annotations
 import re
 from datetime import datetime, timedelta
 from decimal import Decimal
-from typing import Final
+from json.encoder import encode_basestring
+from typing import Any, Final
 
+from kvql.values.json_text import Json
 from kvql.values.limits import DECIMAL_DIGITS_MAX, INTEGER_MAX, INTEGER_MIN
 from kvql.values.texts import quote
 from kvql.values.times import interval_text, timestamp_text
@@ -56,6 +58,25 @@ def literal(value: Value | timedelta) -> str:
     if isinstance(value, timedelta):
         return f"INTERVAL '{interval_text(value)}'"
     return display(value)
+
+
+def as_json(value: Any) -> str:
+    """Return a value as JSON text. Times, bytes and numbers that JSON does not have become texts."""
+    kind = type(value)
+    if kind is str:
+        return encode_basestring(value)
+    if kind is int:
+        return str(value)
+    if value is None:
+        return "null"
+    if kind is Json:
+        return str(value.text)
+    if kind is bytes:
+        return f'"{value.hex()}"'
+    text = display(value)
+    if kind is bool or kind is Decimal or (kind is float and text[-1] not in "Ny"):
+        return text
+    return encode_basestring(text)
 
 
 def _float_text(value: float) -> str:

@@ -10,6 +10,7 @@ from dataclasses import fields
 from pathlib import Path
 from typing import Any, Final
 
+from kvql.files.text import settings as text_of
 from kvql_server.settings import Settings
 
 PREFIX: Final = "KVQL_SERVER_"
@@ -50,11 +51,10 @@ def load(flags: Mapping[str, Any], environment: Mapping[str, str] = os.environ, 
 
 def _from_file(path: Path) -> dict[str, Any]:
     try:
-        with path.open("rb") as file:
-            given = tomllib.load(file)
+        given = tomllib.loads(text_of(path.read_bytes()))
     except OSError as e:
         raise SettingsError(f"cannot read the settings {path}: {e.strerror}") from None
-    except tomllib.TOMLDecodeError as e:
+    except ValueError as e:
         raise SettingsError(f"{path} is not valid TOML: {e}") from None
     known = {field.name for field in fields(Settings)}
     for name in given:

@@ -80,9 +80,11 @@ def load(environ: Mapping[str, str]) -> Config:
         raise ConfigError(f"{path}: {e.strerror}") from None
     import tomllib
 
+    from kvql.files import text
+
     try:
-        content = tomllib.loads(data.decode())
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as e:
+        content = tomllib.loads(text.settings(data))
+    except ValueError as e:
         raise ConfigError(f"{path}: not valid TOML: {e}") from None
     for name, value in content.items():
         if name not in Config.__slots__:

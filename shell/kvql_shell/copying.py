@@ -26,12 +26,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvql import ast, errors
 from kvql.errors import Error
+from kvql.files.pages import Origin
+from kvql.files.rejected import Rejected
+from kvql.node import changed
 from kvql.values import Json, display, encoded_size, from_micros, to_micros
 from kvql_shell import exits
 from kvql_shell.progress import Progress
-from kvql_shell.records import Record
-from kvql_shell.rejected import Rejected
-from kvql_shell.variables import changed
 
 if TYPE_CHECKING:
     from kvql_server.engines.foreign.redis import RedisStore
@@ -232,7 +232,8 @@ class Copy:
         return count
 
     def _reject(self, key: bytes, error: Error, rejected: Rejected) -> None:
-        rejected.add(Record(rejected.count + 1, {"key": self._source.text(key)}), f"{error.sqlstate} {error.message}")
+        shown = self._source.text(key)
+        rejected.add(Origin(rejected.count + 1, shown or "", {"key": shown}), error)
 
 
 def _equal(one: Pair, other: Pair) -> bool:

@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Any, Final
 
+from kvql.errors import Error
 from kvql.names import KEY, VALUE, listed
-from kvql.values import VALUE_BYTES_MAX, Json, display
-from kvql_shell.records import widened
+from kvql.values import VALUE_BYTES_MAX, Json, bare_value, display
 from kvql_shell.render import Format, Row, Style, delimited
 from kvql_shell.render.fields import ABSENT, fields_of, is_object
 
@@ -131,3 +131,27 @@ def _shown(value: Any) -> Any:
 
 def _cell(value: Any) -> str:
     return display(_shown(value))
+
+
+def widened(kind: str, cell: str) -> str:
+    """Return the type of a column after one more cell. Before, it was ``kind``, which is empty if all cells were."""
+    if not cell or kind == "text":
+        return kind
+    own = _kind(cell)
+    if not kind or kind == own:
+        return own
+    return "decimal" if {kind, own} == {"integer", "decimal"} else "text"
+
+
+def _kind(cell: str) -> str:
+    """Return the type of a cell that is not empty."""
+    if cell[0] in "[{":
+        try:
+            Json.parse(cell)
+        except Error:
+            return "text"
+        return "json"
+    return _OF_WORDS.get(type(bare_value(cell)), "text")
+
+
+_OF_WORDS: Final = {int: "integer", Decimal: "decimal", bool: "boolean"}

@@ -8,14 +8,15 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from kvql import ast, errors
+from kvql.compiler.statements import uses_file
 from kvql.errors import Error
+from kvql.files.positions import Positions
 from kvql.result import Result
 from kvql.span import Position
 from kvql_shell.interrupt import Interrupt
-from kvql_shell.positions import Positions
 
 if TYPE_CHECKING:
     from kvql.parser import Columns
@@ -40,10 +41,13 @@ class Answered(NamedTuple):
     size: int = 1
 
 
-CLIENT_SIDE: Final = (ast.Let, ast.SourceFile, ast.Import, ast.Export)
-"""Statements that the client carries out itself."""
 Check = Callable[[ast.Statement], Error | None]
 """A function that returns an error for a statement that must not be sent, and None for all others."""
+
+
+def is_client_side(statement: ast.Statement) -> bool:
+    """Return whether the shell carries out a statement itself."""
+    return isinstance(statement, ast.Let | ast.SourceFile) or uses_file(statement)
 
 
 def statements(positions: Positions, check: Check) -> Iterator[_Read]:
@@ -121,7 +125,7 @@ class Flight:
                 if not self._carry_on:
                     return
                 continue
-            if isinstance(statement, CLIENT_SIDE):
+            if is_client_side(statement):
                 self.held = (start, statement, source)
                 return
             self._sent.append((start, statement, source))

@@ -15,14 +15,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvql import ast, errors
 from kvql.errors import Error
+from kvql.files.positions import FIRST, Positions
 from kvql.result import Result
 from kvql.span import Position
 from kvql_shell import exits, variables
 from kvql_shell.exits import Misuse
-from kvql_shell.flight import CLIENT_SIDE, Flight, statements
+from kvql_shell.flight import Flight, is_client_side, statements
 from kvql_shell.interrupt import Interrupt
 from kvql_shell.output import Output
-from kvql_shell.positions import FIRST, Positions
 from kvql_shell.progress import Progress
 from kvql_shell.render import Format, plural
 from kvql_shell.render.screen import safe
@@ -147,7 +147,7 @@ class Runner:
                     self.output.info("nothing was changed" + (", and the rest was not carried out" if followed else ""))
                     self.outcome.ended = True
                     return
-                if isinstance(statement, CLIENT_SIDE):
+                if is_client_side(statement):
                     self.on_client(statement, source, text, interrupt)
                 else:
                     self._carry_out(statement, source, interrupt)
@@ -299,14 +299,10 @@ class Runner:
             self.tell(variables.shown(statement, value))
         elif isinstance(statement, ast.SourceFile):
             self.source(statement, text, self._run, interrupt)
-        elif isinstance(statement, ast.Import):
-            from kvql_shell.transfer import import_file
+        else:
+            from kvql_shell import transfer
 
-            import_file(self, statement, text.name, interrupt)
-        elif isinstance(statement, ast.Export):
-            from kvql_shell.transfer import export_file
-
-            export_file(self, statement, source, text.name, interrupt)
+            transfer.run(self, statement, source, text, interrupt)
         if not self.outcome.ended:
             self.outcome.done += 1
             self.progress.step()

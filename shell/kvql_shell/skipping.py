@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Final
 
 from kvql import ast
 from kvql.errors import Error
+from kvql.files.positions import Positions
 from kvql.span import Position
 from kvql_shell.exits import Misuse
-from kvql_shell.positions import Positions
 
 if TYPE_CHECKING:
     from kvql_shell.interrupt import Interrupt

@@ -11,14 +11,14 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import BinaryIO, Final
 
+from kvql.files.text import script
 from kvql_shell.config import MEMORY
 from kvql_shell.exits import Misuse
-from kvql_shell.positions import decoded
 from kvql_shell.script import Text
 
 STANDARD_INPUT: Final = "-"
 _TARGET: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://|kvql\+file:")
-_STANDARD_INPUT_NAME: Final = "stdin"
+STANDARD_INPUT_NAME: Final = "stdin"
 
 
 def opener(name: str, *, pipelined: bool = True) -> Callable[[], AbstractContextManager[Text]]:
@@ -57,7 +57,7 @@ def argument(text: str) -> Iterator[Text]:
 @contextmanager
 def _file(name: str) -> Iterator[Text]:
     with open(name, "rb") as file:
-        yield Text(decoded(file), name, pipelined=True, position=file.tell if _is_file(file) else None)
+        yield Text(script(file), name, pipelined=True, position=file.tell if _is_file(file) else None)
 
 
 @contextmanager
@@ -70,7 +70,7 @@ def standard_input(*, pipelined: bool | None = None) -> Iterator[Text]:
     file = sys.stdin.buffer
     if pipelined is None:
         pipelined = _is_file(file)
-    yield Text(decoded(file), _STANDARD_INPUT_NAME, pipelined=pipelined)
+    yield Text(script(file), STANDARD_INPUT_NAME, pipelined=pipelined)
 
 
 def _is_file(file: BinaryIO) -> bool:

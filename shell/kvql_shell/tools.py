@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Final
 
 from kvql import ast, errors
 from kvql.errors import Error
+from kvql.files.positions import Positions
 from kvql.names import nearest
 from kvql.redaction import redact
 from kvql_shell import exits, sources
 from kvql_shell.output import Output
-from kvql_shell.positions import Positions
 from kvql_shell.session import Access
 
 if TYPE_CHECKING:

@@ -5,97 +5,69 @@ from __future__ import annotations
 import errno
 import os
 import shutil
-import time
+import sys
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TextIO
+from typing import TYPE_CHECKING, Final, TextIO
 
 from kvql import ast, errors
-from kvql.compiler.parameters import Parameters, text_of
-from kvql.errors import Error
+from kvql.files import statements
+from kvql.files.host import Folder, Host, bound
 from kvql.names import KEY, VALUE, nearest
 from kvql.result import Notice
-from kvql_shell.importing import Import, of_script
 from kvql_shell.last import BY_ENDING
 from kvql_shell.progress import Progress
-from kvql_shell.records import CsvFile, JsonFile, Records, TextFile
-from kvql_shell.rejected import Rejected
 from kvql_shell.render import Format, Row, Style, write_rows
+from kvql_shell.sources import STANDARD_INPUT_NAME
 
 if TYPE_CHECKING:
     from kvql_shell.interrupt import Interrupt
-    from kvql_shell.parquet import ParquetFile
-    from kvql_shell.script import Runner
+    from kvql_shell.script import Runner, Text
 
+_WHOLE: Final = 10_000
 _PARQUET: Final = "parquet"
 _FULL: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 _FORMATS: Final = (Format.CSV, Format.JSON, Format.JSONL, Format.KVQL, _PARQUET)
 
 
-def import_file(runner: Runner, statement: ast.Import, script: str | None, interrupt: Interrupt) -> None:
-    """Write the rows of a file as pairs, and report the number and the types of the columns."""
-    path = _path(statement.path, runner.parameters, script)
-    form = _format(statement, path)
-    if not os.path.isfile(path):
-        message = "not a file" if os.path.exists(path) else "no such file"
-        raise errors.error(errors.NO_SUCH_FILE, f"{path}: {message}", span=statement.path.span)
-    if form == Format.KVQL and (statement.key or statement.ttl or statement.on_conflict):
-        raise errors.error(errors.SYNTAX, "KEY, TTL and ON CONFLICT do not apply to a file of statements")
-    start = time.monotonic()
-    client, err = runner.client, runner.output.err
-
-    def check() -> None:
-        interrupt.check()
-        progress.read()
-
-    before = client.namespace
-    file: TextFile | ParquetFile
-    if form == _PARQUET:
-        from kvql_shell.parquet import ParquetFile
-
-        file = ParquetFile(path, interrupt.check)
-        size = file.total
-    else:
-        file = TextFile(path, check)
-        # a CSV file is read twice
-        size = os.path.getsize(path) * (2 if form == Format.CSV else 1)
+def run(runner: Runner, statement: ast.Statement, source: str, text: Text, interrupt: Interrupt) -> None:
+    """Carry out an IMPORT or EXPORT, and print its outcome."""
+    if isinstance(statement, ast.Export):
+        export_file(runner, statement, source, text.name, interrupt)
+        return
+    err = runner.output.err
     runner.progress.clear()
-    progress = Progress(err, shown=err.isatty(), bytes_total=size)
-    progress.position = lambda: file.done
-    kinds: dict[str, str] = {}
-    with Rejected(f"{path}.rejected.jsonl") as rejected:
-        work = Import(statement, client, runner.parameters, rejected, progress)
-        try:
-            if statement.namespace is not None:
-                client.namespace = statement.namespace.text
-            if isinstance(file, TextFile) and form == Format.KVQL:
-                batches = of_script(file, rejected)
-            else:
-                records = _records(file, form)
-                kinds = records.kinds
-                batches = work.of_records(records)
-            work.run(batches, interrupt)
-        except OSError as e:
-            raise errors.error(errors.NO_SUCH_FILE, f"{e.filename or path}: {e.strerror}") from None
-        except Error as e:
-            if work.count:
-                done = f"{_pairs(work.count)} written, up to line {work.line:,}"
-                e.hint = f"{e.hint + '; ' if e.hint else ''}{done}; ON CONFLICT DO NOTHING goes on there"
-            raise
-        finally:
-            client.namespace = before
-            progress.clear()
-    took = f"{_pairs(work.count)} imported in {time.monotonic() - start:.1f} s"
-    types = ", ".join(f"{name} {kind or 'NULL'}" for name, kind in kinds.items())
-    runner.tell(took + (f": {types}" if types else ""))
-    if rejected.count:
-        example = rejected.example
-        rows = f"1 row was rejected: {example}"
-        if rejected.count > 1:
-            rows = f"{rejected.count:,} rows were rejected, such as {example}"
-        hint = f"{rejected.hint}; " if rejected.hint else ""
-        runner.output.notice(Notice(rows, f"{hint}all rejected rows are in {rejected.path}"))
+    progress, done = Progress(err, shown=err.isatty(), bytes_total=_WHOLE), [0]
+    progress.position = lambda: done[0]
+
+    def step(rows: int, share: float) -> None:
+        done[0] = int(share * _WHOLE)
+        progress.step(rows) if rows else progress.read()
+
+    host = Host(runner.client, _folder(text.name), runner.parameters, check=interrupt.check, progress=step)
+    if not sys.stdin.isatty() and text.name != STANDARD_INPUT_NAME and runner.ask is None:
+        host.stdin = getattr(sys.stdin, "buffer", None)
+    try:
+        message, result = statements.run(host, statement, runner.parameters, source)
+    finally:
+        progress.clear()
+    if result.columns is not None:
+        runner.output.result(statement, result, interrupt.watch)
+        result.notices = []
+    if result.columns is None or runner.ask is not None:
+        runner.tell(message)
+    for notice in result.notices:
+        runner.output.notice(notice)
+
+
+def _folder(script: str | None) -> Folder | None:
+    """Return the folder whose files a script may use. Somebody else may have written the script, and must neither read
+    nor replace the user's other files."""
+    if script is None:
+        return None
+    hint = "run the statement with kvql -c, or at the prompt"
+    return Folder(os.path.dirname(script), "a script uses only files in its own folder", hint)
 
 
 def export_file(runner: Runner, statement: ast.Export, source: str, script: str | None, interrupt: Interrupt) -> None:
@@ -103,7 +75,7 @@ def export_file(runner: Runner, statement: ast.Export, source: str, script: str 
 
     A symbolic link stays, and the file to which it leads is replaced. The new file has the mode of the old one.
     """
-    path = _path(statement.path, runner.parameters, script)
+    path = Host(runner.client, _folder(script)).path(bound(statement.path, runner.parameters))
     form = _format(statement, path)
     whole = os.path.realpath(path)
     if script is not None and Path(whole).suffix.lower() not in (*BY_ENDING, f".{_PARQUET}"):
@@ -128,10 +100,10 @@ def export_file(runner: Runner, statement: ast.Export, source: str, script: str 
             names = [column.name for column in result.columns or ()]
             rows = interrupt.watch(result.rows)
             if form == _PARQUET:
-                from kvql_shell.parquet import write_parquet
+                from kvql.files.parquet import write_parquet
 
                 file.close()  # the package replaces the file
-                count = write_parquet(rows, part, runner.output)
+                count = write_parquet(rows, part, result.notices)
             elif form == Format.CSV:
                 count = _write_csv(names, rows, file, part, runner)
             else:
@@ -176,12 +148,6 @@ def _write_csv(names: Sequence[str], rows: Iterable[Row], file: TextIO, path: st
     return count
 
 
-def _records(file: TextFile | ParquetFile, form: str) -> Records:
-    if not isinstance(file, TextFile):
-        return file
-    return CsvFile(file) if form == Format.CSV else JsonFile(file, array=form == Format.JSON)
-
-
 def _pairs(count: int) -> str:
     return "1 pair" if count == 1 else f"{count:,} pairs"
 
@@ -192,28 +158,6 @@ def _query(statement: ast.Export) -> ast.Statement:
     source = None if statement.namespace is None else ast.Source(statement.namespace)
     items = (ast.Item(ast.Column((KEY,))), ast.Item(ast.Column((VALUE,))))
     return ast.Select(items, source=source, where=statement.where)
-
-
-def _path(operand: ast.Operand, parameters: dict[str, Any], script: str | None) -> str:
-    """Return the path of a file that a statement names.
-
-    In a script, the path is relative to it. It must lead to a file in the script's folder or below, and to no hidden
-    one: somebody else may have written the script, and must neither read nor replace the user's other files.
-    """
-    name = os.path.expanduser(text_of(operand, Parameters.of(parameters), "the name of a file"))
-    if script is None:
-        return name
-    folder = os.path.dirname(script)
-    path = os.path.join(folder, name)
-    inside = os.path.relpath(os.path.realpath(path), os.path.realpath(folder or os.curdir))
-    if any(part.startswith(".") for part in inside.split(os.sep)):
-        raise errors.error(
-            errors.PERMISSION_DENIED,
-            f"a script uses only files in its own folder, not {name}",
-            hint="run the statement with kvql -c, or at the prompt",
-            span=operand.span,
-        )
-    return path
 
 
 def _format(statement: ast.Import | ast.Export, path: str) -> str:

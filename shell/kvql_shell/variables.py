@@ -6,10 +6,11 @@ The server carries out no LET. It computes the expression as a SELECT, and the c
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from kvql import ast, errors
-from kvql.node import Node
+from kvql.node import changed, replaced
 from kvql.result import Result
 from kvql_shell.render.screen import cell
 
@@ -22,7 +23,7 @@ def compute(statement: ast.Let, source: str, run: Run) -> Any:
 
     Subqueries are carried out first, one after the other. Inside a transaction, all read the same state.
     """
-    select = ast.Select((ast.Item(_without_subqueries(statement.value, run)),))
+    select = ast.Select((ast.Item(replaced(statement.value, ast.Subquery, partial(_result_of, run=run))),))
     return _scalar(run(select, source))
 
 
@@ -31,29 +32,16 @@ def shown(statement: ast.Let, value: Any) -> str:
     return f"{cell(statement.name.text)} = {cell(value)}"
 
 
-def _without_subqueries(node: Any, run: Run) -> Any:
-    """Return an expression with the result of each subquery in its place."""
-    if isinstance(node, ast.Subquery):
-        try:
-            return ast.Literal(_scalar(run(_limited(node.select), None)), span=node.span)
-        except errors.Error as e:
-            raise e.at(node.span) from None
-    if isinstance(node, tuple):
-        return tuple([_without_subqueries(item, run) for item in node])
-    if isinstance(node, Node) and not isinstance(node, ast.Literal):
-        return changed(node, **{name: _without_subqueries(getattr(node, name), run) for name in node._fields})
-    return node
+def _result_of(subquery: ast.Subquery, run: Run) -> ast.Literal:
+    try:
+        return ast.Literal(_scalar(run(_limited(subquery.select), None)), span=subquery.span)
+    except errors.Error as e:
+        raise e.at(subquery.span) from None
 
 
 def _limited(select: ast.Select) -> ast.Select:
     """Read two rows at most: the second one already shows that a subquery returns too many."""
     return select if select.limit is not None else changed(select, limit=ast.Literal(2))
-
-
-def changed(node: Any, **fields: Any) -> Any:
-    """Return a copy of a node of the syntax tree with other fields."""
-    slots = {name: fields.get(name, getattr(node, name)) for name in node.__slots__}
-    return type(node)(**slots)
 
 
 def _scalar(result: Result) -> Any:

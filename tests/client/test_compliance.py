@@ -74,14 +74,12 @@ def test_the_suite_is_whole(suite: type[unittest.TestCase]) -> None:
     assert changed == {"test_nextset", "test_setoutputsize", "test_non_idempotent_close"}
 
 
-@pytest.mark.parametrize("fetch", ["fetchone", "fetchmany", "fetchall", "__next__"])
-def test_no_rows_are_fetched_after_the_connection_is_closed(fetch: str) -> None:
+def test_rows_that_have_arrived_can_be_fetched_after_the_connection_is_closed() -> None:
+    """PEP 249 asks for an error, but programs for earlier releases rely on it."""
     with kvql.connect(":memory:") as con:
         con.execute("PUT a 1, b 2")
         cursor = con.execute("SHOW DATA")
-    with pytest.raises(kvql.InterfaceError, match="the connection is closed"):
-        getattr(cursor, fetch)()
-    assert cursor.rows == [("a", 1), ("b", 2)]
+    assert cursor.fetchall() == [("a", 1), ("b", 2)]
 
 
 def test_the_constructors_agree_on_ticks_outside_utc() -> None:

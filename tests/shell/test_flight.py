@@ -17,11 +17,11 @@ from typing import Any
 import pytest
 from kvql_shell import flight, script
 from kvql_shell.output import Output
-from kvql_shell.positions import decoded
 from kvql_shell.progress import Progress
 from kvql_shell.render import Format, Style
 
 from kvql.client import Client
+from kvql.files.text import decoded
 from tests.client.test_columns import script as generated
 from tests.language.test_columns import script as wild
 from tests.servers import PASSWORD, WAIT_S, Server, wait_until

@@ -7,9 +7,10 @@ import io
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from kvql_shell.positions import Positions, decoded
 
 from kvql.errors import Error
+from kvql.files.positions import Positions
+from kvql.files.text import decoded
 from kvql.span import position
 
 

@@ -35,7 +35,7 @@ def builder(name: str) -> Builder:
 
 ABSENT: Final[dict[str, Any]] = {
     **dict.fromkeys(("opt_group", "opt_order", "opt_columns", "opt_target", "opt_returning"), ()),
-    **dict.fromkeys(("opt_fields", "opt_with"), ()),
+    **dict.fromkeys(("opt_fields", "opt_with", "opt_import_clauses", "opt_file_options"), ()),
     **dict.fromkeys(("opt_distinct", "opt_direction", "opt_read_only", "opt_initial"), False),
     **dict.fromkeys(("opt_purge", "opt_if_exists", "opt_if_not_exists", "opt_unique", "opt_unless"), False),
     "opt_arguments": ((), False),

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
-from kvql import ast
+from kvql import ast, errors
 from kvql.ast import Item, Literal, Name, Order, Pair, Select, Source, Star
 from kvql.names import exact
 from kvql.node import maker
@@ -212,14 +212,58 @@ def grant(
     return ast.Grant(privileges, None if namespace is EVERY else namespace, grantee, key_like, revoke, span=span)
 
 
+# ── files ─────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
 def export(
-    namespace: Name | None, where: ast.Expression | None, path: ast.Operand, format: Name | None, *, span: Span
+    namespace: Name | None,
+    where: ast.Expression | None,
+    path: ast.Operand,
+    format: Name | None,
+    options: tuple[ast.Option, ...],
+    *,
+    span: Span,
 ) -> ast.Export:
-    return ast.Export(path, namespace, where, format, span=span)
+    return ast.Export(path, namespace, where, format, options, span=span)
+
+
+class Clause(NamedTuple):
+    """A clause of IMPORT: the field of ``ast.Import`` that it sets, and its keyword."""
+
+    field: str
+    word: str
+    value: Any
+    span: Span
+
+
+def clause(field: str, word: str, value: Any, *, span: Span) -> Clause:
+    return Clause(field, word, value, span)
+
+
+def import_(path: ast.Operand, clauses: tuple[Clause, ...], *, span: Span) -> ast.Import:
+    fields: dict[str, Any] = {}
+    for one in clauses:
+        if one.field in fields:
+            raise errors.error(errors.SYNTAX, f"{one.word} specified more than once", span=one.span)
+        fields[one.field] = one.value
+    return ast.Import(path, **fields, span=span)
+
+
+def option_on(name: Name, *, span: Span) -> ast.Option:
+    return ast.Option(name, Literal(True, span=span), span=span)
 
 
 BUILDERS: Final[dict[str, Any]] = {
     "pair": maker(Pair),
+    "import": import_,
+    "import_into": partial(clause, "namespace", "INTO"),
+    "import_format": partial(clause, "format", "FORMAT"),
+    "import_keys": partial(clause, "key", "KEY"),
+    "import_with": partial(clause, "options", "WITH"),
+    "import_ttl": partial(clause, "ttl", "TTL"),
+    "import_conflict": partial(clause, "on_conflict", "ON CONFLICT"),
+    "import_comment": partial(clause, "comment", "COMMENT"),
+    "option_on": option_on,
     "put": maker(ast.Put),
     "upsert": maker(ast.Upsert),
     "update_key": update_key,

@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Iterable, Sequence
-from decimal import Decimal
 from itertools import count
-from typing import Any, Final
+from typing import Final
 
 from kvql import ast, errors
 from kvql.errors import Error
-from kvql.values import Json, display
+from kvql.values import as_json
 from kvql_shell.render import Row, Write
 
 _BATCH_ROWS: Final = 500
@@ -27,7 +26,7 @@ def write(columns: Sequence[str], rows: Iterable[Row], out: Write, *, lines: boo
     batch: list[str] = []
     begun = False
     for row in rows:
-        batch.append(pattern % tuple(map(encode, row)))
+        batch.append(pattern % tuple(map(as_json, row)))
         if len(batch) >= _BATCH_ROWS:
             _flush(batch, out, lines, begun)
             begun = True
@@ -45,7 +44,7 @@ def write_part(columns: Sequence[str], rows: Iterable[Row], out: Write, *, lines
     ``begun`` means that earlier parts were written. The caller must write the bracket that ends the JSON array.
     """
     pattern = _pattern(columns)
-    _flush([pattern % tuple(map(encode, row)) for row in rows], out, lines, begun)
+    _flush([pattern % tuple(map(as_json, row)) for row in rows], out, lines, begun)
 
 
 def _pattern(columns: Sequence[str]) -> str:
@@ -110,22 +109,3 @@ def _flush(batch: list[str], out: Write, lines: bool, begun: bool) -> None:
         out("\n".join(batch) + "\n")
     else:
         out((",\n  " if begun else "[\n  ") + ",\n  ".join(batch))
-
-
-def encode(value: Any) -> str:
-    """Return a value as JSON text."""
-    kind = type(value)
-    if kind is str:
-        return _text(value)
-    if kind is int:
-        return str(value)
-    if value is None:
-        return "null"
-    if kind is Json:
-        return str(value.text)
-    if kind is bytes:
-        return f'"{value.hex()}"'
-    text = display(value)
-    if kind is bool or kind is Decimal or (kind is float and text[-1] not in "Ny"):
-        return text
-    return _text(text)

@@ -26,20 +26,9 @@ from kvql.values import (
     quote,
     type_of,
 )
+from kvql.values.types import TYPE_NAMES
 
-ALIASES: Final[dict[str, Type]] = {
-    "boolean": Type.BOOLEAN, "bool": Type.BOOLEAN,
-    "integer": Type.INTEGER, "int": Type.INTEGER, "bigint": Type.INTEGER, "smallint": Type.INTEGER,
-    "int8": Type.INTEGER, "int4": Type.INTEGER, "int2": Type.INTEGER,
-    "decimal": Type.DECIMAL, "numeric": Type.DECIMAL, "dec": Type.DECIMAL,
-    "float": Type.FLOAT, "real": Type.FLOAT, "double precision": Type.FLOAT, "float8": Type.FLOAT,
-    "float4": Type.FLOAT, "double": Type.FLOAT,
-    "text": Type.TEXT, "varchar": Type.TEXT, "char": Type.TEXT,
-    "character": Type.TEXT, "string": Type.TEXT,
-    "bytes": Type.BYTES, "bytea": Type.BYTES, "blob": Type.BYTES,
-    "timestamp": Type.TIMESTAMP, "timestamptz": Type.TIMESTAMP,
-    "json": Type.JSON, "jsonb": Type.JSON, "interval": Type.INTERVAL,
-}  # fmt: skip
+ALIASES: Final = TYPE_NAMES
 
 
 def caster(name: str, arguments: tuple[int, ...]) -> Callable[[Any], Any]:

@@ -8,24 +8,19 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from decimal import Decimal
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import Any, Final, Protocol
 
 from kvql import errors
+from kvql.files.pages import ROWS_MAX, Findings, Origin
+from kvql.files.source import Source
 from kvql.names import KEY, VALUE
 from kvql.result import Notice
-from kvql.values import Json, display, parse_timestamp
-from kvql_shell.records import Record
-from kvql_shell.render import Format, Style, write_rows
-from kvql_shell.render.objects import encode
+from kvql.values import Json, as_json, display, parse_timestamp
 
-if TYPE_CHECKING:
-    from kvql_shell.output import Output
-
-_ROWS: Final = 2000
 _DIGITS_MAX: Final = 38
 
 
@@ -43,11 +38,11 @@ class _Package(Protocol):
 def _package() -> _Package:
     """Return the module for the package that is installed. DuckDB comes first, because it starts faster."""
     with suppress(ImportError):
-        from kvql_shell import parquet_duckdb
+        from kvql.files import parquet_duckdb
 
         return parquet_duckdb
     with suppress(ImportError):
-        from kvql_shell import parquet_pyarrow
+        from kvql.files import parquet_pyarrow
 
         return parquet_pyarrow
     message = "Parquet files need the Python package duckdb, or pyarrow 21 or later"
@@ -80,45 +75,65 @@ _decode: Final = json.JSONDecoder(parse_float=Decimal, parse_constant=str).decod
 _CHANGES: Final[dict[str, Callable[[str], Any]]] = {"json": _from_json, "timestamp": parse_timestamp}
 
 
-class ParquetFile:
-    """The rows of a Parquet file. ``done`` is the number of rows that were read, and ``total`` that of all."""
+def pages(source: Source, findings: Findings) -> Iterator[_Page]:
+    """Yield the rows of a Parquet file. Their lines are their numbers."""
+    package, path, done = _package(), source.plain_path(), 0
+    with _errors(package, source.name):
+        total, columns, batches = package.read(path, ROWS_MAX)
+        findings.types = dict(columns)
+        if len(findings.types) < len(columns):
+            raise errors.error(errors.DUPLICATE_COLUMN, f"{source.name}: several columns have the same name")
+        for batch in batches:
+            rows = list(batch)
+            source.count(os.path.getsize(path) * len(rows) // max(total, 1))
+            yield _Page(findings.types, rows, done + 1)
+            done += len(rows)
 
-    def __init__(self, path: str, check: Callable[[], None]) -> None:
-        self._path = path
-        self._check = check
-        self._package = _package()
-        self.done = 0
-        with _errors(self._package, path):
-            self.total, columns, self._batches = self._package.read(path, _ROWS)
-        self.kinds = dict(columns)
-        if len(self.kinds) < len(columns):
-            raise errors.error(errors.DUPLICATE_COLUMN, f"{path}: several columns have the same name")
-        self._changes = [(name, _CHANGES[kind]) for name, kind in columns if kind in _CHANGES]
 
-    def __iter__(self) -> Iterator[Record]:
-        with _errors(self._package, self._path):
-            for rows in self._batches:
-                self._check()
-                for cells in rows:
-                    self.done += 1
-                    yield self._record(cells)
+class _Page:
+    """Some rows of a Parquet file."""
 
-    def _record(self, cells: tuple[Any, ...]) -> Record:
-        row = dict(zip(self.kinds, cells, strict=True))
-        try:
-            for name, change in self._changes:
-                if row[name] is not None:
-                    row[name] = change(row[name])
-        except (errors.Error, ValueError, RecursionError) as e:
-            return Record(self.done, row, str(e).partition("\n")[0])
-        return Record(self.done, row)
+    failed: Sequence[tuple[Origin, errors.Error]] = ()
 
-    def cell(self, row: dict[str, Any], name: str) -> Any:
-        return row.get(name)
+    def __init__(self, kinds: dict[str, str], rows: list[tuple[Any, ...]], first_line: int) -> None:
+        self._kinds, self._rows, self._first_line = kinds, rows, first_line
 
-    def value(self, row: dict[str, Any]) -> Any:
-        # the server checks the text and brings it into its normal form
-        return Json("{" + ", ".join([f"{encode(name)}: {encode(value)}" for name, value in row.items()]) + "}")
+    def __len__(self) -> int:
+        return len(self._rows)
+
+    def origin(self, row: int) -> Origin:
+        cells = dict(zip(self._kinds, self._rows[row], strict=True))
+        return Origin(self._first_line + row, json.dumps(cells, ensure_ascii=False, default=str), cells)
+
+    def names(self) -> list[str]:
+        return list(self._kinds)
+
+    def cells(self, name: str) -> list[Any]:
+        at, change = list(self._kinds).index(name), _CHANGES.get(self._kinds[name])
+        return [row[at] if change is None or row[at] is None else _changed(change, row[at]) for row in self._rows]
+
+    keys = cells
+
+    def values(self, without: str | None) -> list[Any]:
+        names = [name for name in self._kinds if name != without]
+        if names == [VALUE] or not names:
+            return self.cells(VALUE) if names else [None] * len(self)
+        # the server checks the texts and brings them into their normal form
+        pattern = "{" + ", ".join([as_json(name).replace("%", "%%") + ": %s" for name in names]) + "}"
+        return [
+            next((cell for cell in row if isinstance(cell, errors.Error)), None)
+            or Json(pattern % tuple(map(as_json, row)))
+            for row in zip(*map(self.cells, names), strict=True)
+        ]
+
+
+def _changed(change: Callable[[str], Any], cell: str) -> Any:
+    try:
+        return change(cell)
+    except errors.Error as e:
+        return e
+    except (ValueError, RecursionError) as e:
+        return errors.error(errors.BAD_CAST, str(e).partition("\n")[0])
 
 
 # ── write ─────────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -156,7 +171,7 @@ class _Texts:
 _KINDS: Final = {int: "integer", float: "float", bool: "boolean", bytes: "bytes", datetime: "timestamp", Json: "json"}
 
 
-def write_parquet(rows: Iterable[tuple[Any, ...]], path: str, output: Output) -> int:
+def write_parquet(rows: Iterable[tuple[Any, ...]], path: str, notices: list[Notice]) -> int:
     """Write pairs to a file with the columns ``key`` and ``value``. Return their number.
 
     A column has one type, which is only known at the end. So the pairs are first written to a second file, as text.
@@ -165,10 +180,11 @@ def write_parquet(rows: Iterable[tuple[Any, ...]], path: str, output: Output) ->
         raise errors.error(errors.NOT_SUPPORTED, "a Parquet file cannot be written to a pipe")
     package = _package()
     spool = f"{path}.jsonl"
-    texts = _Texts(rows)
+    texts, count = _Texts(rows), 0
     try:
         with open(spool, "w", encoding="utf-8") as file:
-            count = write_rows(Format.JSONL, (KEY, VALUE), texts, file, Style())
+            for count, (key, text) in enumerate(texts, 1):  # noqa: B007 - the last number is returned
+                file.write(f'{{"{KEY}": {as_json(key)}, "{VALUE}": {as_json(text)}}}\n')
         kind = texts.kind()
         with _errors(package, path):
             package.write(spool, path, kind, texts.fraction, texts.longest)
@@ -176,5 +192,5 @@ def write_parquet(rows: Iterable[tuple[Any, ...]], path: str, output: Output) ->
         with suppress(OSError):
             os.unlink(spool)
     if kind == "text" and texts.kinds - {str}:
-        output.notice(Notice("the values have no common type in Parquet and were written as text"))
+        notices.append(Notice("the values have no common type in Parquet and were written as text"))
     return count

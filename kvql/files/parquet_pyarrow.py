@@ -14,7 +14,7 @@ import pyarrow.json as pj
 import pyarrow.parquet as pq
 from pyarrow import types
 
-from kvql_shell.render.objects import encode
+from kvql.values import as_json
 
 if int(pa.__version__.partition(".")[0]) < 21:
     raise ImportError("earlier versions do not read the type JSON")
@@ -83,9 +83,9 @@ def _json(array: Any) -> list[str]:
     if kind == _JSON:
         return [text or "null" for text in array.to_pylist()]
     if not types.is_nested(kind):
-        return [encode(_escaped(value) if type(value) is bytes else value) for value in _cells(array)]
+        return [as_json(_escaped(value) if type(value) is bytes else value) for value in _cells(array)]
     if types.is_struct(kind):
-        names = [encode(field.name) for field in kind]
+        names = [as_json(field.name) for field in kind]
         rows = zip(*map(_json, array.flatten()), strict=True)
         texts = ["{" + ", ".join(map("{}: {}".format, names, row)) + "}" for row in rows]
     else:
@@ -95,7 +95,7 @@ def _json(array: Any) -> list[str]:
             start, end = "{}"
             array = array.cast(pa.list_(pa.struct([("key", kind.key_type), ("value", kind.item_type)])))
             keys, values = array.flatten().flatten()
-            items = map("{}: {}".format, [encode(str(key)) for key in _cells(keys)], _json(values))
+            items = map("{}: {}".format, [as_json(str(key)) for key in _cells(keys)], _json(values))
         else:
             items = iter(_json(array.flatten()))
         lengths = pc.list_value_length(array).to_pylist()

@@ -1,16 +1,13 @@
-"""Decode a text that is read in chunks, and find the line and column of a character in it."""
+"""Find the line and column of a character in a text that is read in chunks."""
 
 from __future__ import annotations
 
-import codecs
 from collections import deque
 from collections.abc import Iterator
-from typing import BinaryIO, Final
+from typing import Final
 
-from kvql import errors
 from kvql.span import Position
 
-CHUNK_BYTES: Final = 1 << 18
 FIRST: Final = Position(1, 1)
 
 
@@ -66,35 +63,3 @@ class Positions:
         """
         lines = text.count("\n")
         return self._line + lines, len(text) - text.rfind("\n") if lines else self._column + len(text)
-
-
-def decoded(file: BinaryIO) -> Iterator[str]:
-    """Yield the text of a UTF-8 file in chunks, without a byte-order mark. Raise 42601 at the first invalid byte."""
-    decoder = codecs.getincrementaldecoder("utf-8")()
-    done, lines = 0, 0
-    read = getattr(file, "read1", file.read)
-    first = True
-    while True:
-        data = read(CHUNK_BYTES)
-        pending = len(decoder.getstate()[0])
-        try:
-            text = decoder.decode(data, final=not data)
-        except UnicodeDecodeError as e:
-            good = bytes(e.object[: e.start])
-            if good:  # return the valid text first, so that its statements run before the error
-                yield good.decode()
-            raise errors.error(
-                errors.SYNTAX,
-                f"not valid UTF-8: byte 0x{e.object[e.start]:02x} in line {lines + good.count(10) + 1}, "
-                f"at offset {done - pending + e.start}",
-                hint="save the file as UTF-8",
-            ) from None
-        done += len(data)
-        lines += data.count(b"\n")
-        if first and text:
-            first = False
-            text = text.removeprefix("\ufeff")
-        if text:
-            yield text
-        if not data:
-            return

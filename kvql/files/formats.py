@@ -1,0 +1,64 @@
+"""Decide which format a file has: by the word after FORMAT, by its first bytes, or by the end of its name."""
+
+from __future__ import annotations
+
+import re
+from pathlib import PurePath
+from typing import Final
+
+from kvql import ast, errors
+from kvql.files.source import PACKED_ENDINGS, Source
+from kvql.files.text import encoding_of
+from kvql.names import nearest
+
+CSV, TSV, JSON, JSONL, KVQL, PARQUET, XLSX = FORMATS = ("csv", "tsv", "json", "jsonl", "kvql", "parquet", "xlsx")
+_OTHER_NAMES: Final = {"ndjson": JSONL, "jsonlines": JSONL, "geojson": JSON, "tab": TSV, "psv": CSV, "xlsm": XLSX}
+_UNREADABLE: Final = {
+    b"\xd0\xcf\x11\xe0": ("an old or encrypted Excel workbook", "save it as .xlsx without a password, or as CSV"),
+    b"\x28\xb5\x2f\xfd": ("compressed with Zstandard", "unpack it first; IMPORT unpacks gzip, bzip2 and xz"),
+    b"7z\xbc\xaf\x27\x1c": ("a 7-Zip archive", "unpack it first; IMPORT unpacks gzip, bzip2 and xz"),
+    b"SQLite format 3\0": ("an SQLite database", "write a table to a CSV file with sqlite3 -csv -header"),
+    b"%PDF-": ("a PDF document", "IMPORT needs a table, such as a CSV file"),
+}
+_JSON_START: Final = re.compile(r'\s*(?:\[\s*)?\{\s*(?:"(?:[^"\\]|\\.)*"\s*:|\})|\s*\[\s*\]\s*\Z')
+
+
+def by_ending(path: str) -> str | None:
+    """Return the format that the end of a name means, without an ending such as ``.gz``."""
+    name = PurePath(path.lower())
+    ending = PurePath(name.stem).suffix if name.suffix in PACKED_ENDINGS else name.suffix
+    return ending[1:] if ending[1:] in FORMATS else _OTHER_NAMES.get(ending[1:])
+
+
+def named(word: ast.Name, known: tuple[str, ...] = FORMATS) -> str:
+    """Return the format that the word after FORMAT means."""
+    name = _OTHER_NAMES.get(word.text.lower(), word.text.lower())
+    if name not in known:
+        near = nearest(name, known)
+        hint = f"did you mean {near}?" if near else f"the formats are {', '.join(known)}"
+        raise errors.error(errors.INVALID, f"unknown format {name}", hint=hint, span=word.span)
+    return name
+
+
+def of_source(source: Source, statement: ast.Import, encoding: str | None, has_delimiter: bool) -> str:
+    """Return the format in which IMPORT reads a file."""
+    form = by_ending(source.name) if statement.format is None else named(statement.format)
+    head = source.head()
+    if head.startswith(b"PK\x03\x04"):
+        return XLSX
+    if head.startswith(b"PAR1\x15"):
+        return PARQUET
+    for start, (what, hint) in _UNREADABLE.items():
+        if head.startswith(start):
+            raise errors.error(errors.NOT_SUPPORTED, f"{source.name} is {what}", hint=hint)
+    if head[257:262] == b"ustar":
+        raise errors.error(errors.NOT_SUPPORTED, f"{source.name} is a tar archive", hint="unpack it first")
+    text = head.decode(encoding_of(head, encoding), "replace").removeprefix("\ufeff")
+    if statement.format is None and form in (None, CSV, TSV) and not has_delimiter and _JSON_START.match(text):
+        return JSON
+    if form is not None:
+        return form
+    if has_delimiter or source.is_pipe or (re.search("[,;\t|]", text) and not re.search(r"(?m);\s*$", text)):
+        return CSV
+    hint = f"add FORMAT and one of {', '.join(FORMATS)}"
+    raise errors.error(errors.INVALID, f"the end of {source.name} says no format", hint=hint, span=statement.path.span)

@@ -1,0 +1,26 @@
+"""Keep a spreadsheet from running a text of a CSV file as a formula.
+
+EXPORT puts an apostrophe before such a text, and before a text that already looks escaped. IMPORT removes exactly this
+apostrophe, so every text comes back as it was. The signs are those of OWASP's page "CSV Injection".
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+SIGNS: Final = "=+-@\t\r\n＝＋－＠"
+_FORMULA: Final = re.compile(f"'*[{re.escape(SIGNS)}]").match
+
+
+def is_formula(text: str) -> bool:
+    """Return whether a text needs an apostrophe."""
+    return _FORMULA(text) is not None
+
+
+def escaped(text: str) -> str:
+    return "'" + text if _FORMULA(text) else text
+
+
+def unescaped(cell: str) -> str:
+    return cell[1:] if cell[:1] == "'" and _FORMULA(cell) else cell

@@ -1,0 +1,113 @@
+"""Describe the program that runs an IMPORT or EXPORT, and the files that it lets the statement use."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, BinaryIO, Final, NamedTuple, Protocol, TypeVar
+
+from kvql import ast, errors
+from kvql.compiler import Given, Parameters
+from kvql.compiler.parameters import text_of
+from kvql.errors import Error
+from kvql.node import replaced
+from kvql.result import Result
+
+T = TypeVar("T")
+STANDARD_INPUT: Final = "-"
+
+
+class Session(Protocol):
+    """The part of ``kvql.client.Client`` that the statements use."""
+
+    namespace: str
+    tells_expiry: bool
+
+    @property
+    def transaction_state(self) -> str: ...
+
+    @property
+    def foreign(self) -> Any: ...
+
+    def run(
+        self,
+        statement: str | ast.Statement,
+        parameters: Given = None,
+        timeout: float | None = None,
+        source: str | None = None,
+    ) -> Result: ...
+
+    def run_many(
+        self,
+        statements: Iterable[tuple[ast.Statement, str | None]],
+        *,
+        parameters: Mapping[str, Any] | None = None,
+        carry_on: bool = False,
+    ) -> Iterator[tuple[int, Result | Error]]: ...
+
+
+class Folder(NamedTuple):
+    """The folder to which paths are relative. They must not lead out of it, nor to a hidden file."""
+
+    path: str
+    rule: str
+    """The beginning of the error message for another path."""
+    hint: str
+
+
+def _nothing(*_: Any) -> None:
+    """Do nothing."""
+
+
+@dataclass(slots=True)
+class Host:
+    """The program that runs the statement: the shell, or a connection of Python."""
+
+    session: Session
+    folder: Folder | None = None
+    """None if the statement may use every file of the user."""
+    variables: Mapping[str, Any] = field(default_factory=dict)
+    """The values of ``:name`` in an imported script."""
+    stdin: BinaryIO | None = None
+    """The file that ``'-'`` means, or None if standard input is not free for data."""
+    check: Callable[[], None] = _nothing
+    """Raises 57014 if the user has cancelled the statement."""
+    ask: Callable[[str], bool] | None = None
+    """Asks the user a question. None if nobody can answer."""
+    progress: Callable[[int, float], None] = _nothing
+    """Takes the number of rows that were written since the last call, and the share of the work that is done."""
+
+    def path(self, operand: ast.Operand) -> str:
+        """Return the path of the file that a statement names. Raise 42501 if the statement may not use it."""
+        name = text_of(operand, Parameters(), "the name of a file")
+        if "\0" in name:
+            raise errors.error(errors.INVALID, "the name of a file cannot contain U+0000", span=operand.span)
+        name = os.path.expanduser(name)
+        if self.folder is None:
+            return name
+        path = os.path.join(self.folder.path, name)
+        inside = os.path.relpath(os.path.realpath(path), os.path.realpath(self.folder.path or os.curdir))
+        if any(part.startswith(".") for part in inside.split(os.sep)):
+            message = f"{self.folder.rule}, not {name}"
+            raise errors.error(errors.PERMISSION_DENIED, message, hint=self.folder.hint, span=operand.span)
+        return path
+
+
+class Report(NamedTuple):
+    """The outcome of an IMPORT or EXPORT: the message that the shell prints, and the result with its notices."""
+
+    message: str
+    result: Result
+
+
+def bound(statement: T, parameters: Given) -> T:
+    """Return a statement with the values of its parameters in their places."""
+    given = Parameters.of(parameters)
+    out: T = replaced(statement, ast.Param, lambda param: ast.Literal(given.get(param), span=param.span))
+    given.finish()
+    return out
+
+
+def counted(count: int, noun: str) -> str:
+    return f"1 {noun}" if count == 1 else f"{count:,} {noun}s"

@@ -1,0 +1,238 @@
+"""Carry out IMPORT: join the stages that read a file and write its rows as pairs, and report the outcome."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from typing import Any, Final
+
+from kvql import ast, errors
+from kvql.errors import Error
+from kvql.files import formats, options
+from kvql.files.host import Host, Report, counted
+from kvql.files.keys import Keys, Pairs, names_in
+from kvql.files.pages import Findings, Origin, Page
+from kvql.files.rejected import Rejected, reason
+from kvql.files.source import Source
+from kvql.files.target import GENERATED_DIGITS, Target
+from kvql.files.writes import Statement, Writer
+from kvql.names import listed
+from kvql.result import Result, ResultColumn
+from kvql.values import Json, Type, display, literal, type_of
+
+_OF_TABLES: Final = ("header", "skip", "null", "decimal", "date_format", "types", "strict")
+_OPTIONS: Final = {
+    **dict.fromkeys((formats.CSV, formats.TSV), (*_OF_TABLES, "delimiter", "encoding", "escape_formulas")),
+    **dict.fromkeys((formats.JSON, formats.JSONL), ("encoding", "path", "strict")),
+    formats.XLSX: (*_OF_TABLES, "sheet"),
+    formats.PARQUET: ("strict",),
+    formats.KVQL: ("encoding", "strict"),
+}
+"""The options that apply to each format."""
+_PREVIEW: Final = tuple([ResultColumn(name, Type.TEXT) for name in ("kind", "name", "value")])
+_ROWS_SHOWN: Final = 5
+_SAVEPOINT: Final = ast.Name("strict import")
+
+
+def import_file(host: Host, statement: ast.Import, *, dry_run: bool = False) -> Report:
+    """Carry out an IMPORT whose parameters are bound. With ``dry_run``, read the file, but write nothing."""
+    chosen, session = options.read(statement.options), host.session
+    before = session.namespace
+    source = Source(host, statement.path)
+    try:
+        if statement.namespace is not None:
+            session.namespace = statement.namespace.text
+        with source:
+            work = _Import(host, statement, chosen, source, dry_run=dry_run)
+            return work.preview() if dry_run else work.run()
+    except OSError as e:
+        raise errors.error(errors.NO_SUCH_FILE, f"{e.filename or source.name}: {e.strerror}") from None
+    finally:
+        session.namespace = before
+
+
+class _Import:
+    """One IMPORT of one file."""
+
+    def __init__(
+        self, host: Host, statement: ast.Import, chosen: options.Options, source: Source, *, dry_run: bool
+    ) -> None:
+        self._host, self._statement, self._options, self._source = host, statement, chosen, source
+        self._start = time.monotonic()
+        self._form = formats.of_source(source, statement, chosen.encoding, chosen.delimiter is not None)
+        options.check_used(statement.options, _OPTIONS[self._form], self._form)
+        if self._form == formats.KVQL and (statement.key or statement.ttl or statement.on_conflict):
+            raise errors.error(errors.SYNTAX, "KEY, TTL and ON CONFLICT do not apply to a file of statements")
+        self._findings = Findings()
+        try:
+            self._target = Target(host.session, self._findings)
+        except Error as e:
+            e.item = e.part = 0
+            raise e.at(None if statement.namespace is None else statement.namespace.span) from None
+        self._keys = Keys(statement.key, self._findings, list(self._target.declared))
+        beside = os.path.join(host.folder.path if host.folder else "", "stdin") if source.is_pipe else source.name
+        self._is_strict = chosen.strict and not dry_run
+        self._rejected = Rejected(None if dry_run or chosen.strict else f"{beside}.rejected.jsonl")
+
+    # ── the stages ────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _pages(self) -> Iterable[Page]:
+        source, chosen, findings, declared = self._source, self._options, self._findings, self._target.declared
+        key_names = names_in(self._statement.key)
+        if self._form == formats.PARQUET:
+            from kvql.files.parquet import pages
+
+            return pages(source, findings)
+        if self._form in (formats.JSON, formats.JSONL):
+            from kvql.files.readers.json_rows import JsonRows
+
+            return JsonRows(source, chosen, findings, key_names, declared, is_named_lines=self._form == formats.JSONL)
+        from kvql.files.types.tables import table_pages
+
+        return table_pages(source, self._form, chosen, findings, key_names, declared)
+
+    def _items(self) -> Iterator[Pairs | Statement]:
+        if self._form == formats.KVQL:
+            from kvql.files.readers.script import statements
+
+            yield from statements(self._source, self._options, self._reject)
+            return
+        for page in self._pages():
+            for origin, error in page.failed:
+                self._reject(origin, error)
+            if len(page):
+                pairs, failed = self._keys.pairs(page)
+                for origin, error in failed:
+                    self._reject(origin, error)
+                yield pairs
+
+    def _reject(self, origin: Origin, error: Error) -> None:
+        if self._is_strict:
+            raise errors.error(error.sqlstate, f"line {origin.line}: {error.message}", hint=error.hint)
+        self._rejected.add(origin, error)
+
+    # ── IMPORT ────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def run(self) -> Report:
+        is_table = self._form not in (formats.JSON, formats.JSONL, formats.KVQL)
+        writer = Writer(self._host, self._statement, self._target, self._reject, is_table=is_table)
+        writer.share = lambda: self._source.share
+        with self._rejected as rejected:
+            try:
+                with self._all_or_nothing():
+                    writer.write(self._items())
+            except Error as e:
+                e.hint = "; ".join(filter(None, [e.hint, self._state(writer, e)])) or None
+                raise
+        if rejected.first is not None and not writer.accepted:
+            origin, error = rejected.first
+            rows = (
+                "the only row was rejected:" if rejected.count == 1 else f"all {rejected.count:,} rows were rejected:"
+            )
+            hints = [error.hint, *[n.message for n in self._findings.notices], f"the rows are in {rejected.path}"]
+            hint = "; ".join(filter(None, hints))
+            raise errors.error(error.sqlstate, f"{rows} line {origin.line}: {error.message}", hint=hint)
+        self._note_outcome(writer.generated)
+        message = f"{counted(writer.count, 'pair')} imported in {time.monotonic() - self._start:.1f} s"
+        if self._statement.on_conflict is not None and writer.accepted > writer.count:
+            message += f", {counted(writer.accepted - writer.count, 'row')} skipped by ON CONFLICT"
+        if self._findings.types:
+            message += ": " + listed([f"{name} {kind}" for name, kind in self._findings.types.items()])
+        return Report(message, Result(row_count=writer.count, notices=self._findings.notices))
+
+    @contextmanager
+    def _all_or_nothing(self) -> Iterator[None]:
+        """With the option ``strict``, undo all writes of the block if it fails."""
+        if not self._is_strict:
+            yield
+            return
+        session = self._host.session
+        is_own = session.transaction_state == "none"
+        session.run(ast.Begin() if is_own else ast.Savepoint(_SAVEPOINT))
+        try:
+            yield
+        except BaseException:
+            with suppress(Error):  # the first error matters, and a lost connection has rolled back, too
+                session.run(ast.Rollback(None if is_own else _SAVEPOINT))
+            raise
+        session.run(ast.Commit() if is_own else ast.Release(_SAVEPOINT))
+
+    def _state(self, writer: Writer, error: Error) -> str:
+        """Say what an IMPORT that has failed leaves behind, and how to go on."""
+        if self._is_strict:
+            is_large = error.sqlstate == errors.LIMIT
+            advice = "; strict needs one transaction, so check with DRY RUN and import without it" if is_large else ""
+            return "" if error.sqlstate == errors.OUTCOME_UNKNOWN else f"nothing was written{advice}"
+        done = f"{counted(writer.count, 'pair')} written, up to line {writer.line:,}"
+        if writer.generated:
+            first, last = writer.generated
+            where = f"key BETWEEN '{first}' AND '{last}' AND length(key) = {GENERATED_DIGITS}"
+            return f"{done}; to begin again, first DELETE FROM {self._target.name} WHERE {where}"
+        return f"{done}; ON CONFLICT DO NOTHING goes on there" if writer.count else ""
+
+    def _note_outcome(self, generated: list[str]) -> None:
+        rejected = self._rejected
+        if generated:
+            columns, hint = self._keys.advice()
+            keys = " to ".join(dict.fromkeys(generated))
+            self._findings.note(f"the keys are generated in the order of the rows: {keys}{columns}", hint)
+        if rejected.first is not None:
+            origin, error = rejected.first
+            verb = "would be" if rejected.path is None else "was" if rejected.count == 1 else "were"
+            rows = f"{counted(rejected.count, 'row')} {verb} rejected{':' if rejected.count == 1 else ', such as'}"
+            hints = [error.hint, rejected.path and f"all rejected rows are in {rejected.path}"]
+            self._findings.note(f"{rows} line {origin.line}: {reason(error)}", "; ".join(filter(None, hints)) or None)
+
+    # ── DRY RUN ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def preview(self) -> Report:
+        """Return what was found out about the file, and its first rows."""
+        shown: list[tuple[str, str | None, str]] = []
+        types: dict[str, dict[str, None]] = {}
+        count, first = 0, self._target.highest_generated() + 1 if self._statement.key is None else 1
+        for item in self._items():
+            if isinstance(item, Statement):
+                shown += [("row", None, item.origin.text)][: _ROWS_SHOWN - len(shown)]
+                count += 1
+                continue
+            for at, value in enumerate(item.values[: _ROWS_SHOWN - len(shown)]):
+                key = f"{first + count + at:0{GENERATED_DIGITS}}" if item.keys is None else self._key(item.keys[at])
+                shown.append(("row", key, _shown(value)))
+            for name in item.page.names() if not count and not self._findings.types else ():
+                cells = [cell for cell in item.page.cells(name) if cell is not None and not isinstance(cell, Error)]
+                types[name] = dict.fromkeys([type_of(cell).name.lower() for cell in cells])
+            count += len(item.values)
+        are_generated = count > 0 and self._keys.are_generated
+        self._note_outcome([f"{n:0{GENERATED_DIGITS}}" for n in (first, first + count - 1)] if are_generated else [])
+        found = self._findings.types or {name: " or ".join(kinds) or "NULL" for name, kinds in types.items()}
+        rows = [
+            ("file", "format", self._form + (f", compressed with {self._source.packing}" * bool(self._source.packing))),
+            *[("file", name, _option(name, value)) for name, value in self._findings.options.items()],
+            *([("key", None, self._keys.shown)] if self._form != formats.KVQL else []),
+            *[("column", name, kind) for name, kind in found.items()],
+            *shown,
+            ("count", "rows", f"{count}"),
+            ("count", "rejected", f"{self._rejected.count}"),
+        ]
+        return Report("nothing was changed", Result(_PREVIEW, rows, len(rows), self._findings.notices))
+
+    def _key(self, key: Any) -> str:
+        if type(key) is str:
+            return key
+        [(value,)] = self._host.session.run(ast.Select((ast.Item(key),))).rows
+        return display(value)
+
+
+def _shown(value: Any) -> str:
+    with suppress(Error):
+        return display(Json.parse(value.text) if type(value) is Json else value)
+    return display(value)
+
+
+def _option(name: str, value: Any) -> str:
+    """Return the value of an option as the user would write it."""
+    if value == "\t":
+        return "'\\t'"
+    return literal(value) if type(value) is str and name != "rows" else display(value)

@@ -1,0 +1,205 @@
+"""Give each row of a file its key: from a column, a nested field, an expression or a counter."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any, Final, NamedTuple
+
+from kvql import ast, errors
+from kvql.errors import Error
+from kvql.files.pages import NAME, Findings, Origin, Page
+from kvql.names import KEY, exact, listed, nearest, quoted, short
+from kvql.node import replaced
+from kvql.values import Json, display
+
+_LOOKED_AT: Final = 20_000
+"""The number of rows in which a unique column is searched. The memory for more would grow with the file."""
+_CANDIDATES_MAX: Final = 8
+
+
+class Pairs(NamedTuple):
+    """The pairs of some rows of a page. A key is a text or an expression. ``keys`` is None if they are generated."""
+
+    keys: list[Any] | None
+    values: list[Any]
+    page: Page
+    rows: Sequence[int]
+    """The indexes that the rows have in the page."""
+
+    def part(self, start: int, end: int) -> Pairs:
+        return Pairs(self.keys and self.keys[start:end], self.values[start:end], self.page, self.rows[start:end])
+
+    def origin(self, at: int) -> Origin:
+        return self.page.origin(self.rows[at])
+
+
+def columns_in(key: ast.Expression | None) -> list[ast.Column]:
+    found: list[ast.Column] = []
+    replaced(key, ast.Column, found.append)
+    return found
+
+
+def names_in(key: ast.Expression | None) -> set[str]:
+    """Return the names of the columns that the clause KEY may mean."""
+    parts = [[exact(part) for part in column.parts] for column in columns_in(key)]
+    return {name for one in parts for name in (one[0], ".".join(one))}
+
+
+class _Place(NamedTuple):
+    """A column of the file, and the path to a field inside it."""
+
+    name: str
+    inside: tuple[str, ...] = ()
+
+    def read(self, page: Page) -> list[Any]:
+        cells = page.cells(self.name)
+        return [_field(cell, self) for cell in cells] if self.inside else cells
+
+
+def _field(cell: Any, place: _Place) -> Any:
+    if isinstance(cell, Error):
+        return cell
+    value = cell.load() if type(cell) is Json else None
+    for name in place.inside:
+        if type(value) is not dict or name not in value:
+            return errors.error(errors.INVALID, f"the row has no field {short('.'.join((place.name, *place.inside)))}")
+        value = value[name]
+    return Json.dump(value) if isinstance(value, dict | list) else value
+
+
+def _place(column: ast.Column, names: list[str]) -> _Place:
+    """Return the column that a name in KEY means. Raise 42703 if the file has no such column."""
+    parts = [exact(part) for part in column.parts]
+    for fold in (str, str.lower):
+        for place in (_Place(".".join(parts)), _Place(parts[0], tuple(parts[1:]))):
+            found = [name for name in names if fold(name) == fold(place.name)]
+            if len(found) == 1:
+                return place._replace(name=found[0])
+    near = nearest(parts[0], names)
+    hint = f"did you mean {quoted(near)}?" if near else f"the columns are {listed([short(name) for name in names])}"
+    message = f"the file has no column {short('.'.join(parts))}"
+    raise errors.error(errors.UNKNOWN_COLUMN, message, hint=hint, span=column.span)
+
+
+class Keys:
+    """Turns pages into pairs. The first rows decide where the keys come from."""
+
+    def __init__(self, key: ast.Expression | None, findings: Findings, declared: Sequence[str]) -> None:
+        self._key, self._findings, self._declared = key, findings, declared
+        self._places: dict[tuple[str, ...], _Place] | None = None
+        self._column: _Place | None = None
+        """The column or field that is the key, if no expression computes it."""
+        self._unique: dict[str, set[Any]] = {}
+        self._looked_at = self._count = 0
+
+    @property
+    def are_generated(self) -> bool:
+        return self._places is not None and self._key is None and self._column is None
+
+    @property
+    def shown(self) -> str:
+        """Where the keys come from, for DRY RUN."""
+        if self._column is None:
+            return "generated" if self._key is None else "computed"
+        if self._column.name == NAME:
+            return "the names of the members"
+        return ".".join(map(quoted, (self._column.name, *self._column.inside)))
+
+    def _begin(self, page: Page) -> None:
+        names = page.names()
+        self._places = {column.parts: _place(column, names) for column in columns_in(self._key)}
+        if isinstance(self._key, ast.Column):
+            self._column = self._places[self._key.parts]
+        elif self._key is None and self._findings.has_names:
+            self._column = _Place(NAME)
+        elif self._key is None and KEY in names and not all(isinstance(key, Error) for key in page.keys(KEY)[:2]):
+            self._column = _Place(KEY)
+        elif self._key is None:
+            self._unique = {name: set() for name in names[:_CANDIDATES_MAX]}
+        if self._key is not None and self._findings.has_names:
+            self._findings.note("the names of the members are left out", "without KEY, they are the keys")
+
+    def pairs(self, page: Page) -> tuple[Pairs, Iterator[tuple[Origin, Error]]]:
+        """Return the pairs of a page that is not empty, and its rows that give none."""
+        if self._places is None:
+            self._begin(page)
+        column, keys = self._column, None
+        if column is not None:
+            keys = column.read(page) if column.inside else page.keys(column.name)
+            keys = keys if set(map(type, keys)) == {str} else list(map(_as_key, keys))
+        elif self._key is not None:
+            keys = self._computed(page, self._key)
+        else:
+            self._look_for_unique(page)
+        # the key is no part of the value, unless the namespace declares its column
+        stays = column is None or bool(column.inside) or column.name in self._declared
+        pairs = Pairs(keys, page.values(None if column is None or stays else column.name), page, range(len(page)))
+        kinds = {*map(type, pairs.values), *map(type, keys or ())}
+        return _without_errors(pairs) if any(issubclass(kind, Error) for kind in kinds) else (pairs, iter(()))
+
+    def _computed(self, page: Page, key: ast.Expression) -> list[Any]:
+        assert self._places is not None
+        columns = {parts: place.read(page) for parts, place in self._places.items()}
+        out: list[Any] = []
+        for row in range(len(page)):
+            cells = {parts: column[row] for parts, column in columns.items()}
+            wrong = next((cell for cell in cells.values() if isinstance(cell, Error)), None)
+            out.append(wrong or _joined(_filled(key, cells)))
+        return out
+
+    def _look_for_unique(self, page: Page) -> None:
+        self._count += len(page)
+        if self._looked_at >= _LOOKED_AT:
+            return
+        self._looked_at += len(page)
+        for name, seen in list(self._unique.items()):
+            keys = list(map(_as_key, page.keys(name)))
+            seen.update(map(hash, keys))
+            if len(seen) < self._looked_at or set(map(type, keys)) != {str} or not all(keys):
+                del self._unique[name]
+
+    def advice(self) -> tuple[str, str]:
+        """Return what the notice about generated keys says of the columns, and its hint."""
+        named = [name for name in self._unique if name.lower().strip("_").endswith(("id", "key", "no", "code"))]
+        name = next(iter(named or self._unique), None)
+        if name is None:
+            return "", "to compute them, add KEY and an expression such as (city || ':' || name)"
+        where = f" in the first {self._looked_at:,} rows" if self._looked_at < self._count else ""
+        return (
+            f"; column {short(quoted(name))} is unique{where}",
+            f"to use it as the key, add KEY {short(quoted(name))}",
+        )
+
+
+def _filled(key: ast.Expression, cells: dict[tuple[str, ...], Any]) -> Any:
+    return replaced(key, ast.Column, lambda column: ast.Literal(cells[column.parts], span=column.span))
+
+
+def _as_key(value: Any) -> Any:
+    if type(value) is str or isinstance(value, Error):
+        return value
+    if value is None:
+        return errors.error(errors.INVALID, "the key is empty")
+    if type(value) is Json:
+        return errors.error(errors.INVALID, "the key must be a text or a number", hint="name its field: KEY user.id")
+    return display(value)
+
+
+def _joined(key: ast.Expression) -> Any:
+    """Return ``'user:' || 7`` as one text. The server would need three times as long to compute it for each row."""
+    if type(key) is not ast.Chain:
+        return key
+    parts = [key.first, *[operand for _, operand in key.rest]]
+    texts = [part.value for part in parts if type(part) is ast.Literal and type(part.value) in (str, int)]
+    # 1 || 2 is an error, so one of the first two must be a text
+    if len(texts) < len(parts) or str not in map(type, texts[:2]) or any(op != "||" for op, _ in key.rest):
+        return key
+    return "".join(map(str, texts))
+
+
+def _without_errors(pairs: Pairs) -> tuple[Pairs, Iterator[tuple[Origin, Error]]]:
+    keys = pairs.keys or [None] * len(pairs.values)
+    found = [key if isinstance(key, Error) else value for key, value in zip(keys, pairs.values, strict=True)]
+    good = [at for at, one in enumerate(found) if not isinstance(one, Error)]
+    rest = Pairs(pairs.keys and [keys[at] for at in good], [pairs.values[at] for at in good], pairs.page, good)
+    return rest, ((pairs.origin(at), one) for at, one in enumerate(found) if isinstance(one, Error))

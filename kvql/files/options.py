@@ -1,0 +1,169 @@
+"""Read the options of ``IMPORT … WITH (…)`` and ``EXPORT … WITH (…)``."""
+
+from __future__ import annotations
+
+import codecs
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from kvql import ast, errors
+from kvql.errors import Error
+from kvql.names import exact, listed, nearest
+from kvql.values import Json, literal
+from kvql.values.types import TYPE_NAMES, Type
+
+ALL_COLUMNS: Final = "*"
+
+
+@dataclass(frozen=True, slots=True)
+class Options:
+    """The options of one statement. None means that the file decides."""
+
+    delimiter: str | None = None
+    header: bool | None = None
+    skip: int | None = None
+    encoding: str | None = None
+    null: frozenset[str] | None = None
+    decimal: str | None = None
+    date_format: str | None = None
+    types: Mapping[str, Type] = field(default_factory=dict)
+    path: tuple[str, ...] | None = None
+    sheet: str | int | None = None
+    strict: bool = False
+    escape_formulas: bool = True
+
+
+class _Wrong(Exception):
+    """The value of an option is invalid."""
+
+
+def _need(condition: object) -> None:
+    if not condition:
+        raise _Wrong
+
+
+def _switch(value: Any) -> bool:
+    words = {"true": True, "on": True, "1": True, "false": False, "off": False, "0": False}
+    _need(str(value).lower() in words)
+    return words[str(value).lower()]
+
+
+def _delimiter(value: Any) -> str:
+    names = {"\\t": "\t", "tab": "\t", "comma": ",", "semicolon": ";", "pipe": "|", "space": " "}
+    _need(type(value) is str)
+    mark: str = names.get(value.lower(), value)
+    _need(len(mark) == 1 and mark not in '"\r\n\0')
+    return mark
+
+
+def _skip(value: Any) -> int:
+    _need(type(value) is int and value >= 0)
+    return int(value)
+
+
+def _encoding(value: Any) -> str:
+    _need(type(value) is str)
+    try:
+        "a".encode(value)  # codecs such as zlib and rot13 are refused here
+        codecs.getincrementaldecoder(value)
+    except (LookupError, ValueError):
+        raise _Wrong from None
+    return str(value)
+
+
+def _null(value: Any) -> frozenset[str]:
+    texts = value.load() if type(value) is Json else [str(value) if type(value) is int else value]
+    _need(type(texts) is list and all(type(text) is str for text in texts))
+    return frozenset(texts)
+
+
+def _decimal(value: Any) -> str:
+    marks = {",": ",", ".": ".", "comma": ",", "point": ".", "dot": "."}
+    _need(type(value) is str and value.lower() in marks)
+    return marks[value.lower()]
+
+
+def _date_format(value: Any) -> str:
+    from kvql.files.types.dates import converter
+
+    _need(type(value) is str and converter(value) is not None)
+    return str(value)
+
+
+def _types(value: Any) -> dict[str, Type]:
+    if type(value) is str and value.lstrip()[:1] == "{":
+        value = Json.parse(value)
+    named = value.load() if type(value) is Json else None
+    if type(value) is str:
+        parts = [part.replace(":", " ").replace("=", " ").strip().rpartition(" ") for part in value.split(",")]
+        named = {exact(name.strip()) or ALL_COLUMNS: kind for name, _, kind in parts}
+    _need(type(named) is dict and all(type(kind) is str for kind in named.values()))
+    assert named is not None
+    types = {name: TYPE_NAMES.get(kind.lower(), Type.INTERVAL) for name, kind in named.items()}
+    _need(Type.INTERVAL not in types.values())
+    return types
+
+
+def _path(value: Any) -> tuple[str, ...]:
+    if type(value) is str:
+        text = value.removeprefix("$").removeprefix(".").removesuffix("[*]").removesuffix("[]")
+        return tuple(text.split(".")) if text else ()
+    names = value.load() if type(value) is Json else None
+    _need(type(names) is list and all(type(name) is str for name in names))
+    return tuple(names or ())
+
+
+def _sheet(value: Any) -> Any:
+    _need(type(value) is str or (type(value) is int and value > 0))
+    return value
+
+
+_READERS: Final[dict[str, tuple[Callable[[Any], Any], str]]] = {
+    "delimiter": (_delimiter, "one character, such as ';' or '\\t'"),
+    "header": (_switch, "true or false"),
+    "skip": (_skip, "the number of lines above the header"),
+    "encoding": (_encoding, "the name of an encoding, such as 'windows-1252'"),
+    "null": (_null, """a text such as 'NA', or a list such as ["NA", "-"]"""),
+    "decimal": (_decimal, "',' or '.'"),
+    "date_format": (_date_format, "a pattern such as 'DD/MM/YYYY', 'MM/DD/YYYY' or '%d %b %Y'"),
+    "types": (_types, """the types of columns, such as {"zip": "text"}, or 'text' for all"""),
+    "path": (_path, "the member that contains the rows, such as 'data' or 'result.items'"),
+    "sheet": (_sheet, "the name of a sheet, or its number from 1"),
+    "strict": (_switch, "true or false"),
+    "escape_formulas": (_switch, "true or false"),
+}
+"""For each option, the function that reads its value, and what the value must be."""
+OF_IMPORT: Final = tuple(_READERS)
+
+
+def read(nodes: Sequence[ast.Option], allowed: Collection[str] = OF_IMPORT) -> Options:
+    """Return the options of a statement whose parameters are bound. Raise 22023 for a wrong name or value."""
+    values: dict[str, Any] = {}
+    for node in nodes:
+        name = node.name.text.lower()
+        if name not in allowed:
+            near = nearest(name, list(allowed))
+            hint = f"did you mean {near}?" if near else f"the options are {listed(list(allowed))}"
+            raise errors.error(errors.INVALID, f"unknown option {name}", hint=hint, span=node.name.span)
+        if name in values:
+            raise errors.error(errors.INVALID, f"option {name} specified more than once", span=node.span)
+        reader, wanted = _READERS[name]
+        value = node.value.value if isinstance(node.value, ast.Literal) else None
+        if isinstance(node.value, ast.Column):  # a word without quotes
+            value = ".".join(map(exact, node.value.parts))
+        try:
+            values[name] = reader(value)
+        except (_Wrong, Error):
+            shown = "" if value is None else f": {literal(value)[:60]}"
+            message = f"invalid value for option {name}{shown}"
+            raise errors.error(errors.INVALID, message, hint=f"write {wanted}", span=node.value.span) from None
+    return Options(**values)
+
+
+def check_used(nodes: Sequence[ast.Option], used: Collection[str], form: str) -> None:
+    """Raise 22023 for an option that has no effect on a file of this format."""
+    for node in nodes:
+        if node.name.text.lower() not in used:
+            message = f"option {node.name.text.lower()} does not apply to a file in the format {form}"
+            raise errors.error(errors.INVALID, message, span=node.span)

@@ -1,0 +1,144 @@
+"""Find where the rows of a JSON file are: on its lines, in an array, or in the members of an object."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import Final, NamedTuple
+
+from kvql import errors
+from kvql.files.pages import ROW_LENGTH_MAX
+from kvql.files.readers.json_scan import Scanner, is_whole
+from kvql.names import KEY, listed, short
+from kvql.values import quote
+
+_WRAPPERS: Final = frozenset({
+    "data", "items", "results", "result", "rows", "records", "features", "value", "values", "docs", "documents",
+    "entries", "hits", "list", "content", "response", "payload", "body", "_embedded", "d", "objects", "elements",
+})  # fmt: skip
+"""Usual names of a member that contains the rows."""
+_MEMBERS_MAX: Final = 200
+"""An object with more members than this is not a wrapper: its members are the rows."""
+_DEPTH_MAX: Final = 4
+_LINES: Final = 20
+
+
+class Layout(Enum):
+    LINES = "an object on each line"
+    SEQUENCE = "objects, one after the other"
+    ARRAY = "an array"
+    MEMBERS = "an object whose members are the rows"
+
+
+class Shape(NamedTuple):
+    layout: Layout
+    path: tuple[str, ...] = ()
+    """The names of the members that lead to the rows."""
+
+
+@dataclass(slots=True)
+class _Survey:
+    """What the members of an object are."""
+
+    names: list[str] = field(default_factory=list)
+    plain: list[str] = field(default_factory=list)
+    arrays: list[str] = field(default_factory=list)
+    """The members that are arrays of objects."""
+    objects: dict[str, _Survey | None] = field(default_factory=dict)
+    """The members that are objects. Only those that may be wrappers are looked into."""
+
+
+def has_lines(chunks: Iterator[str], *, is_named_so: bool) -> bool:
+    """Return whether a file is JSON Lines, even if some of its first lines are wrong."""
+    start = ""
+    for chunk in chunks:
+        start += chunk
+        if len(start) > ROW_LENGTH_MAX or len(re.findall(r"\S[ \t]*[\r\n]", start[: 4 * len(chunk)])) > _LINES:
+            break
+    lines = [line.rstrip() for line in re.split("[\r\n]+", start, maxsplit=_LINES)[:_LINES] if line.strip()]
+    if not lines or lines[0].lstrip()[0] not in "[{":
+        return is_named_so or (len(lines) > 1 and _mostly_objects(lines))
+    first = lines[0].lstrip()
+    is_one_line = len(lines) == 1 or not is_whole(first)
+    return len(lines) > 1 and (_mostly_objects(lines) or (not is_one_line and (first[0] == "{" or is_named_so)))
+
+
+def _mostly_objects(lines: list[str]) -> bool:
+    return lines[0] != "[" and 2 * sum([line[0] == "{" and is_whole(line) for line in lines]) >= len(lines)
+
+
+def shape_of(scanner: Scanner, key_names: Collection[str], *, is_named_lines: bool) -> Shape:
+    """Return the shape of a file that has not an object on each line. ``key_names`` are the columns that KEY names."""
+    mark = scanner.peek()
+    if mark == "[":
+        return Shape(Layout.ARRAY)
+    if mark != "{":
+        raise scanner.mistake("the file is not a JSON array of objects, nor an object,")
+    top = _Survey()
+    try:
+        is_whole_survey = _survey(scanner, top, 1)
+    except errors.Error:
+        if is_named_lines:
+            return Shape(Layout.LINES)  # the row is rejected with its reason
+        raise
+    if not is_whole_survey:
+        return Shape(Layout.MEMBERS)
+    has_key = any(name in top.plain for name in (KEY, *key_names)) or any(name in top.objects for name in key_names)
+    if scanner.peek() == "{" or has_key:
+        return Shape(Layout.SEQUENCE)
+    inside = _wrapped(top)
+    if inside is not None:
+        return inside
+    return Shape(Layout.SEQUENCE if is_named_lines and top.plain else Layout.MEMBERS)
+
+
+def _survey(scanner: Scanner, out: _Survey, depth: int) -> bool:
+    """Read an object, and note what its members are. At the top level, stop and return false if there are many."""
+    for count, name in enumerate(scanner.members()):
+        if count >= _MEMBERS_MAX:
+            if depth == 1:
+                return False
+            scanner.skip(0)
+            continue
+        out.names.append(name)
+        mark = scanner.peek()
+        if mark == "[":
+            first = "{" if name.lower() in _WRAPPERS else ""
+            for number, _ in enumerate(scanner.items()):
+                first = first if number else scanner.peek()
+                scanner.value()
+            if first == "{":
+                out.arrays.append(name)
+        elif mark == "{" and depth < _DEPTH_MAX and (name.lower() in _WRAPPERS or not count):
+            out.objects[name] = inner = _Survey()
+            _survey(scanner, inner, depth + 1)
+        elif mark == "{":
+            out.objects[name] = None
+            scanner.skip()
+        else:
+            out.plain.append(name)
+            scanner.value()
+    return True
+
+
+def _wrapped(survey: _Survey, path: tuple[str, ...] = ()) -> Shape | None:
+    """Return the shape of the rows inside an object, or None if it is not a wrapper."""
+    usual = [name for name in survey.arrays if name.lower() in _WRAPPERS]
+    if len(usual) == 1:
+        return Shape(Layout.ARRAY, (*path, usual[0]))
+    for name, inner in survey.objects.items():
+        is_usual = name.lower() in _WRAPPERS
+        if inner is None or not (is_usual or len(survey.names) == 1):
+            continue
+        found = _wrapped(inner, (*path, name))
+        if found is not None and (is_usual or found.path[-1].lower() in _WRAPPERS):
+            return found
+        if is_usual and inner.names and len(inner.objects) == len(inner.names):
+            return Shape(Layout.MEMBERS, (*path, name))
+    if len(survey.arrays) > 1:
+        paths = [quote(short(".".join((*path, name)))) for name in survey.arrays]
+        hint = f"choose one: WITH (path = {paths[0]}); to make a pair of each member, add WITH (path = '')"
+        raise errors.error(errors.INVALID, f"the file has several arrays of rows: {listed(paths)}", hint=hint)
+    return Shape(Layout.ARRAY, (*path, survey.arrays[0])) if survey.arrays else None

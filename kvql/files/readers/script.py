@@ -1,0 +1,48 @@
+"""Read the statements of a script that write pairs. Reject all others, because it may be a stranger's."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+from kvql import ast, errors
+from kvql.files import text as texts
+from kvql.files.options import Options
+from kvql.files.pages import Origin
+from kvql.files.positions import Positions
+from kvql.files.source import Source
+from kvql.files.writes import Reject, Statement
+from kvql.names import KEY
+from kvql.parser import read_statements
+
+_PAIRS: Final = (ast.Put, ast.Upsert, ast.Insert)
+
+
+def statements(source: Source, options: Options, reject: Reject) -> Iterator[Statement]:
+    with source.open() as file:
+        positions = Positions(texts.script(file, options.encoding))
+        for parsed in read_statements(positions):
+            origin = Origin(positions.at(parsed.span.start).line, parsed.text, {"statement": parsed.text})
+            statement = parsed.statement
+            if parsed.error is not None:
+                reject(origin, parsed.error)
+            elif not isinstance(statement, _PAIRS) or getattr(statement, "namespace", None) or _reads(statement):
+                message = "only PUT, UPSERT and INSERT without a namespace are imported"
+                reject(origin, errors.error(errors.NOT_SUPPORTED, message))
+            else:
+                yield Statement(statement, origin, _keys(statement))
+
+
+def _reads(statement: ast.Statement) -> bool:
+    return isinstance(statement, ast.Insert) and (statement.select is not None or statement.returning != ())
+
+
+def _keys(statement: ast.Put | ast.Upsert | ast.Insert) -> list[Any]:
+    """Return the keys of a statement that are literals."""
+    keys: list[Any]
+    if isinstance(statement, ast.Insert):
+        names = [column.parts for column in statement.columns] or [(KEY,)]
+        keys = [key for row in statement.rows for name, key in zip(names, row, strict=False) if name == (KEY,)]
+    else:
+        keys = [pair.key for pair in statement.pairs]
+    return [key.value for key in keys if isinstance(key, ast.Literal)]

@@ -1,0 +1,130 @@
+"""Read a sheet of an Excel workbook as rows of cells, with the package python-calamine.
+
+Cells become the texts that a CSV file would have, so that both give the same pairs. The package keeps a whole sheet in
+memory, with its empty cells. So the size of a workbook is checked first.
+"""
+
+from __future__ import annotations
+
+import re
+import zipfile
+import zlib
+from collections.abc import Iterator
+from datetime import date, datetime, time, timedelta
+from itertools import islice
+from typing import Any, Final
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.files.options import Options
+from kvql.files.pages import ROWS_MAX, Findings
+from kvql.files.readers.table import SAMPLE_ROWS, Block, Row, RowBlock
+from kvql.files.source import Source
+from kvql.names import listed
+from kvql.values import display, quote
+
+BYTES_MAX: Final = 1 << 30
+CELLS_MAX: Final = 20_000_000
+_COLUMN: Final = re.compile(rb"""\br=["']([A-Za-z]{1,7})""")
+_ROW: Final = re.compile(rb"""\br=["'][A-Za-z]{0,7}([0-9]{1,10})""")
+
+
+class Sheet:
+    """One sheet of a workbook. Its lines are the numbers of its rows."""
+
+    delimiter = ""
+
+    def __init__(self, source: Source, options: Options, findings: Findings) -> None:
+        path = source.plain_path()
+        _check_size(path, source)
+        try:
+            import python_calamine as calamine
+        except ImportError:
+            message = "Excel workbooks need the Python package python-calamine"
+            hint = "pip install python-calamine, or save the sheet as CSV"
+            raise errors.error(errors.NOT_SUPPORTED, message, hint=hint) from None
+        self._source = source
+        try:
+            with open(path, "rb") as file, calamine.CalamineWorkbook.from_filelike(file) as book:
+                names = [one.name for one in book.sheets_metadata if one.typ == calamine.SheetTypeEnum.WorkSheet]
+                shown = [one.name for one in book.sheets_metadata if one.visible == calamine.SheetVisibleEnum.Visible]
+                wanted = [name for name in names if name in shown] or names
+                sheets = map(book.get_sheet_by_name, wanted if options.sheet is None else [_named(options, names)])
+                self._sheet = next((sheet for sheet in sheets if sheet.height), None)
+        except calamine.CalamineError as e:
+            raise _damaged(source, e) from None
+        self.sample = list(islice(self._rows(1 + (options.skip or 0)), SAMPLE_ROWS))
+        if self._sheet is not None:
+            findings.options["sheet"] = name = self._sheet.name
+            others = [quote(other) for other in wanted if other != name]
+            if others and options.sheet is None:
+                message = f"only the sheet {quote(name)} is read; the workbook also has {listed(others)}"
+                findings.note(message, f"for another one, add WITH (sheet = {others[0]})")
+
+    def _rows(self, first_line: int) -> Iterator[Row]:
+        rows = () if self._sheet is None else self._sheet.iter_rows()
+        for line, values in islice(enumerate(rows, 1), first_line - 1, None):
+            cells = [value if type(value) is str else _text(value) for value in values]
+            yield Row(line, re.sub("[\r\n]+", " ", "\t".join(cells)), cells)
+
+    def blocks(self, first_line: int, width: int) -> Iterator[Block]:
+        rows = self._rows(first_line)
+        while some := list(islice(rows, ROWS_MAX)):
+            self._source.count(0)
+            yield RowBlock(some, width)
+
+
+def _text(value: Any) -> str:
+    if type(value) is float:
+        return f"{value:.15g}" if abs(value) < 1e15 else display(value)  # Excel shows 15 digits
+    if isinstance(value, datetime | date | time):
+        return value.isoformat()
+    if isinstance(value, timedelta):
+        seconds = round(value.total_seconds())
+        return f"{'-' * (seconds < 0)}{abs(seconds) // 3600}:{abs(seconds) // 60 % 60:02}:{abs(seconds) % 60:02}"
+    return display(value)
+
+
+def _named(options: Options, names: list[str]) -> str:
+    if type(options.sheet) is int and options.sheet <= len(names):
+        return names[options.sheet - 1]
+    for name in names:
+        if name.lower() == str(options.sheet).lower():
+            return name
+    hint = f"the sheets are {listed([quote(name) for name in names])}"
+    raise errors.error(errors.INVALID, f"the workbook has no sheet {options.sheet}", hint=hint)
+
+
+def _damaged(source: Source, cause: Exception) -> Error:
+    return errors.error(errors.INVALID, f"{source.name} is not a valid Excel workbook: {cause}")
+
+
+def _check_size(path: str, source: Source) -> None:
+    """Raise an error if a file is not a workbook, or if a sheet would take too much memory."""
+    hint = "save the sheet as CSV"
+    try:
+        with zipfile.ZipFile(path) as archive:
+            parts = archive.infolist()
+            if not any(part.filename.lower() == "xl/workbook.xml" for part in parts):
+                message = f"{source.name} is a ZIP archive, but no Excel workbook"
+                raise errors.error(errors.NOT_SUPPORTED, message, hint="unpack it, or save the table as .xlsx or CSV")
+            if sum([part.file_size for part in parts]) > BYTES_MAX:
+                raise errors.error(errors.TOO_COMPLEX, f"a workbook has at most {BYTES_MAX:,} bytes", hint=hint)
+            for part in parts:
+                if "sheet" in part.filename.lower() and _area(archive, part, source) > CELLS_MAX:
+                    message = f"a sheet has at most {CELLS_MAX:,} cells, with the empty ones"
+                    raise errors.error(errors.TOO_COMPLEX, message, hint=hint)
+    except (zipfile.BadZipFile, zlib.error, NotImplementedError, RuntimeError, EOFError) as e:
+        raise _damaged(source, e) from None
+
+
+def _area(archive: zipfile.ZipFile, part: zipfile.ZipInfo, source: Source) -> int:
+    """Return the number of cells from A1 to the last row and the last column of a sheet."""
+    letters, last_row, before = {b"A"}, 0, b""
+    with archive.open(part) as file:
+        while data := file.read(1 << 20):
+            source.count(0)
+            letters.update(_COLUMN.findall(before + data))
+            last_row = max(last_row, *map(int, set(_ROW.findall(before + data))), 0)
+            before = data[-32:]
+    return last_row * int(max([sum([(c % 32) * 26**at for at, c in enumerate(name[::-1])]) for name in letters]))

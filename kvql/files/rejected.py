@@ -1,0 +1,53 @@
+"""Write the rows that cannot be written to the store to a file, with the reason."""
+
+from __future__ import annotations
+
+import json
+import os
+import tempfile
+from contextlib import suppress
+from typing import TextIO
+
+from kvql.errors import Error
+from kvql.files.pages import Origin
+
+
+class Rejected:
+    """A file with an object for each rejected row, as JSON Lines. It is created for the first one. Without a ``path``,
+    the rows are only counted."""
+
+    def __init__(self, path: str | None) -> None:
+        self.path = path
+        self.count = 0
+        self.first: tuple[Origin, Error] | None = None
+        """The rejected row that comes first in the file."""
+        self._file: TextIO | None = None
+
+    def add(self, origin: Origin, error: Error) -> None:
+        self.count += 1
+        if self.first is None or origin.line < self.first[0].line:
+            self.first = origin, error
+        if self.path is not None:
+            entry = {"line": origin.line, "reason": reason(error), "text": origin.text, "row": origin.row}
+            (self._file or self._open(self.path)).write(json.dumps(entry, ensure_ascii=False, default=str) + "\n")
+
+    def _open(self, path: str) -> TextIO:
+        try:
+            with suppress(FileNotFoundError):
+                os.unlink(path)  # it may be a link to another file
+            number = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666)
+        except OSError:  # the folder of the data may be read-only
+            number, self.path = tempfile.mkstemp(".rejected.jsonl", "kvql-")
+        self._file = os.fdopen(number, "w", encoding="utf-8", errors="backslashreplace")
+        return self._file
+
+    def __enter__(self) -> Rejected:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._file is not None:
+            self._file.close()
+
+
+def reason(error: Error) -> str:
+    return f"{error.sqlstate} {error.message}"

@@ -1,0 +1,131 @@
+"""Open the bytes of a file for IMPORT: a path, a pipe or standard input, compressed or not.
+
+A source can be read several times. A pipe is first copied to a temporary file.
+"""
+
+from __future__ import annotations
+
+import importlib
+import io
+import os
+import tempfile
+import zlib
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from typing import BinaryIO, Final
+
+from kvql import ast, errors
+from kvql.files.host import STANDARD_INPUT, Host
+from kvql.files.text import CHUNK_BYTES
+
+_PACKED: Final = {b"\x1f\x8b\x08": "gzip", b"BZh91AY": "bz2", b"\xfd7zXZ\0": "lzma"}
+"""The first bytes of compressed files, each with the module that unpacks them."""
+PACKED_ENDINGS: Final = (".gz", ".bz2", ".xz")
+_HEAD_BYTES: Final = 4096
+
+
+class Source:
+    """The bytes of one file. Use it in ``with``, which removes its temporary files."""
+
+    def __init__(self, host: Host, operand: ast.Operand) -> None:
+        self._host, self._span = host, operand.span
+        self._is_stdin = isinstance(operand, ast.Literal) and operand.value == STANDARD_INPUT
+        self.name = self._path = host.path(operand)
+        self._is_stdin = self._is_stdin and not os.path.isfile(self._path)
+        self._ending = ExitStack()
+        self.is_pipe = False
+        self.packing = ""
+        """The module that unpacks the file, or an empty text."""
+        self.passes = 1
+        """How often the file will be read to its end."""
+        self._size = self._read = 0
+
+    def __enter__(self) -> Source:
+        with ExitStack() as ending:
+            self._ending = ending
+            self._find()
+            self._size = os.path.getsize(self._path)
+            with open(self._path, "rb") as file:
+                head = file.read(8)
+            head = b"BZh9" + head[4:] if head.startswith(b"BZh") else head  # the digit is the level of compression
+            self.packing = next((module for start, module in _PACKED.items() if head.startswith(start)), "")
+            self._ending = ending.pop_all()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._ending.close()
+
+    def _find(self) -> None:
+        if self._is_stdin:
+            if self._host.stdin is None:
+                hint = "pipe the data to kvql, and give the statement with -c"
+                raise errors.error(errors.NOT_SUPPORTED, "standard input contains no data here", hint=hint)
+            self.name, self.is_pipe = "standard input", True
+            self._path = self._copy(self._host.stdin)
+        elif not os.path.exists(self._path) or os.path.isdir(self._path):
+            message = "not a file" if os.path.exists(self._path) else "no such file"
+            raise errors.error(errors.NO_SUCH_FILE, f"{self.name}: {message}", span=self._span)
+        elif not os.path.isfile(self._path):
+            with open(self._path, "rb") as file:
+                if file.seekable():  # a device such as /dev/zero, which never ends
+                    raise errors.error(errors.NO_SUCH_FILE, f"{self.name}: not a file", span=self._span)
+                self.is_pipe, self._path = True, self._copy(file)
+
+    def _copy(self, file: BinaryIO) -> str:
+        folder = self._ending.enter_context(tempfile.TemporaryDirectory(prefix="kvql-import-"))
+        with open(os.path.join(folder, "input"), "wb") as copy:
+            while data := file.read(CHUNK_BYTES):
+                self._host.check()
+                copy.write(data)
+        return copy.name
+
+    @contextmanager
+    def open(self, *, counts: bool = True) -> Iterator[BinaryIO]:
+        """Open the unpacked bytes at their start. ``counts`` is false if only their beginning is read."""
+        with _Counted(self._path, self if counts else None) as raw:
+            if not self.packing:
+                yield raw
+                return
+            module = importlib.import_module(self.packing)
+            try:
+                with module.open(raw) as file:
+                    yield file
+            except (EOFError, zlib.error, getattr(module, "LZMAError", OSError)) as e:
+                raise errors.error(errors.INVALID, f"{self.name} cannot be unpacked: {e}") from None
+
+    def head(self) -> bytes:
+        with self.open(counts=False) as file:
+            return file.read(_HEAD_BYTES)
+
+    def plain_path(self) -> str:
+        """Return the path of a regular file with the unpacked bytes, for readers that jump around in it."""
+        if self.packing:
+            with self.open() as file:
+                self._path = self._copy(file)
+            self.packing = ""
+        return self._path
+
+    def count(self, size: int) -> None:
+        """Note that so many bytes were read. Raise 57014 if the statement was cancelled."""
+        self._host.check()
+        self._host.progress(0, self.share)
+        self._read += size
+
+    @property
+    def share(self) -> float:
+        """The share of the reading that is done."""
+        return self._read / max(1, self._size * self.passes)
+
+
+class _Counted(io.FileIO):
+    """A file that reports how much of it was read."""
+
+    def __init__(self, path: str, source: Source | None) -> None:
+        super().__init__(path)
+        self._source = source
+
+    def read(self, size: int | None = -1, /) -> bytes:
+        data = super().read(size)
+        if self._source is not None:
+            self._source.count(len(data))
+        return data

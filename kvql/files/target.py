@@ -1,0 +1,83 @@
+"""Look at the namespace into which IMPORT writes, and create it with the options that the file needs."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Any, Final
+
+from kvql import ast, errors
+from kvql.errors import Error
+from kvql.files.host import Session
+from kvql.files.pages import Findings
+from kvql.values.types import TYPE_NAMES, Type
+
+GENERATED_DIGITS: Final = 12
+_TEXT_KEYS: Final = ast.Option(ast.Name("keys"), ast.Literal("text"))
+_HIGHEST: Final = (
+    f"SELECT key FROM \"{{}}\" WHERE key >= '{'0' * GENERATED_DIGITS}' AND key <= '{'9' * GENERATED_DIGITS}' "
+    f"AND key ~ '^[0-9]{{{{{GENERATED_DIGITS}}}}}$' ORDER BY key DESC LIMIT 1"
+)
+
+
+class Target:
+    """The namespace in use. ``declared`` has the types of its declared fields."""
+
+    def __init__(self, session: Session, findings: Findings) -> None:
+        """Raise 22023 if the name of the namespace is invalid."""
+        self._session, self._findings = session, findings
+        self.name = name = session.namespace
+        if not name:
+            session.run("COUNT")  # the server says that no namespace is in use
+        self._node = ast.Name(name)
+        session.run(ast.Use(self._node))
+        self.exists = any(row[0] == name for row in list(session.run(ast.ShowNamespaces()).rows))
+        described = list(session.run(ast.Describe(self._node)).rows) if self.exists else []
+        fields = [(field, re.split(r"\(| NOT NULL", kind)[0]) for what, field, kind in described if what == "field"]
+        self.declared: dict[str, Type] = {field: TYPE_NAMES[kind] for field, kind in fields}
+        self.options: tuple[ast.Option, ...] = ()
+        self.fields: tuple[ast.FieldDef, ...] = ()
+        """The options and fields with which the namespace is created if it does not exist."""
+        self._may_widen = not self.exists
+        """Whether the rule for keys may still be changed. The rule of an existing namespace never is."""
+
+    def is_ready_for(self, keys: Sequence[Any]) -> bool:
+        return self.exists and not (self._may_widen and _needs_text(keys))
+
+    def prepare(self, keys: Sequence[Any]) -> None:
+        """Create the namespace if it does not exist, and allow dots and spaces in its keys if these need it."""
+        widens = self._may_widen and _needs_text(keys)
+        if not self.exists:
+            has_rule = any(option.name.text == "keys" for option in self.options)
+            widens = widens and not has_rule
+            self.exists = True
+            self._may_widen = self._create((*self.options, _TEXT_KEYS) if widens else self.options)
+            widens, self._may_widen = widens and self._may_widen, self._may_widen and not has_rule
+        elif widens:
+            self._session.run(ast.AlterNamespace(self._node, (_TEXT_KEYS,)))
+        if widens:
+            self._may_widen = False
+            self._findings.note(
+                f"namespace {self.name} was created with keys = 'text', because keys have dots or spaces"
+            )
+
+    def _create(self, options: tuple[ast.Option, ...]) -> bool:
+        """Create the namespace. Return false if somebody else has just done so, or if the store creates none."""
+        try:
+            create = ast.CreateNamespace(self._node, fields=self.fields, options=options, if_not_exists=True)
+            return not self._session.run(create).notices
+        except Error as e:
+            if e.sqlstate != errors.NOT_SUPPORTED:
+                raise
+            return False
+
+    def highest_generated(self) -> int:
+        """Return the highest key that looks like a generated one, as a number. It is 0 if there is no such key."""
+        rows = list(self._session.run(_HIGHEST.format(self.name)).rows) if self.exists else []
+        return int(rows[0][0]) if rows else 0
+
+
+def _needs_text(keys: Sequence[Any]) -> bool:
+    texts = [key for key in keys if type(key) is str]
+    joined = "".join(texts)
+    return ("." in joined or " " in joined) and any("." in key or " " in key.strip(" ") for key in texts)

@@ -1,0 +1,108 @@
+"""Recognise the spellings of numbers, and convert them to JSON."""
+
+from __future__ import annotations
+
+import re
+from decimal import Decimal
+from enum import Enum, auto
+from typing import Final
+
+from kvql.values import DECIMAL_DIGITS_MAX
+
+SPACES: Final = " \t\xa0\u202f\u2009"
+_GROUPING: Final = "[ '’\xa0\u202f\u2009]"
+_WHOLE: Final = "(?:0|[1-9][0-9]*)"
+_FIRST: Final = "[1-9][0-9]{0,2}"
+_EXPONENT: Final = "[eE][-+]?[0-9]{1,9}"
+_PLAIN_EXPONENT_MAX: Final = 30
+
+
+class Spelling(Enum):
+    """How a number is written. This decides what else the column and the file must contain for it to be a number."""
+
+    WHOLE = auto()
+    """The same with either decimal mark: ``12``, ``1'200``."""
+    POWER = auto()
+    """The same with either decimal mark: ``1e-5``."""
+    CODE = auto()
+    """Probably a code, unless the column has decimals: ``713752e1``, ``123 456 789``."""
+    DOT_THREE = auto()
+    """``1.200`` is 1.2 or 1200."""
+    COMMA_THREE = auto()
+    """``1,200`` is 1200 or 1.2."""
+    DOTS = auto()
+    """``1.200.300`` is a number only beside decimal commas. Otherwise it is a version or an address."""
+    POINT = auto()
+    """Needs a decimal point: ``1.5``, ``.75``, ``1,200.50``."""
+    COMMA = auto()
+    """Needs a decimal comma: ``1,5``, ``1.200,50``."""
+
+
+def _with_mark(mark: str, other: str) -> str:
+    grouped = f"{_FIRST}(?:{other}[0-9]{{3}})+|{_FIRST}(?:{_GROUPING}[0-9]{{3}})+"
+    return f"(?:{_WHOLE}|{grouped})?{mark}[0-9]+(?:{_EXPONENT})?"
+
+
+_PATTERNS: Final = {
+    Spelling.WHOLE: f"{_WHOLE}|(?![0-9]{{3}} ){_FIRST}(?:{_GROUPING}[0-9]{{3}})+",
+    Spelling.POWER: f"{_WHOLE}[eE][-+][0-9]{{1,9}}|[1-9][eE][0-9][0-9]?",
+    Spelling.CODE: f"{_WHOLE}[eE][0-9]{{1,9}}|{_FIRST}(?: [0-9]{{3}})+",
+    Spelling.DOT_THREE: rf"{_FIRST}\.[0-9]{{3}}",
+    Spelling.COMMA_THREE: f"{_FIRST},[0-9]{{3}}",
+    Spelling.DOTS: rf"{_FIRST}(?:\.[0-9]{{3}}){{2,}}",
+    Spelling.POINT: _with_mark(r"\.", ",") + f"|{_FIRST}(?:,[0-9]{{3}}){{2,}}",
+    Spelling.COMMA: _with_mark(",", r"\."),
+}
+_NUMBER: Final = re.compile(
+    "[-+−]?(?:" + "|".join([f"(?P<{one.name}>{pattern})" for one, pattern in _PATTERNS.items()]) + ")"
+).fullmatch
+_ANY: Final = re.compile(r"[-+]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][-+]?[0-9]{1,9})?").fullmatch
+_JSON: Final = re.compile(rf"-?{_WHOLE}(?:\.[0-9]+)?").fullmatch
+_WITHOUT_MARKS: Final = {
+    mark: str.maketrans({**dict.fromkeys(f" '’\xa0\u202f\u2009{other}"), mark: ".", "−": "-"})
+    for mark, other in (".,", ",.")
+}
+NEEDS: Final = {Spelling.POINT: ".", Spelling.COMMA: ",", Spelling.DOTS: ","}
+"""The decimal mark that a file must have for a spelling."""
+
+are_integers: Final = re.compile(r"(?:(?:-?[1-9][0-9]{0,17}|0)?\n)*+").fullmatch
+are_plain: Final = re.compile(r"(?:(?:-?(?:[1-9][0-9]{0,17}|0)(?:\.[0-9]{1,30})?+)?+\n)*+").fullmatch
+"""Matches cells, each followed by LF, that are empty or numbers as JSON writes them."""
+has_point: Final = re.compile(r"\.(?![0-9]{3}\n)|[0-9]{4}\.|(?<![0-9])0\.").search
+"""Finds a plain number whose point cannot be a thousands mark."""
+
+
+def spelling(cell: str) -> Spelling | None:
+    """Return how a cell without spaces around it spells a number, or None if it is no number that KVQL can store."""
+    found = _NUMBER(cell) if len(cell) <= DECIMAL_DIGITS_MAX else None
+    if found is None or found.lastgroup is None:
+        return None
+    kind = Spelling[found.lastgroup]
+    if ("e" in cell or "E" in cell) and as_json(cell, NEEDS.get(kind, ".")) is None:
+        return None
+    return kind
+
+
+def as_json(cell: str, mark: str) -> str | None:
+    """Return a number as JSON writes it, or None if the cell is not a number with this decimal mark. Leading zeros are
+    allowed here, for columns whose type is given."""
+    cell = cell.strip(SPACES)
+    if len(cell) > DECIMAL_DIGITS_MAX:
+        return None
+    found = _NUMBER(cell)
+    if found is None:
+        text = cell.replace(",", ".") if mark == "," and "." not in cell else cell
+        if not _ANY(text):
+            return None
+    elif NEEDS.get(Spelling[found.lastgroup or ""], mark) != mark:
+        return None
+    else:
+        text = cell.translate(_WITHOUT_MARKS[mark])
+    if _JSON(text):
+        return "0" if text == "-0" else text
+    number = Decimal(text)
+    _, digits, exponent = number.as_tuple()
+    assert isinstance(exponent, int)
+    if max(len(digits) + max(exponent, 0), -exponent) > DECIMAL_DIGITS_MAX:
+        return None
+    return format(number, "f") if abs(exponent) <= _PLAIN_EXPONENT_MAX else str(number)

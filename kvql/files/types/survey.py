@@ -1,0 +1,318 @@
+"""Look at all cells of a table, and decide the type of each column."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Hashable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.files import formulas
+from kvql.files.host import counted
+from kvql.files.options import ALL_COLUMNS, Options
+from kvql.files.pages import Findings
+from kvql.files.readers.table import EMPTY_TEXT, Cells, Table
+from kvql.files.types import dates, numbers
+from kvql.files.types.columns import Column, Reading
+from kvql.files.types.numbers import NEEDS, SPACES, Spelling
+from kvql.names import listed, nearest, quoted, short
+from kvql.values import Json, Type, quote
+from kvql.values.texts import shorten
+
+MARKERS: Final = frozenset({"NA", "N/A", "n/a", "NULL", "null", "Null", "\\N", "#N/A", "#NV", "NaN", "nan", "None"})
+"""Cells that mean NULL in a column of numbers or booleans."""
+_TEXT, _MISSING, _BOOLEAN, _JSON = "text", "missing", "boolean", "json"
+_DATE, _CONVERTED, _PLUS = "date", "converted date", "whole number with a plus"
+_SURELY_TEXT: Final = 200
+"""A column is not looked at any more if it has so many texts, and they are most of its cells."""
+_NOTICES_MAX: Final = 10
+
+
+class _Example(NamedTuple):
+    line: int
+    cell: str
+
+    def __str__(self) -> str:
+        return f"{shorten(self.cell)} in line {self.line}"
+
+
+@dataclass(slots=True)
+class _Counts:
+    """How many cells of a column are of each sort, and the first one of each."""
+
+    of: Counter[Hashable] = field(default_factory=Counter)
+    examples: dict[Hashable, _Example] = field(default_factory=dict)
+    is_plain: bool = True
+    """Whether all cells are empty, or numbers as JSON writes them."""
+    has_negative: bool = False
+    has_empty_text: bool = False
+    day_first: bool = True
+    month_first: bool = True
+
+    @property
+    def spellings(self) -> set[Spelling]:
+        return {sort for sort in self.of if isinstance(sort, Spelling)}
+
+    def count(self, sorts: Iterable[Hashable]) -> int:
+        return sum([self.of[sort] for sort in sorts if sort in self.of])
+
+    def example(self, sorts: Iterable[Hashable]) -> _Example:
+        return min([self.examples[sort] for sort in sorts if sort in self.examples])
+
+
+class Survey:
+    """The first reading of a table. ``columns`` says how to convert each column that is not left out."""
+
+    def __init__(
+        self, table: Table, options: Options, findings: Findings, declared: Mapping[str, Type], delimiter: str
+    ) -> None:
+        self._options, self._findings, self._delimiter = options, findings, delimiter
+        self._convert = None if options.date_format is None else dates.converter(options.date_format)
+        self._nulls = options.null or frozenset()
+        self._markers = MARKERS if options.null is None else frozenset[str]()
+        self._escaped = [table.escaped_names, 1] if table.escaped_names else []
+        counts = [_Counts() for _ in table.names]
+        for cells, _ in table:
+            for column, seen in zip(cells.columns, counts, strict=True):
+                self._look_at(column, seen, cells)
+        table.note_repeated()
+        self._marks = self._decimal_marks(counts)
+        self._notes: dict[str, list[tuple[str, str | None]]] = {}
+        given = _given(table.names, options.types, declared)
+        self.columns: list[Column] = []
+        for at, (name, seen) in enumerate(zip(table.names, counts, strict=True)):
+            if at in table.unnamed and not seen.of:
+                continue
+            name, kind = given.get(name, (name, None))
+            reading = self._found(name, seen) if kind is None else self._forced(name, seen, kind)
+            self.columns.append(Column(at, name, reading, options))
+            findings.types[name] = reading.kind.name.lower() if seen.of or seen.has_empty_text or kind else "NULL"
+        self._tell([table.names[at] for at in table.unnamed if counts[at].of])
+
+    # ── counting ──────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _look_at(self, column: Sequence[str], seen: _Counts, cells: Cells) -> None:
+        joined = "\n".join(column) + "\n"
+        if self._options.escape_formulas and "'" in joined and (joined[0] == "'" or "\n'" in joined):
+            escaped = [at for at, cell in enumerate(column) if cell[:1] == "'" and formulas.is_formula(cell)]
+            if escaped:
+                self._escaped = self._escaped or [0, cells.row(escaped[0]).line]
+                self._escaped[0] += len(escaped)
+        if seen.of[_TEXT] > max(_SURELY_TEXT, seen.of.total() // 2):
+            return
+        if not self._nulls and joined.count("\n") == len(column) and numbers.are_plain(joined):
+            sort: Hashable = Spelling.WHOLE if "." not in joined else Spelling.POINT
+            if (sort is Spelling.WHOLE or numbers.has_point(joined)) and not self._convert:
+                seen.has_negative |= "-" in joined
+                if filled := len(column) - column.count(""):
+                    seen.of[sort] += filled
+                    if sort not in seen.examples:
+                        at = next(at for at, cell in enumerate(column) if cell and ("." in cell) == ("." in joined))
+                        seen.examples[sort] = _Example(cells.row(at).line, column[at])
+                return
+        else:
+            seen.is_plain = False
+        for cell, count in Counter(column).items():
+            sort = self._sort(cell, seen)
+            if sort is not None:
+                seen.of[sort] += count
+                if sort not in seen.examples:
+                    seen.examples[sort] = _Example(cells.row(column.index(cell)).line, cell)
+
+    def _sort(self, written: str, seen: _Counts) -> Hashable | None:
+        """Return what a cell looks like, or None if it is NULL in any column."""
+        cell = written.strip(SPACES)
+        if not cell or cell == EMPTY_TEXT or written in self._nulls or cell in self._nulls:
+            seen.has_empty_text |= bool(written) and written not in self._nulls
+            return None
+        if self._convert is not None and self._convert(cell) is not None:
+            return _CONVERTED
+        if (spelling := numbers.spelling(cell)) is not None:
+            seen.has_negative |= cell[0] in "-−"
+            return _PLUS if cell[0] == "+" and spelling in (Spelling.WHOLE, Spelling.CODE) else spelling
+        if cell in self._markers:
+            return _MISSING
+        if len(cell) <= 5 and cell.lower() in ("true", "false"):
+            return _BOOLEAN
+        if written[0] in "[{":
+            try:
+                Json.parse(written)
+            except Error:
+                return _TEXT
+            return _JSON
+        if (date := dates.LOCAL.fullmatch(cell)) and 0 < min(int(date[1]), int(date[3])) <= 12:
+            seen.day_first &= int(date[3]) <= 12
+            seen.month_first &= int(date[1]) <= 12
+            return _DATE
+        return _TEXT
+
+    # ── deciding ──────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _decimal_marks(self, counts: Sequence[_Counts]) -> set[str]:
+        """Return the decimal marks that columns of numbers show without doubt."""
+        if self._options.decimal is not None:
+            return {self._options.decimal}
+        marks = set()
+        for seen in counts:
+            sure = seen.spellings & {Spelling.POINT, Spelling.COMMA}
+            if len(sure) == 1 and 2 * seen.count(seen.spellings) > seen.of.total() - seen.of[_MISSING]:
+                marks.add(NEEDS[sure.pop()])
+        if self._delimiter == "," and len(marks) > 1:
+            marks.remove(",")  # "1,2" is probably a list
+        return marks
+
+    def _mark(self, seen: _Counts) -> str | None:
+        """Return the decimal mark of a column, or None if neither the column nor the file shows it."""
+        point, comma = seen.of[Spelling.POINT], seen.of[Spelling.COMMA]
+        if self._options.decimal is None and (point or comma):
+            return "," if comma > point and "," in self._marks else "."
+        return next(iter(self._marks)) if len(self._marks) == 1 else None
+
+    def _found(self, name: str, seen: _Counts) -> Reading:
+        sorts = set(+seen.of) - {_MISSING}
+        if _CONVERTED in sorts and sorts <= {_CONVERTED, _DATE} and not seen.of[_DATE]:
+            return Reading(Type.TEXT, self._missing(name, seen), date=self._convert)
+        if sorts == {_BOOLEAN}:
+            return Reading(Type.BOOLEAN, self._missing(name, seen))
+        if sorts == {_JSON} and not seen.of[_MISSING]:
+            return Reading(Type.JSON)
+        mark = self._mark(seen)
+        good = self._numbers(seen, mark)
+        if sorts and sorts <= good:
+            return self._of_numbers(name, seen, mark)
+        self._note_text(name, seen, sorts, good)
+        return Reading(Type.TEXT)
+
+    def _numbers(self, seen: _Counts, mark: str | None) -> set[Hashable]:
+        """Return the sorts of cells that are numbers in this column."""
+        good: set[Hashable] = {one for one in Spelling if NEEDS.get(one, mark or ".") == (mark or ".")}
+        if mark is None:
+            good.remove(Spelling.COMMA_THREE)
+        has_fractions = bool((seen.spellings & good) - {Spelling.WHOLE, Spelling.CODE})
+        if not has_fractions and not (Spelling.WHOLE in seen.examples and " " in self._code(seen)):
+            good.remove(Spelling.CODE)
+        if has_fractions or seen.has_negative:  # otherwise, +49 is probably the start of a phone number
+            good.add(_PLUS)
+        return good
+
+    def _code(self, seen: _Counts) -> str:
+        return seen.examples[Spelling.CODE].cell.strip() if Spelling.CODE in seen.examples else ""
+
+    def _of_numbers(self, name: str, seen: _Counts, mark: str | None) -> Reading:
+        spellings = seen.spellings
+        if mark is None and Spelling.DOT_THREE in spellings and self._delimiter not in (",", ""):
+            example = seen.example({Spelling.DOT_THREE})
+            message = f"the point in column {short(name)} is read as a decimal point, as in {example}"
+            self._note("mark", message, "if it separates thousands, add WITH (decimal = ',')")
+        if self._options.decimal is None and (marked := spellings & _MARKED[mark or "."]):
+            what = "a decimal comma" if mark == "," else "a decimal point, and commas between thousands"
+            message = f"column {short(name)} is read with {what}, as in {seen.example(marked)}"
+            self._note("mark", message, f"if this is wrong, add {_types(name, 'text')}")
+        if mark is not None and spellings - {Spelling.WHOLE}:
+            self._findings.options.setdefault("decimal", mark)
+        thousands = {Spelling.DOT_THREE, Spelling.DOTS} if mark == "," else {Spelling.COMMA_THREE}
+        kind = Type.INTEGER if spellings <= {Spelling.WHOLE, *thousands} else Type.DECIMAL
+        return Reading(kind, self._missing(name, seen), mark or ".", is_plain=seen.is_plain and mark != ",")
+
+    def _forced(self, name: str, seen: _Counts, kind: Type) -> Reading:
+        if kind in (Type.TEXT, Type.BYTES):
+            return Reading(kind, date=self._convert if kind is Type.TEXT and seen.of[_CONVERTED] else None)
+        mark = self._mark(seen)
+        if mark is None and Spelling.COMMA_THREE in seen.spellings and kind is not Type.INTEGER:
+            message = f"column {short(name)}: the comma in {seen.example({Spelling.COMMA_THREE})} has two meanings"
+            raise errors.error(errors.BAD_CAST, message, hint=_WHICH_MARK)
+        if mark is None and kind is Type.INTEGER and Spelling.DOT_THREE in seen.spellings and self._delimiter == ";":
+            mark = ","
+        return Reading(kind, self._missing(name, seen), mark or ".", self._convert, is_given=True)
+
+    def _missing(self, name: str, seen: _Counts) -> frozenset[str]:
+        if count := seen.of[_MISSING]:
+            verb = "is" if count == 1 else "are"
+            message = f"{counted(count, 'cell')} of column {short(name)} {verb} read as NULL, such as"
+            hint = f"to keep such cells, add {_types(name, 'text')}"
+            self._note("null", f"{message} {seen.example({_MISSING})}", hint)
+        return self._markers if count else frozenset()
+
+    def _note_text(self, name: str, seen: _Counts, sorts: set[Hashable], numeric: set[Hashable]) -> None:
+        """Say why a column stays text, if most of its cells look like something else."""
+        total, shown = seen.count(sorts), short(name)
+        if sorts and sorts - numeric == {Spelling.COMMA_THREE}:
+            example = seen.example({Spelling.COMMA_THREE})
+            self._note("text", f"column {shown} stays text: the comma in {example} has two meanings", _WHICH_MARK)
+            return
+        if self._convert is None and 2 * seen.of[_DATE] > total:
+            example = seen.example({_DATE})
+            forms = dates.suggestions(example.cell.strip(SPACES), seen.day_first, seen.month_first)
+            hint = "to convert them, add " + " or ".join([f"WITH (date_format = {quote(form)})" for form in forms])
+            message = f"column {shown} has dates such as {example}; as texts, they do not sort by time"
+            self._note("date", message, hint if forms else "some begin with the day, and others with the month")
+            return
+        for good, what in ((numeric, "number"), ({_BOOLEAN}, "boolean"), ({_CONVERTED}, "date"), ({_JSON}, "JSON")):
+            if total and 2 * seen.count(good) >= total and (odd := sorts - good):
+                count, example = seen.count(odd), seen.example(odd)
+                cells = f"{example} is not" if count == 1 else f"{count:,} cells such as {example} are not"
+                hint = f"if it means NULL, add WITH (null = {shorten(example.cell)})"
+                if re.fullmatch("[-+]?0[0-9.,]+|[+][0-9]+", example.cell.strip()):
+                    hint = f"if it is a number, add {_types(name, 'decimal' if '.' in example.cell else 'integer')}"
+                elif what == "number" and odd & {Spelling.COMMA, Spelling.POINT, Spelling.DOTS}:
+                    hint = _WHICH_MARK
+                self._note("text", f"column {shown} stays text: {cells} {_OF_SORT[what]}", hint)
+                return
+
+    # ── notices ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _note(self, topic: str, message: str, hint: str | None) -> None:
+        self._notes.setdefault(topic, []).append((message, hint))
+
+    def _tell(self, unnamed: list[str]) -> None:
+        note = self._findings.note
+        for notes in self._notes.values():
+            for message, hint in notes[:_NOTICES_MAX]:
+                note(message, hint)
+            if len(notes) > _NOTICES_MAX:
+                note(f"the same holds for {counted(len(notes) - _NOTICES_MAX, 'more column')}")
+        if unnamed:
+            note(f"columns without a name in the header are called {listed(unnamed)}")
+        if self._convert is not None and not any(column.reading.date for column in self.columns):
+            note(f"no column has only dates of the format {quote(self._options.date_format or '')}")
+        if self._escaped:
+            count, line = self._escaped
+            message = f"the apostrophe before a formula was removed from {counted(count, 'cell')}"
+            hint = "to keep it, add WITH (escape_formulas = false)"
+            note(f"{message}, {'first ' * (count > 1)}in line {line}", hint)
+
+
+_MARKED: Final = {
+    ".": {Spelling.COMMA_THREE},
+    ",": {Spelling.COMMA, Spelling.COMMA_THREE, Spelling.DOT_THREE, Spelling.DOTS},
+}
+"""For each decimal mark, the spellings about which the user gets a notice."""
+_WHICH_MARK: Final = "say which mark stands before the decimals: WITH (decimal = ',') or WITH (decimal = '.')"
+_OF_SORT: Final = {"number": "a number", "boolean": "true or false", "date": "a date of this format", "JSON": "JSON"}
+
+
+def _types(name: str, kind: str) -> str:
+    return f"WITH (types = {Json.dump({short(name): kind}).text})"
+
+
+def _given(
+    names: Sequence[str], types: Mapping[str, Type], declared: Mapping[str, Type]
+) -> dict[str, tuple[str, Type | None]]:
+    """Return the name and the type of each column that the option ``types`` or a declared field decides."""
+    lower = {name.lower(): name for name in reversed(names)}
+    out: dict[str, tuple[str, Type | None]] = {}
+    for name, kind in sorted(types.items(), key=lambda item: item[0] != ALL_COLUMNS):
+        own = name if name in names else lower.get(name.lower())
+        if own is None and name != ALL_COLUMNS:
+            near = nearest(name, names)
+            hint = f"did you mean {quoted(near)}?" if near else f"the columns are {listed(names)}"
+            raise errors.error(errors.UNKNOWN_COLUMN, f"the file has no column {short(name)}", hint=hint)
+        out |= {one: (one, kind) for one in (names if own is None else [own])}
+    for name, kind in declared.items():
+        own = name if name in names else lower.get(name.lower())
+        if own is not None:
+            out[own] = (name, kind)
+    return out

@@ -1,0 +1,240 @@
+"""Send the pairs of an IMPORT to the store.
+
+A batch is one statement, and a few are sent before the first is answered. If a batch is refused, the server skips those
+behind it. Its rows are then sent one by one, to find those that cannot be written. So the rows take effect in the order
+of the file.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final, NamedTuple, cast
+
+from kvql import ast, errors
+from kvql.compiler.bulk import compiled_pairs
+from kvql.errors import Error
+from kvql.files.host import Host
+from kvql.files.keys import Pairs
+from kvql.files.pages import ROWS_MAX, Origin
+from kvql.files.target import GENERATED_DIGITS, Target
+from kvql.names import KEY, VALUE
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import KEY_BYTES_MAX, VALUE_BYTES_MAX, Json, encoded_size
+from kvql.values.limits import check_text
+
+_IN_FLIGHT_MAX: Final = 8
+_CHARACTERS_MAX: Final = 1 << 19
+_COLUMNS: Final = (ast.Column((KEY,)), ast.Column((VALUE,)))
+_OF_ROWS: Final = ("22", "23", "54", errors.TYPE_MISMATCH)
+"""The beginnings of the codes of errors that concern a single row. All others end the import."""
+
+
+class Statement(NamedTuple):
+    """A statement of an imported script."""
+
+    statement: ast.Statement
+    origin: Origin
+    keys: Sequence[Any]
+
+
+Reject = Callable[[Origin, Error], None]
+
+
+class Writer:
+    """Writes the rows of one file."""
+
+    def __init__(self, host: Host, statement: ast.Import, target: Target, reject: Reject, *, is_table: bool) -> None:
+        self._host, self._statement, self._target, self._reject = host, statement, target, reject
+        # in a table, an unknown column concerns all rows
+        self._of_rows = _OF_ROWS if is_table else (*_OF_ROWS, errors.UNKNOWN_COLUMN)
+        self._next: int | None = None
+        self.generated: list[str] = []
+        """The first and the last key that were generated and written."""
+        self.count = 0
+        """The number of pairs that were written."""
+        self.accepted = 0
+        """The number of rows that were written, or skipped by ON CONFLICT."""
+        self._last: Pairs | Statement | None = None
+        self.share: Callable[[], float] = float
+
+    @property
+    def line(self) -> int:
+        """All rows up to this line were written or rejected."""
+        last = self._last
+        return 0 if last is None else (last.origin(-1) if isinstance(last, Pairs) else last.origin).line
+
+    def write(self, items: Iterator[Pairs | Statement]) -> None:
+        """Write all rows. An error of ``items`` is raised when the rows before it are written."""
+        batches = (batch for item in items for batch in self._cut(item))
+        waiting: deque[Pairs | Statement] = deque()
+        window, mistake = 1, None
+        while True:
+            try:
+                while len(waiting) < window and mistake is None and (batch := next(batches, None)) is not None:
+                    waiting.append(batch)
+            except (Error, OSError) as e:
+                mistake = e
+            if not waiting:
+                break
+            self._host.check()
+            most = _IN_FLIGHT_MAX if isinstance(waiting[0], Pairs) else ROWS_MAX
+            window = min(2 * window, most) if self._send(waiting, window) else 1
+        if mistake is not None:
+            raise mistake
+
+    def _cut(self, item: Pairs | Statement) -> Iterator[Pairs | Statement]:
+        """Yield parts that fit into a message. Reject rows that are too large for any."""
+        if isinstance(item, Statement):
+            yield item
+            return
+        sizes = [len(v.text) if type(v) is Json else len(v) if type(v) in (str, bytes) else 8 for v in item.values]
+        lengths = [len(key) if type(key) is str else 0 for key in item.keys or ()]
+        if len(sizes) <= 2 * ROWS_MAX and sum(sizes) + sum(lengths) <= _CHARACTERS_MAX:
+            yield from [item] if sizes else []
+            return
+        start = size = 0
+        for at, own in enumerate(sizes):
+            length = lengths[at] if lengths else 0
+            wrong = _too_large(item.values[at], length) if own + length > _CHARACTERS_MAX else None
+            if at > start and (wrong or size + own + length > _CHARACTERS_MAX or at - start >= ROWS_MAX):
+                yield item.part(start, at)
+                start, size = at, 0
+            size += own + length
+            if wrong:
+                self._reject(item.origin(at), wrong)
+                start, size = at + 1, 0
+        if start < len(sizes):
+            yield item.part(start, len(sizes))
+
+    def _send(self, waiting: deque[Pairs | Statement], count: int) -> bool:
+        """Send the first batches, and remove those that are done. Return false if one was refused."""
+        sent: list[Pairs | Statement] = []
+        for batch in list(waiting)[:count]:
+            if not self._target.is_ready_for(batch.keys or ()):
+                if sent:
+                    break
+                self._target.prepare(batch.keys or ())
+            sent.append(self._numbered(batch))
+        statements = [(self._statement_of(batch), None) for batch in sent]
+        results = list(self._host.session.run_many(statements, parameters=self._host.variables or None))
+        for batch, (_, result) in zip(sent, results, strict=False):
+            if isinstance(result, Error):
+                is_again = self._refused(batch, result, is_generated=waiting[0].keys is None)
+                if not is_again:
+                    waiting.popleft()
+                return False
+            self._done(batch, result.row_count, is_generated=waiting.popleft().keys is None)
+        return True
+
+    def _numbered(self, batch: Pairs | Statement) -> Pairs | Statement:
+        """Generate the keys of a batch that has none. They go on after the highest one in the namespace."""
+        if batch.keys is not None:
+            return batch
+        first = self._target.highest_generated() + 1 if self._next is None else self._next
+        self._next = first + len(batch.values)
+        if self._next > 10**GENERATED_DIGITS:
+            message = f"no key can be generated, because namespace {self._target.name} has the key {first - 1}"
+            raise errors.error(errors.LIMIT, message, hint="add KEY and a column, or import into a new namespace")
+        return batch._replace(keys=list(map(f"%0{GENERATED_DIGITS}d".__mod__, range(first, self._next))))
+
+    def _statement_of(self, batch: Pairs | Statement) -> ast.Statement:
+        if isinstance(batch, Statement):
+            return batch.statement
+        assert batch.keys is not None
+        ttl, conflict, comment = self._statement.ttl, self._statement.on_conflict, self._statement.comment
+        are_texts = set(map(type, batch.keys)) == {str}
+        if are_texts and len(batch.values) > 1:
+            empty = ast.Put((), ttl, comment)
+            if conflict is not None:
+                row = (ast.Literal(""), ast.Literal(None))
+                empty = cast(Any, ast.Insert(None, _COLUMNS, (row,), ttl, conflict, comment=comment))
+            return compiled_pairs(empty, batch.keys, batch.values)
+        keys = [ast.Literal(key) if type(key) is str else key for key in batch.keys]
+        rows = tuple(zip(keys, map(ast.Literal, batch.values), strict=True))
+        if are_texts and conflict is None:
+            return ast.Put((ast.Pair(*rows[0]),), ttl, comment)
+        return ast.Insert(None, _COLUMNS, rows, ttl, conflict, comment=comment)
+
+    def _done(self, batch: Pairs | Statement, count: int, *, is_generated: bool) -> None:
+        rows = len(batch.values) if isinstance(batch, Pairs) else 1
+        self.count, self.accepted, self._last = self.count + max(0, count), self.accepted + rows, batch
+        if is_generated and batch.keys:
+            self.generated = [*(self.generated or batch.keys)[:1], batch.keys[-1]]
+        self._host.progress(rows, self.share())
+
+    def _refused(self, batch: Pairs | Statement, error: Error, *, is_generated: bool) -> bool:
+        """Reject the rows of a batch that cannot be written, and write the others. Return true if the batch must be
+        sent again instead, because another client has taken its generated keys."""
+        if not self._is_of_row(error):
+            raise error
+        if self._host.session.transaction_state != "none":
+            raise _at_row(batch, error)
+        if isinstance(batch, Statement):
+            self._reject(batch.origin, error)
+            return False
+        if is_generated:
+            assert batch.keys is not None
+            self._next = None  # the batches behind this one were skipped, so their numbers are free again
+            if error.sqlstate == errors.KEY_EXISTS and self._target.highest_generated() >= int(batch.keys[0]):
+                return True
+        singles = [single for at in range(len(batch.values)) if self._is_valid(single := batch.part(at, at + 1))]
+        statements = [(self._statement_of(single), None) for single in singles]
+        results = list(self._host.session.run_many(statements, carry_on=True))
+        for single, (_, result) in zip(singles, results, strict=True):
+            if not isinstance(result, Error):
+                self._done(single, result.row_count, is_generated=is_generated)
+            elif self._is_of_row(result):
+                self._reject(single.origin(0), result)
+            else:
+                raise result
+        return False
+
+    def _is_of_row(self, error: Error) -> bool:
+        return error.sqlstate.startswith(self._of_rows) and error.part != pb.PART_NAMESPACE
+
+    def _is_valid(self, single: Pairs) -> bool:
+        """Reject a row that cannot be sent. Many rows share a request, and the server would refuse all of them."""
+        wrong = _unsendable(single)
+        if wrong is not None:
+            self._reject(single.origin(0), wrong)
+        return wrong is None
+
+
+def _unsendable(single: Pairs) -> Error | None:
+    try:
+        for one in (*(single.keys or ()), *single.values):
+            if type(one) is Json:
+                Json.parse(one.text)
+            elif type(one) is str:
+                check_text(one)
+    except Error as e:
+        return e
+    return None
+
+
+def _at_row(batch: Pairs | Statement, error: Error) -> Error:
+    """Add to the error of a batch which of its rows is wrong, if this is known."""
+    origin = batch.origin if isinstance(batch, Statement) else None
+    if isinstance(batch, Pairs):
+        count = len(batch.values)
+        at = next((at for at in range(count) if _unsendable(batch.part(at, at + 1))), None)
+        if at is None and error.part in (pb.PART_KEY, pb.PART_VALUE) and 0 < error.item <= count:
+            at = error.item - 1
+        origin = None if at is None else batch.origin(at)
+    error.item = error.part = 0
+    if origin is not None:
+        error.message = f"line {origin.line}: {error.message}"
+    return error
+
+
+def _too_large(value: Any, key_length: int) -> Error | None:
+    if key_length > KEY_BYTES_MAX:
+        return errors.error(errors.INVALID, f"a key has at most {KEY_BYTES_MAX} bytes, this one has {key_length:,}")
+    try:
+        size = encoded_size(Json.parse(value.text) if type(value) is Json else value)
+    except Error as e:
+        return e
+    if size <= VALUE_BYTES_MAX:
+        return None
+    return errors.error(errors.INVALID, f"a value has at most {VALUE_BYTES_MAX:,} bytes, this one has {size:,}")
