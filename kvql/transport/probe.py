@@ -55,6 +55,7 @@ def _context(ca: str | None) -> ssl.SSLContext:
     """Return a context that trusts only the CA file, or only the file that gRPC was told to use, or else the system."""
     chosen = os.environ.get("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH", "")
     context = ssl.create_default_context(cafile=ca or (chosen if os.path.isfile(chosen) else None))
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # accept what gRPC accepts; Python 3.13 is stricter
     context.set_alpn_protocols(["h2"])
     return context
 

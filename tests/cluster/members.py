@@ -88,6 +88,7 @@ class EtcdCluster:
         context = None
         if self.certs:
             context = ssl.create_default_context(cafile=str(self.certs / "ca.pem"))
+            context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the certificate is as lax as many real ones
             context.load_cert_chain(self.certs / "etcd.pem", self.certs / "etcd.key")
         scheme = "https" if self.certs else "http"
         url = f"{scheme}://{self.network.address(number)}:{self.ports[number]}/health"

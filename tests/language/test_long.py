@@ -16,8 +16,9 @@ from kvql.parser import expected, is_complete, parse, parse_script, statements, 
 from kvql.printer import unparse
 from tests.language.forms import FORMS, text_of
 
-LENGTH = 1_000
-"""The length of the shorter text. From a hundred tokens on, the parser checks how deeply a statement is nested."""
+LENGTH = 1_200
+"""The length of the shorter text. From a hundred tokens on, the parser checks how deeply a statement is nested.
+Texts of up to a thousand characters can take a faster way, so they cannot be compared with longer ones."""
 
 
 def calls_in(work: Callable[[str], object], text: str) -> int:

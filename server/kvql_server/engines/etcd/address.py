@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 import os
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -53,10 +54,12 @@ class Address:
 
 def read(url: str, environment: Mapping[str, str] = os.environ) -> Address:
     """Read the URL of a store. Raises AddressError if it is wrong, or if others could read the store."""
-    parts = urlsplit(url)
-    if parts.scheme != SCHEME or not parts.netloc:
+    # take the members out first: newer versions of urlsplit refuse a list that contains an IPv6 address
+    found = re.fullmatch(rf"{SCHEME}://([^/?#]+)(.*)", url, re.DOTALL | re.IGNORECASE)
+    if found is None:
         raise AddressError(f"expected etcd://HOST:PORT,HOST:PORT/PREFIX, not {url!r}")
-    if "@" in parts.netloc:
+    places, parts = found[1], urlsplit(f"{SCHEME}://members{found[2]}")
+    if "@" in places:
         raise AddressError(
             "other users of this machine can see a password in the URL; write ?user=NAME, and put the password into "
             f"{PASSWORD}"
@@ -68,7 +71,7 @@ def read(url: str, environment: Mapping[str, str] = os.environ) -> Address:
     for name in options:
         if name not in _OPTIONS:
             raise AddressError(f"unknown option {name!r}; the options are {', '.join(_OPTIONS)}")
-    members = tuple(_member(member) for member in parts.netloc.split(","))
+    members = tuple(_member(member) for member in places.split(","))
     address = Address(
         members=members,
         prefix=prefix.encode() + b"/",

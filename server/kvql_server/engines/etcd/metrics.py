@@ -24,6 +24,7 @@ def read_status(place: str, address: Address, timeout_s: float) -> pb.StatusResp
     context = None
     if address.tls:
         context = ssl.create_default_context(cafile=address.ca)
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # accept what gRPC accepts; Python 3.13 is stricter
         if address.cert is not None:
             context.load_cert_chain(address.cert, address.key)
     url = f"{'http' if context is None else 'https'}://{place}/metrics"
