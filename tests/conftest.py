@@ -32,6 +32,14 @@ def pytest_configure(config: pytest.Config) -> None:
     providers._get_local_constants = providers.Constants
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Mark the cases that run on a real etcd or Redis as long."""
+    parameters = getattr(getattr(item, "callspec", None), "params", {})
+    on_redis = item.path.parent.name == "foreign" and {"redis_process", "start"} & {*getattr(item, "fixturenames", ())}
+    if on_redis or parameters.get("engine") == "etcd":
+        item.add_marker(pytest.mark.long)
+
+
 @pytest.fixture(autouse=True)
 def _clean_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     """Ignore the user's own settings."""

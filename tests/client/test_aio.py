@@ -157,6 +157,7 @@ async def test_after_a_failed_commit_a_transaction_can_be_rolled_back(target: di
             await tx.execute("PUT a 1")
 
 
+@pytest.mark.long
 async def test_other_tasks_run_beside_a_store_in_this_process() -> None:
     """Its statements never wait. Without pauses, a task with many of them would stop timeouts and Ctrl-C."""
     async with kvql.aio.connect(":memory:") as con:

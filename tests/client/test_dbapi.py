@@ -230,6 +230,7 @@ def test_executemany_in_a_transaction_is_all_or_nothing(con: dbapi.Connection) -
         cur.executemany("GET ?", [["a"]])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("statement", "left"),
     [

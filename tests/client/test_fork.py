@@ -140,6 +140,7 @@ def program(server: Server, *arguments: str) -> str:
     return done.stdout
 
 
+@pytest.mark.long
 def test_children_connect_and_the_parent_loses_nothing(server: Server) -> None:
     said = program(server, "-m", "tests.client.forking", server.url, str(server.ca), "10")
     assert said.startswith("10 forks, 2 of them forked again")
@@ -170,6 +171,7 @@ con.close()
 """
 
 
+@pytest.mark.long
 def test_a_program_keeps_its_own_grpc(server: Server) -> None:
     program(server, "-c", OWN_GRPC, server.url, str(server.ca))
 
@@ -180,6 +182,7 @@ def count(target: dict[str, Any]) -> int:
         return int(answer)
 
 
+@pytest.mark.long
 def test_multiprocessing(server: Server) -> None:
     target = {"target": f"{server.url}/main", "password": PASSWORD, "ca": str(server.ca)}
     with kvql.connect(**target, autocommit=True) as connection:

@@ -101,6 +101,7 @@ def test_a_timeout_is_a_different_error(target: dict[str, Any]) -> None:
     assert not isinstance(raised.value, kvql.KeyNotFound)
 
 
+@pytest.mark.long
 def test_a_server_that_is_down_is_a_different_error(server: Server) -> None:
     con = server.connect("main")
     server.kill()

@@ -47,6 +47,7 @@ async def give_up(transport: WireTransport) -> None:
     await transport.lost(stub)
 
 
+@pytest.mark.long
 async def test_a_read_that_has_returned_rows_fails(faulty: FaultyServer) -> None:
     transport = await opened(faulty)
     for start in range(0, ROWS, 5000):

@@ -157,6 +157,7 @@ def test_many_statements_at_every_moment(client: Client) -> None:
     everywhere(client, lambda: list(client.run_many(statements)))
 
 
+@pytest.mark.long
 def test_many_rows_at_every_moment(client: Client) -> None:
     client.run("UPSERT k5 5")
     everywhere(client, lambda: client.run_rows("UPSERT ? ?", [(f"r{i}", i) for i in range(1100)]))

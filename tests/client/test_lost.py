@@ -393,6 +393,7 @@ def test_inside_a_transaction_rows_are_kept_for_later(faulty: FaultyServer, clie
     client.run(ast.Commit())
 
 
+@pytest.mark.long
 async def test_a_lost_call_does_not_close_a_new_connection(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Two calls find that the server is gone. The later one must not close the connection that the other is opening."""
     monkeypatch.setattr(repeats, "RETURN_S", 0.3)

@@ -106,6 +106,7 @@ def test_a_closed_connection_is_replaced(pool: kvql.ConnectionPool) -> None:
             con.close()
 
 
+@pytest.mark.long
 def test_a_server_that_was_restarted(server: Server) -> None:
     server.keeps_port = True
     target = {"target": f"{server.url}/main", "password": PASSWORD, "ca": str(server.ca)}
@@ -126,6 +127,7 @@ def test_a_server_that_was_restarted(server: Server) -> None:
             assert con.get("a") == 3
 
 
+@pytest.mark.long
 def test_after_a_fork(server: Server) -> None:
     target = {"target": f"{server.url}/main", "password": PASSWORD, "ca": str(server.ca)}
 

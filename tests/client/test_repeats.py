@@ -313,6 +313,7 @@ def test_an_idempotency_key_of_the_user(target: dict[str, Any]) -> None:
         assert refused.value.sqlstate == "25P01"
 
 
+@pytest.mark.long
 def test_transactions_of_threads_are_repeated_on_conflict(server: Server) -> None:
     """All clients read before the first one commits. All others get 40001 and must begin again."""
     clients = 4
@@ -357,6 +358,7 @@ def test_transactions_of_threads_are_repeated_on_conflict(server: Server) -> Non
 # ── a real server ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("statement", ["UPSERT n 1", "UPDATE shop SET value = value + 1 RETURNING value", "COMMIT"])
 @pytest.mark.parametrize("death", ["the line is cut", "kill -9"])
 def test_between_commit_and_acknowledgement(server: Server, statement: str, death: str) -> None:
@@ -399,6 +401,7 @@ def test_between_commit_and_acknowledgement(server: Server, statement: str, deat
         assert answer[0] == 1
 
 
+@pytest.mark.long
 def test_an_idempotency_key_outlives_the_server(server: Server) -> None:
     with server.connect("shop") as con:
         con.execute("PUT n 0")

@@ -17,6 +17,9 @@ import kvql.aio
 from kvql.transport import repeats
 from tests.servers import PASSWORD, WAIT_S, Server
 
+pytestmark = pytest.mark.long
+
+
 TASKS = 64
 
 

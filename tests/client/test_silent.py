@@ -68,6 +68,7 @@ def refused(connection: Any, statement: str) -> errors.Error:
     return caught.value
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("statement", READS)
 def test_a_read_is_cancelled(server: Server, con: Any, statement: str) -> None:
     with silence(server):
@@ -88,6 +89,7 @@ def test_the_outcome_of_a_write_is_unknown(server: Server, con: Any, statement: 
     assert con.execute("GET a").fetchone() == ("a", 1)
 
 
+@pytest.mark.long
 def test_an_unsent_write_was_not_executed(server: Server, con: Any) -> None:
     with silence(server):
         assert refused(con, "GET a").sqlstate == errors.CANCELLED
@@ -135,6 +137,7 @@ def test_a_transaction_that_begins_by_itself(server: Server) -> None:
         assert connection.execute("HAS f").fetchone() == ("f", False)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("statement", ["SELECT * FROM large", "SHOW DATA FROM large", "BEGIN"])
 def test_rows_that_have_not_arrived(server: Server, con: Any, statement: str) -> None:
     """In a transaction the rows come through the session, otherwise on a separate stream."""
@@ -153,6 +156,7 @@ def test_rows_that_have_not_arrived(server: Server, con: Any, statement: str) ->
         con.rollback()
 
 
+@pytest.mark.long
 def test_executemany(server: Server, con: Any) -> None:
     with silence(server), pytest.raises(kvql.OperationalError) as caught:
         con.executemany("UPSERT ? 1", ([f"m{n}"] for n in range(30_000)), timeout=TIMEOUT_S)
@@ -160,6 +164,7 @@ def test_executemany(server: Server, con: Any) -> None:
     assert con.execute("GET a").fetchone() == ("a", 1)
 
 
+@pytest.mark.long
 def test_a_token_that_cannot_be_renewed(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(repeats, "RETURN_S", 0.3)
     url = server.url + "/small"
@@ -171,6 +176,7 @@ def test_a_token_that_cannot_be_renewed(server: Server, monkeypatch: pytest.Monk
         assert connection.execute("GET a").fetchone() == ("a", 1)
 
 
+@pytest.mark.long
 def test_connecting_and_watching(server: Server) -> None:
     url = server.url + "/small"
     with kvql.connect(url, password=PASSWORD, ca=str(server.ca), timeout=1, autocommit=True) as connection:
@@ -187,6 +193,7 @@ def test_connecting_and_watching(server: Server) -> None:
             assert watch.next().key == "g"
 
 
+@pytest.mark.long
 async def test_tasks_that_share_a_connection(server: Server) -> None:
     async with await kvql.aio.connect(server.url + "/small", password=PASSWORD, ca=str(server.ca)) as connection:
 

@@ -39,6 +39,7 @@ def _statements() -> list[ast.Statement]:
     return list(dict.fromkeys(found))
 
 
+@pytest.mark.long
 def test_a_template_gives_the_same_request() -> None:
     statements, templates, inserted = _statements(), 0, 0
     for statement in statements:

@@ -69,6 +69,7 @@ def check(server: Server, found: list[Event], start: int) -> None:
         assert folded.pairs == dict(connection.execute("SHOW DATA").fetchall())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_connections_that_are_cut(seed: int, tmp_path: Path) -> None:
     print(f"seed {seed}")
@@ -97,6 +98,7 @@ def test_connections_that_are_cut(seed: int, tmp_path: Path) -> None:
         server.stop()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("way", ["kill", "stop"])
 def test_a_server_that_is_started_again(way: str, tmp_path: Path) -> None:
     server = Server(tmp_path / "server").start()
@@ -127,6 +129,7 @@ def test_a_server_that_is_started_again(way: str, tmp_path: Path) -> None:
         server.stop()
 
 
+@pytest.mark.long
 def test_another_store_at_the_same_address_is_an_error(tmp_path: Path) -> None:
     server = Server(tmp_path / "one", engine="memory").start()
     server.arguments = ("--listen", f"localhost:{server.port}")
@@ -146,6 +149,7 @@ def test_another_store_at_the_same_address_is_an_error(tmp_path: Path) -> None:
         server.stop()
 
 
+@pytest.mark.long
 def test_a_server_that_does_not_return_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kvql.transport.watch.RECONNECT_S", 1.0)
     monkeypatch.setattr("kvql.transport.repeats.RETURN_S", 1.0)
@@ -160,6 +164,7 @@ def test_a_server_that_does_not_return_is_an_error(tmp_path: Path, monkeypatch: 
     connection.close()
 
 
+@pytest.mark.long
 def test_tasks_that_watch(tmp_path: Path) -> None:
     server = Server(tmp_path / "server", engine="memory").start()
 
@@ -201,6 +206,7 @@ def test_tasks_that_watch(tmp_path: Path) -> None:
         server.stop()
 
 
+@pytest.mark.long
 def test_a_pause_longer_than_the_time_for_reconnecting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The time for reconnecting starts when the connection is lost, not at the last read."""
     monkeypatch.setattr("kvql.transport.watch.RECONNECT_S", 3.0)

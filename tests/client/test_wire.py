@@ -54,6 +54,7 @@ def test_large_results_get_a_stream_of_their_own(condition: str, large: bool) ->
     assert may_be_large(compile_statement(statement)) is large
 
 
+@pytest.mark.long
 def test_a_server_far_away(shared: Server) -> None:
     """Every answer, including those of the TLS handshake, is delayed as on a connection around the world."""
     proxy = Proxy(shared.port, delay_s=0.3)
@@ -121,6 +122,7 @@ def test_plain_text_must_be_requested(shared: Server) -> None:
     assert second.message.endswith("only allowed on this machine, not to db.example.com:7443")
 
 
+@pytest.mark.long
 def test_a_server_that_is_killed(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(repeats, "RETURN_S", 0.3)
     con = server.connect("shop")
@@ -146,6 +148,7 @@ def test_a_server_that_is_killed(server: Server, monkeypatch: pytest.MonkeyPatch
     other.close()
 
 
+@pytest.mark.long
 def test_writers_get_correct_outcomes_under_kill_9(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(repeats, "RETURN_S", 0.3)
     con = server.connect("shop")
@@ -191,6 +194,7 @@ def test_cancel_from_a_thread_and_from_a_signal_handler(shared: Server) -> None:
             assert con.execute("GET k1").fetchone() is not None
 
 
+@pytest.mark.long
 def test_clients_that_stop_reading_are_not_logged_as_errors(shared: Server) -> None:
     """Closing a cursor early interrupts the server during a write. This must not be logged as an error."""
     before = shared.logs[-1].read_text()
@@ -227,6 +231,7 @@ def test_an_interrupt_leaves_the_connection_usable(shared: Server) -> None:
             signal.signal(signal.SIGALRM, before)
 
 
+@pytest.mark.long
 def test_rows_are_not_kept_in_memory(shared: Server) -> None:
     with shared.connect("shop") as con:
         con.executemany("PUT ? ?", ((f"k{i}", "x" * 500) for i in range(100_000)))

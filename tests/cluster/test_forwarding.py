@@ -23,6 +23,8 @@ from tests.cluster.members import EtcdCluster
 from tests.cluster.test_takeover import Pair
 from tests.servers import ADMIN, PASSWORD
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:

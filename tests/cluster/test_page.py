@@ -12,6 +12,9 @@ import pytest
 from tests import checkout
 from tests.cluster.members import MISSING
 
+pytestmark = pytest.mark.long
+
+
 PAGE = (checkout.ROOT / "docs" / "cluster.md").read_text(encoding="utf-8")
 
 

@@ -14,6 +14,8 @@ from tests.cluster.members import EtcdCluster
 from tests.cluster.test_takeover import Pair
 from tests.servers import ADMIN, PASSWORD, WAIT_S, wait_until
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def pair(tmp_path: Path) -> Iterator[Pair]:

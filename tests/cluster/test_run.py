@@ -10,6 +10,8 @@ import pytest
 
 from tests.cluster import members, network
 
+pytestmark = pytest.mark.long
+
 
 def test_a_cluster_under_faults() -> None:
     command = [sys.executable, "-m", "tools.soak", "--only", "cluster", "--seconds", "1", "--turn-seed"]

@@ -21,6 +21,8 @@ from tests.servers import ADMIN, BIN, PASSWORD, WAIT_S, Server, wait_until
 from tools.edge import status
 from tools.processes import free_ports
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture
 def etcd(tmp_path: Path) -> Iterator[EtcdCluster]:

@@ -23,6 +23,9 @@ from tests.cluster.network import Loopback
 from tests.cluster.test_takeover import Pair
 from tests.servers import PASSWORD, WAIT_S, Server, wait_until
 
+pytestmark = pytest.mark.long
+
+
 PAGE = (Path(__file__).parents[2] / "docs" / "cluster.md").read_text(encoding="utf-8")
 
 

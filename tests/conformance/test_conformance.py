@@ -178,6 +178,7 @@ def test_a_message_that_is_too_large_ends_only_the_session(connection: Connectio
     assert connection.run(connection.request("SELECT 1"))[0].rows == [(1,)]
 
 
+@pytest.mark.long
 def test_a_killed_server_and_short_logins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """No write is lost or executed twice, and a watch misses no event."""
     monkeypatch.setenv("KVQL_SERVER_TOKEN_LIFETIME_S", "3")
@@ -203,6 +204,7 @@ def test_a_killed_server_and_short_logins(tmp_path: Path, monkeypatch: pytest.Mo
     server.stop()
 
 
+@pytest.mark.long
 def test_the_driver_for_node(server_of: Callable[[str], Server]) -> None:
     if shutil.which("node") is None or not (NODE / "node_modules").exists():
         pytest.skip("install Node.js, and run: npm ci --prefix tests/conformance/node")

@@ -27,6 +27,7 @@ def same(left: Any, right: Any) -> bool:
     return type(left) is type(right) and bool(left == right)
 
 
+@pytest.mark.long
 @given(st.lists(VALUES))
 def test_values_come_back_with_their_types(values: list[Any]) -> None:
     wire = pb.Values.FromString(codec.encode_values(values).SerializeToString())
@@ -35,6 +36,7 @@ def test_values_come_back_with_their_types(values: list[Any]) -> None:
     assert all(map(same, values, back))
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(VALUES, VALUES), min_size=1))
 def test_rows_come_back(rows: list[tuple[Any, Any]]) -> None:
     back = codec.decode_rows(codec.encode_rows(rows, 2))

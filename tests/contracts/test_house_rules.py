@@ -6,6 +6,8 @@ import re
 import tokenize
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).resolve().parent.parent.parent
 FOLDERS = ("kvql", "server", "shell", "tests", "bench", "tools", "examples")
 GENERATED = ("kvql/v1/", "kvql/_gen/", "kvql/_sync/")
@@ -34,6 +36,7 @@ def without_reason(path: Path) -> list[str]:
     ]
 
 
+@pytest.mark.long
 def test_every_ignore_says_why() -> None:
     assert [position for path in by_hand() for position in without_reason(path)] == []
 

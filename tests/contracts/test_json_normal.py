@@ -54,18 +54,21 @@ def test_odd_texts(text: str) -> None:
     check_text(text)
 
 
+@pytest.mark.long
 @settings(max_examples=300, deadline=None)
 @given(DOCUMENTS, st.booleans(), st.sampled_from([(",", ":"), (", ", ": "), (" ,\n", "  :\t")]))
 def test_texts(document: Any, ascii_only: bool, separators: tuple[str, str]) -> None:
     check_text(json.dumps(document, ensure_ascii=ascii_only, separators=separators))
 
 
+@pytest.mark.long
 @settings(max_examples=300, deadline=None)
 @given(st.lists(NUMBERS, min_size=1, max_size=3))
 def test_numbers(numbers: list[str]) -> None:
     check_text(f'{{"n": [{", ".join(numbers)}]}}')
 
 
+@pytest.mark.long
 @settings(max_examples=300, deadline=None)
 @given(DOCUMENTS)
 def test_values(document: Any) -> None:

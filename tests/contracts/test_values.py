@@ -135,6 +135,7 @@ JSON_VALUES = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(st.lists(JSON_VALUES))
 def test_json_is_unchanged_after_a_round_trip(value: list[object]) -> None:
     made = Json.dump(value)

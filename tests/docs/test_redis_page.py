@@ -34,6 +34,7 @@ def typed(text: str, url: str) -> str:
     return "\n".join(out).strip()
 
 
+@pytest.mark.long
 @pytest.mark.skipif(
     shutil.which("redis-server") is None, reason="redis-server is missing; on Debian: apt-get install redis-server"
 )

@@ -49,6 +49,7 @@ def test_no_example_is_left_over() -> None:
     assert {p.stem for p in examples.EXAMPLES.glob("*")} == {s.rule for s in STATEMENTS}
 
 
+@pytest.mark.long
 def test_every_statement_that_is_carried_out_has_a_golden_script() -> None:
     carried_out = {node for s in STATEMENTS if examples.run(s).carried_out for node in s.nodes}
     lacking = carried_out - golden_coverage.VARYING - golden_coverage.covered(ROOT / "tests" / "golden")

@@ -52,6 +52,7 @@ def _type(terminal: pexpect.spawn, command: str) -> None:
     terminal.expect_exact("$ ")
 
 
+@pytest.mark.long
 @pytest.mark.xdist_group("installs")
 @pytest.mark.timeout(600)
 def test_the_page_works_as_printed(open_terminal: Callable[[], pexpect.spawn]) -> None:

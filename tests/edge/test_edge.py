@@ -62,6 +62,7 @@ def wait_for(port: int, path: str, body: bytes | None) -> None:
     wait_until(arrived)
 
 
+@pytest.mark.long
 def test_every_value_is_served_byte_for_byte(edge: Edge) -> None:
     pairs = {key: (key, key.encode()) for key in KEYS} | {f"v{number}": pair for number, pair in enumerate(VALUES)}
     with edge.server.connect("shop") as admin:
@@ -81,6 +82,7 @@ def test_every_value_is_served_byte_for_byte(edge: Edge) -> None:
     assert get(edge.cache, "/shop/a//b").headers["x-cache"] in ("HIT", "REVALIDATED")
 
 
+@pytest.mark.long
 def test_head_and_etag(edge: Edge) -> None:
     write(edge, "a", "value")
     for port in (edge.gateway, edge.cache, edge.memcached):
@@ -93,6 +95,7 @@ def test_head_and_etag(edge: Edge) -> None:
         assert get(port, "/shop/a", headers={"If-None-Match": '"other"'}).status == 200
 
 
+@pytest.mark.long
 def test_readers_see_changed_settings(edge: Edge) -> None:
     """Also those of nginx, which has kept the value with its old headers."""
     write(edge, "a.html", "<script>")
@@ -144,6 +147,7 @@ def test_a_node_fails_and_returns(edge: Edge, how: int) -> None:
             wait_for(edge.memcached, f"/shop/{key}", b"new")
 
 
+@pytest.mark.long
 def test_a_gateway_that_starts_again_removes_old_values(edge: Edge) -> None:
     write(edge, "a", "old")
     wait_for(edge.memcached, "/shop/a", b"old")
@@ -158,6 +162,7 @@ def test_a_gateway_that_starts_again_removes_old_values(edge: Edge) -> None:
         wait_for(port, "/shop/a", b"new")
 
 
+@pytest.mark.long
 def test_a_gateway_that_hangs(edge: Edge) -> None:
     write(edge, "a", "old")
     for port in (edge.memcached, edge.cache):
@@ -172,6 +177,7 @@ def test_a_gateway_that_hangs(edge: Edge) -> None:
         wait_for(port, "/shop/a", b"new")
 
 
+@pytest.mark.long
 def test_the_server_is_away(edge: Edge) -> None:
     write(edge, "a", "old")
     wait_for(edge.gateway, "/shop/a", b"old")
@@ -188,6 +194,7 @@ def test_the_server_is_away(edge: Edge) -> None:
     wait_for(edge.gateway, "/absent/a", None)  # 503 until the gateway has listed the namespaces again
 
 
+@pytest.mark.long
 def test_only_public_namespaces_are_served(edge: Edge) -> None:
     """Also if the name belongs to another namespace later."""
     places = (edge.gateway, edge.memcached, edge.cache)
@@ -217,6 +224,7 @@ def test_only_public_namespaces_are_served(edge: Edge) -> None:
         wait_for(edge.gateway, "/other/a", b"of another user")
 
 
+@pytest.mark.long
 def test_status_shows_the_gateway(edge: Edge) -> None:
     def lines() -> list[str]:
         done = subprocess.run(
@@ -228,6 +236,7 @@ def test_status_shows_the_gateway(edge: Edge) -> None:
     wait_until(lambda: any(line.startswith(wanted) and line.endswith(" s behind") for line in lines()))
 
 
+@pytest.mark.long
 def test_a_new_password_ends_the_gateway(edge: Edge) -> None:
     with edge.server.connect() as admin:
         admin.execute("ALTER USER edge PASSWORD 'another one, and no name'")
@@ -257,6 +266,7 @@ def test_hostile_requests(edge: Edge) -> None:
     assert get(edge.gateway, "/shop/a").body == b"x"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("user", "password", "message"),
     [(ADMIN, PASSWORD, "is an administrator"), ("edge", "wrong", "wrong user or password")],

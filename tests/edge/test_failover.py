@@ -101,6 +101,7 @@ async def test_a_namespace_that_only_the_other_gateway_serves(two: Two) -> None:
         assert (answer.status, answer.body) == (200, b"other")
 
 
+@pytest.mark.long
 async def test_the_first_gateway_ends(two: Two) -> None:
     await two.first.stop()
     assert await two.all_keys() == {200}
@@ -108,6 +109,7 @@ async def test_the_first_gateway_ends(two: Two) -> None:
     await two.first.start()
 
 
+@pytest.mark.long
 async def test_the_first_gateway_hangs(two: Two) -> None:
     """nginx notices this once, and does not let each reader wait for it."""
     asked = 0
@@ -125,6 +127,7 @@ async def test_the_first_gateway_hangs(two: Two) -> None:
     await two.first.start()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("two", ["cache"], indirect=True)
 async def test_the_cache_keeps_values_that_no_gateway_serves_now(two: Two) -> None:
     assert (await two.get("/shop/k1")).status == 200

@@ -17,6 +17,7 @@ from tools import edge, processes
 PAGE = (checkout.ROOT / "docs" / "edge.md").read_text(encoding="utf-8")
 
 
+@pytest.mark.long
 def test_the_tour(tmp_path: Path) -> None:
     """Other programs may use the ports of the page, so this test uses others."""
     if not edge.program_path("nginx") or not edge.program_path("memcached"):

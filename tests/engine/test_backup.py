@@ -118,6 +118,7 @@ def written(revision: int) -> dict[str, int]:
     return {**last, "hot": revision} if revision else last
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mode", ["always", "interval"])
 def test_backups_while_others_write(tmp_path: Path, writers: Callable[[str], Writers], mode: str) -> None:
     live = writers(mode)
@@ -215,6 +216,7 @@ def a_checkpoint_in_steps(engine: HashTableEngine) -> Iterator[None]:
             yield
 
 
+@pytest.mark.long
 def test_a_checkpoint_between_any_two_calls(tmp_path: Path) -> None:
     """Stop the store at each step of a checkpoint and continue it at each step of the backup.
 

@@ -71,6 +71,7 @@ class TestHashTablesInEtcd(IndexConformance, HistoryConformance):
         return engine
 
 
+@pytest.mark.long
 class TestHashTablesInARealEtcd(TestHashTablesInEtcd):
     """Repeats a part of the tests with a real etcd."""
 

@@ -111,6 +111,7 @@ def lives(seed: int, count: int) -> Iterator[tuple[Disk, dict[int, State], int]]
         yield disk, states, confirmed
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(150))
 def test_power_loss(seed: int) -> None:
     assert len(list(lives(seed, 6))) == 6

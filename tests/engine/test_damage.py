@@ -30,6 +30,7 @@ from tests.engine.disk import Disk
 from tests.hash_tables import RECORDS, abandon, commit, ends, expected, log_of, refused, state_of, step
 
 
+@pytest.mark.long
 def test_the_tail_cut_at_every_byte_of_the_last_three_records(store: Path) -> None:
     log = log_of(store)
     data = log.read_bytes()

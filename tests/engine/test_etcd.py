@@ -113,6 +113,7 @@ async def test_no_answer_leaves_while_the_lease_is_uncertain() -> None:
     await engine.close()
 
 
+@pytest.mark.long
 async def test_a_leader_that_is_cut_off_from_etcd_stops(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its clients would wait for a minute, although another server leads."""
     monkeypatch.setattr(leadership, "_ALONE_S", 0.5)
@@ -221,6 +222,7 @@ async def test_a_server_takes_over_a_log_that_ends_in_half_a_commit() -> None:
     await old.close()
 
 
+@pytest.mark.long
 def test_a_standby_keeps_as_much_history_as_the_leader(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(advice, "watch", lambda address: None)
     fake, week = FakeEtcd(), Namespace("ann", {"history": 7 * 24 * 3_600_000})
@@ -291,6 +293,7 @@ async def test_a_leader_whose_lease_has_ended_goes_on_if_nobody_took_over() -> N
     await engine.close()
 
 
+@pytest.mark.long
 async def test_the_lease_is_renewed_even_if_the_size_of_etcd_is_unknown(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -308,6 +311,7 @@ async def test_the_lease_is_renewed_even_if_the_size_of_etcd_is_unknown(
     await engine.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(10))
 async def test_each_write_is_carried_out_once(seed: int) -> None:
     """Write to a list in etcd while requests and answers are lost, and old requests arrive again."""
@@ -324,6 +328,7 @@ async def test_each_write_is_carried_out_once(seed: int) -> None:
     leader.release()
 
 
+@pytest.mark.long
 async def test_a_full_etcd_refuses_writes_and_the_store_opens_again() -> None:
     etcd = FakeEtcd()
     etcd.quota = 24 << 20
@@ -345,6 +350,7 @@ async def test_a_full_etcd_refuses_writes_and_the_store_opens_again() -> None:
     await again.close()
 
 
+@pytest.mark.long
 async def test_a_full_etcd_survives_checkpoints_and_restarts() -> None:
     """Clients go on writing while etcd is nearly full. It must never become quite full: then nobody could lead. The
     first values become much smaller when they are compressed, and those that replace them do not."""

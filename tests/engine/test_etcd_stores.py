@@ -95,6 +95,7 @@ def test_a_copy_in_a_folder_is_not_compressed(etcd: FakeEtcd, tmp_path: Path) ->
     assert hash_of(tmp_path / "copy") == hash_of("etcd://127.0.0.1/other") == hash_of(URL)
 
 
+@pytest.mark.long
 def test_large_commits_are_compressed_in_the_log(etcd: FakeEtcd) -> None:
     engine = opened(etcd)
     written = 0
@@ -162,6 +163,7 @@ def test_every_server_knows_how_much_space_the_log_needs(etcd: FakeEtcd) -> None
     again.close_now()
 
 
+@pytest.mark.long
 def test_a_checkpoint_that_is_larger_than_expected_does_not_fill_etcd(etcd: FakeEtcd) -> None:
     """Equal values are together in the log, and far apart in the checkpoint."""
     etcd.quota = 20 << 20

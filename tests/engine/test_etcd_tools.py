@@ -101,6 +101,7 @@ def test_an_interrupted_copy_leaves_no_store(
     assert {key.split(b"/")[2] for key in etcd.keys if b"/extents/" in key} <= listed
 
 
+@pytest.mark.long
 def test_a_store_that_does_not_fit_is_refused(etcd: FakeEtcd, tmp_path: Path) -> None:
     engine = HashTableEngine.open(tmp_path / "data")
     commit(engine, *[Put("a", f"k{n}", random.Random(n).randbytes(100_000)) for n in range(100)])

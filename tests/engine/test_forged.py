@@ -9,6 +9,7 @@ from tests.engine.damage import photos_of, stores
 from tests.engine.forged import forge
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mode", ["always", "interval"])
 def test_forged_content_gives_a_documented_error(mode: SyncMode) -> None:
     for number, store in enumerate(stores(photos_of(3, mode))):

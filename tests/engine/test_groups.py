@@ -23,6 +23,7 @@ def grouped(engine: HashTableEngine) -> None:
         commit(engine, Put("a", "k0", 2), sync=False)
 
 
+@pytest.mark.long
 def test_a_crash_keeps_all_of_a_group_or_nothing(tmp_path: Path) -> None:
     store = tmp_path / "store"
     engine = HashTableEngine.open(store)

@@ -17,6 +17,7 @@ DURABLE = {"sync", "sync_folder", "rename"}
 """File operations that make something durable or complete."""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mutant", [m for m in MUTANTS if not m.equivalent], ids=lambda mutant: mutant.what)
 def test_the_fault_is_caught(mutant: Mutant) -> None:
     seen = mutants.caught(mutant, seeds=1)

@@ -23,11 +23,13 @@ WORKLOADS = [(seed, SYNC_MODES[(seed + number) % 3]) for seed in SEEDS for numbe
 """Each seed with each mode."""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("seed", "mode"), WORKLOADS)
 def test_every_state_that_a_crash_can_leave(seed: int, mode: SyncMode) -> None:
     judged(seed, mode)
 
 
+@pytest.mark.long
 def test_every_state_with_another_mode_at_each_opening() -> None:
     judged(SEEDS[-1], None)
 

@@ -7,6 +7,7 @@ import pytest
 from tests.engine.damage import harm
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_damage_is_refused_or_cut_off_but_never_served(seed: int) -> None:
     counts = harm(seed, 2000)

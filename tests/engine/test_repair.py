@@ -270,6 +270,7 @@ def test_leftovers_are_set_aside_and_nothing_else(store: Path, tmp_path: Path) -
     assert all((store / name).read_text() == "half" for name in ("notes.txt", "users.json", "x.broken"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(10))
 def test_a_repaired_store_has_the_state_of_one_revision(seed: int) -> None:
     """A repair must not reuse revisions either, and must keep a copy of every byte that it drops."""

@@ -99,6 +99,7 @@ def seen(disk: Disk, now: int) -> tuple[Any, ...]:
     return revision, pairs, states
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_nothing_is_lost_by_a_power_loss_at_any_call(seed: int) -> None:
     work = Workload(seed, None, 40, lambda photo: None)

@@ -16,7 +16,7 @@ import pytest
 
 from tests.engine.steps import HAS_STRACE, NO_STRACE, ROOT, STRACE, Steps, calls, sample
 
-pytestmark = pytest.mark.skipif(not HAS_STRACE, reason=NO_STRACE)
+pytestmark = [pytest.mark.long, pytest.mark.skipif(not HAS_STRACE, reason=NO_STRACE)]
 
 
 def test_kills_at_random_system_calls() -> None:

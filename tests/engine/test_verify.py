@@ -93,6 +93,7 @@ def fail_the_checkpoint(disk: Disk, engine: HashTableEngine) -> None:
 # ── undamaged stores ──────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(120))
 def test_after_a_crash_a_store_is_sound_or_torn(seed: int) -> None:
     for disk, states, confirmed in lives(seed, 5):

@@ -159,6 +159,7 @@ def test_show_namespaces_has_no_blank_names(shared: Server) -> None:
         assert connection.execute("SHOW NAMESPACES").fetchall() == [(n, "admin", 1) for n in ("a", "b", "c")]
 
 
+@pytest.mark.long
 def test_updates_are_not_lost(shared: Server) -> None:
     """UPDATE used to check first and write later. Four sessions compete to delete a key and put it back; each time one
     must win."""
@@ -249,6 +250,7 @@ def test_tokens_expire(shared: Server) -> None:
     by_hand.channel.close()
 
 
+@pytest.mark.long
 def test_a_crash_loses_no_confirmed_write(server: Server) -> None:
     """The store used to be written to disk only every five minutes, so a crash lost the writes since then."""
     with server.connect("shop") as connection:
@@ -263,6 +265,7 @@ def test_a_crash_loses_no_confirmed_write(server: Server) -> None:
     assert found == {f"k{i}": i for i in range(50) if i != 7} | {"k8": "eight"}
 
 
+@pytest.mark.long
 def test_a_checkpoint_is_never_written_in_place(tmp_path: Path) -> None:
     """A checkpoint file must be replaced, never changed. Its inode therefore keeps its content."""
     server = Server(tmp_path / "server", arguments=("--checkpoint-interval", "1")).start()

@@ -90,6 +90,7 @@ def sharing() -> Iterator[subprocess.Popen[str]]:
         yield process
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("path", LOCAL + SESSIONS, ids=name)
 def test_through_a_shell(path: Path, sharing: subprocess.Popen[str], tmp_path: Path) -> None:
     """Another process has opened the folder, and shares it."""
@@ -104,6 +105,7 @@ def test_through_a_shell(path: Path, sharing: subprocess.Popen[str], tmp_path: P
     assert harness.transcript(blocks) == script.expected()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("path", "engine"), [*zip(LOCAL, cycle(ENGINES), strict=False), *in_etcd(LOCAL)], ids=name)
 def test_the_same_over_tls(path: Path, engine: str, server_of: Callable[[str], Server]) -> None:
     """Scripts that run in process must give exactly the same output on a server. Half of them run on each engine,

@@ -28,6 +28,7 @@ def shown(anomalies: list[Any]) -> str:
     return "\n".join(f"{a.name}: {a.text}" for a in anomalies[:10])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [SEED, SEED + 1])
 @pytest.mark.parametrize("engine", ENGINES)
 def test_interleaved_transactions(engine: str, seed: int, tmp_path: Path) -> None:
@@ -43,6 +44,7 @@ def test_interleaved_transactions(engine: str, seed: int, tmp_path: Path) -> Non
     assert committed > 3_000 and history.conflicts > 500, "it was not worth its name"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 def test_interleaved_transactions_that_read_by_an_index(engine: str, tmp_path: Path) -> None:
     """A transaction that reads a group by an index conflicts with each change of this group, and with no other."""
@@ -55,6 +57,7 @@ def test_interleaved_transactions_that_read_by_an_index(engine: str, tmp_path: P
     assert committed > 2_000 and history.conflicts > 100, "it was not worth its name"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", [*ENGINES, "etcd"])
 def test_concurrent_clients_over_tls(engine: str, server_of: Callable[[str], Server]) -> None:
     server = server_of(engine)
@@ -80,6 +83,7 @@ def test_concurrent_clients_over_tls(engine: str, server_of: Callable[[str], Ser
     assert sum(t.outcome == "committed" for t in history.transactions) > 400
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ["hashtable", "etcd"])
 def test_across_kills(engine: str, tmp_path: Path) -> None:
     """Clients ask for the outcome of a COMMIT without an answer, but may not get one. Every confirmed append must be
@@ -99,6 +103,7 @@ NO_GUARDS = {"memory": (MemoryEngine, "_holds", True), "hashtable": (Guards, "br
 NO_RANGES = {"memory": (MemoryEngine, "_range_holds", True), "hashtable": (Guards, "_range_holds", True)}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 def test_without_guards_updates_are_lost(engine: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     owner, name, answer = NO_GUARDS[engine]

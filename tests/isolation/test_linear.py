@@ -21,6 +21,7 @@ from tests.servers import Server
 SEED = 417
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("engine", "keeps_port"), [*((each, True) for each in ["hashtable", "etcd"]), ("hashtable", False)]
 )
@@ -38,6 +39,7 @@ def test_across_kills(engine: str, keeps_port: bool, tmp_path: Path, monkeypatch
     assert clients.count > 500
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", [*ENGINES, "etcd"])
 def test_concurrent_clients(engine: str, server_of: Callable[[str], Server]) -> None:
     server = server_of(engine)

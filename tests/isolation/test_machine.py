@@ -11,6 +11,7 @@ import random
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -343,7 +344,7 @@ class WholeServer(RuleBasedStateMachine):
         )
 
 
-TestWholeServer = WholeServer.TestCase
+TestWholeServer = pytest.mark.long(WholeServer.TestCase)
 TestWholeServer.settings = settings(
     max_examples=100, stateful_step_count=30, deadline=None, suppress_health_check=list(HealthCheck)
 )

@@ -34,6 +34,7 @@ def test_faults_of_a_ring(following: dict[str, str], wrong: str | None) -> None:
     assert found is None if wrong is None else found is not None and wrong in found
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ["hashtable", "etcd"])
 def test_across_kills(engine: str, tmp_path: Path) -> None:
     print(f"seed {SEED}")
@@ -59,6 +60,7 @@ def test_across_kills(engine: str, tmp_path: Path) -> None:
             assert ring.look(connection, rng, SIZE) is None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", [*ENGINES, "etcd"])
 def test_concurrent_transactions(engine: str, server_of: Callable[[str], Server]) -> None:
     server = server_of(engine)
@@ -77,6 +79,7 @@ def test_concurrent_transactions(engine: str, server_of: Callable[[str], Server]
 GUARDS = {"memory": (MemoryEngine, "_holds", True), "hashtable": (Guards, "broken", None)}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 def test_without_guards_the_ring_breaks(engine: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     store = open_store(engine, tmp_path)

@@ -242,6 +242,7 @@ def test_half_a_statement_is_not_read() -> None:
         assert quick((text[:at], text[at:]))[0] == slow((text,))
 
 
+@pytest.mark.long
 def test_a_long_script_takes_little_memory() -> None:
     def stream() -> Iterator[str]:
         for n in range(0, 400_000, 100):

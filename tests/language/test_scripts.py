@@ -85,6 +85,7 @@ def test_a_byte_order_mark_and_nothing() -> None:
     assert parse("\ufeff") == ()
 
 
+@pytest.mark.long
 def test_a_long_script_takes_little_memory() -> None:
     def script() -> Iterator[str]:
         for n in range(40_000):

@@ -67,6 +67,7 @@ def agree(known: list[str], texts: list[str]) -> int:
     return taken
 
 
+@pytest.mark.long
 def test_small_statements_against_each_other() -> None:
     """Use every second statement as a shape, and its neighbours as texts."""
     texts = [f"{head} {a}{gap}{b}" for head in HEADS for a in PIECES for b in PIECES for gap in (" ", "")]
@@ -78,6 +79,7 @@ def test_small_statements_against_each_other() -> None:
     assert taken > 1_000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_derived_statements(seed: int) -> None:
     texts = list(derived.statements(seed, 400))
@@ -109,6 +111,7 @@ def test_repeated_statements_are_not_parsed_again(monkeypatch: pytest.MonkeyPatc
     assert len(seen) < 100
 
 
+@pytest.mark.long
 def test_the_number_of_shapes_is_limited() -> None:
     rng = random.Random(1)
     for _ in range(3_000):

@@ -64,6 +64,7 @@ def server(tmp_path: Path) -> Any:
     made.stop()
 
 
+@pytest.mark.long
 def test_transfers(server: Server) -> None:
     url = f"redis://{ADMIN}:{PASSWORD}@localhost:{server.redis_port}"
     with redis.from_url(url) as client:

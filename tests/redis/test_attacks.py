@@ -26,6 +26,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
     made.stop()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", attacks(0, "user"))
 async def test_another_client_goes_on_working(server: Server, name: str) -> None:
     before, grpc = await other_client(server.redis_port, "other"), Grpc(server, "other")

@@ -108,6 +108,7 @@ def kvql_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
     server.stop()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("program", PROGRAMS)
 def test_same_answers_as_from_redis_server(program: str, kvql_server: Server) -> None:
     if todo := missing(program):

@@ -134,6 +134,7 @@ async def test_many_subscriptions_let_others_run(door: Door) -> None:
     assert await rounds_during(listening.reply(), other) > 10
 
 
+@pytest.mark.long
 async def test_large_hashes_let_others_run(door: Door) -> None:
     busy, other = await door.log_in(), await door.log_in()
     assert await rounds_during(busy("HSET", "h", *range(100_000)), other) > 3

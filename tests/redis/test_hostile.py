@@ -93,6 +93,7 @@ async def test_a_client_that_does_not_read(door: Door) -> None:
     assert not door.here.service.executor.sessions.account("ann").used
 
 
+@pytest.mark.long
 async def test_a_client_that_disconnects_in_the_middle(door: Door) -> None:
     service = door.here.service
     account = service.executor.sessions.account("ann")
@@ -111,6 +112,7 @@ async def test_a_client_that_disconnects_in_the_middle(door: Door) -> None:
     assert await (await door.log_in())("GET a") is None
 
 
+@pytest.mark.long
 async def test_long_commands_let_others_run(door: Door) -> None:
     busy, other = await door.log_in(), await door.log_in()
     for start in range(0, 100_000, 10_000):
@@ -167,6 +169,7 @@ async def test_other_machines_need_tls(door: Door) -> None:
     server.close()
 
 
+@pytest.mark.long
 async def test_a_cancelled_command_ends(door: Door) -> None:
     root, ann = await door.log_in("root"), await door.log_in()
     await ann("MSET", *(part for n in range(50_000) for part in (f"k{n}", n)))

@@ -11,6 +11,7 @@ from tests.redis.mixed import run
 SEED = 1729
 
 
+@pytest.mark.long
 @pytest.mark.skipif(
     shutil.which("redis-server") is None, reason="redis-server is missing; on Debian: apt-get install redis-server"
 )

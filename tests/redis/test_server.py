@@ -20,6 +20,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
     made.stop()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("tls", [False, True])
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_redis_py(server: Server, tls: bool, protocol: int) -> None:

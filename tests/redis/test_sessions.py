@@ -72,6 +72,7 @@ async def test_a_transaction_of_kvql_includes_the_commands_of_redis(door: Door) 
     assert await other("GET a") == b"2"
 
 
+@pytest.mark.long
 async def test_limits(door: Door) -> None:
     service = door.here.service
     wires = [await door.log_in() for _ in range(service.settings.sessions_per_user_max)]

@@ -128,6 +128,7 @@ async def test_only_servers_of_the_store_can_forward_clients(standby: Standby) -
             assert await call.code() is grpc.StatusCode.PERMISSION_DENIED
 
 
+@pytest.mark.long
 async def test_the_leader_limits_clients_without_a_login(standby: Standby) -> None:
     """It counts them by their own address, not by that of the server that forwards them."""
     first = await standby.door.connect()
@@ -142,5 +143,6 @@ async def test_the_leader_limits_clients_without_a_login(standby: Standby) -> No
     other.close()
 
 
+@pytest.mark.long
 async def test_a_client_that_does_not_read(standby: Standby) -> None:
     await standby.door.read_late(1_000_000, 60)

@@ -193,6 +193,7 @@ async def test_a_value_is_returned_as_it_was_sent(door: Door, value: bytes) -> N
     assert await wire("SET", "k", value, "GET") == value
 
 
+@pytest.mark.long
 async def test_many_commands_at_once(door: Door) -> None:
     """Some of them are carried out together. The replies are still in order, and each error belongs to its command."""
     wire = await door.log_in()

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
+import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 from kvql_server.auth import LOCAL
@@ -264,6 +265,7 @@ test_hidden_pairs_change_no_answer = settings(max_examples=200, deadline=None, s
 )
 
 
+@pytest.mark.long
 @given(right=st.sampled_from(("READ", "WRITE")), steps=STEPS, back=st.integers(0, 12))
 @example(right="READ", steps=[("ann", "SELECT * FROM HISTORY OF shop WHERE key IN ('a1', 'b')")], back=0)
 @settings(max_examples=200, deadline=None, suppress_health_check=list(HealthCheck))

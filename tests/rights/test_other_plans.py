@@ -11,6 +11,7 @@ RUNS = [(plugin, tests) for plugin in ("with_columns", "with_indexes") for tests
 """A plugin of pytest in ``tests/server``, and the tests that run with it."""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("plugin", "tests"), RUNS)
 def test_rights_are_the_same(plugin: str, tests: str) -> None:
     plugins = ["-p", f"tests.server.{plugin}", "-p", "no:cacheprovider"]

@@ -86,6 +86,7 @@ def test_patterns_take_linear_time(con: Any, condition: str) -> None:
     assert spent[1] < 1 + 40 * spent[0], spent  # eight times the length; quadratic time would be 64 times as much
 
 
+@pytest.mark.long
 def test_texts_beside_times(con: Any) -> None:
     """Columns, indexes and plans that are used again read a constant text as a time, too."""
     con.execute("CREATE TABLE calls (at TIMESTAMP, n INTEGER)")

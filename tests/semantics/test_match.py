@@ -84,6 +84,7 @@ def test_searching_a_row_never_takes_seconds(pattern: str) -> None:
         regex("a" * (longest + 1))
 
 
+@pytest.mark.long
 def test_running_out_of_memory_while_matching_is_silent(capfd: pytest.CaptureFixture[str]) -> None:
     text = "".join("ab"[(i * i * 7 + i // 3) % 2] for i in range(100_000))
     assert compiled_regex("(a|b)*a(a|b){1000}c", False)(text) is False

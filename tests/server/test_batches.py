@@ -127,6 +127,7 @@ def test_two_at_once_change_each_pair_twice(server: Server) -> None:
         assert values(one) == [2] * PAIRS
 
 
+@pytest.mark.long
 def test_a_killed_server_goes_on_where_it_was(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The client sends the statement again, and no pair is changed twice."""
     monkeypatch.setattr(repeats, "RETURN_S", WAIT_S)
@@ -216,6 +217,7 @@ def test_the_refusal_of_a_large_change_names_batches(tmp_path: Path) -> None:
         server.stop()
 
 
+@pytest.mark.long
 def test_the_time_limit_applies_to_each_commit(tmp_path: Path) -> None:
     """The user may run a few statements a second, so all commits together take longer than the limit."""
     (tmp_path / "settings.toml").write_text("statement_timeout_s = 1\n")

@@ -92,6 +92,7 @@ def test_what_cannot_be_renewed(name: str, said: str, tmp_path: Path) -> None:
     assert (tmp_path / certs.CERTIFICATE).read_bytes() == before
 
 
+@pytest.mark.long
 def test_a_running_server_takes_a_new_certificate(tmp_path: Path) -> None:
     server = Server(tmp_path, arguments=("--redis", "localhost:0")).start()
 

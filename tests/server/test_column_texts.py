@@ -34,6 +34,7 @@ def test_many_different_texts_are_searched(store: TimedStore, length: int, monke
     assert type(made) is (Texts if length == 1 else Hashes)
 
 
+@pytest.mark.long
 def test_texts_are_searched_after_more_changes(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(column, "CODES_MAX", MANY // 2)
     store("UPDATE main SET name = key || '-'")

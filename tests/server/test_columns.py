@@ -42,6 +42,7 @@ def test_random_statements_answer_as_without_columns(seed: int) -> None:
     assert answered, "columns have answered none of them"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("path", harness.scripts(), ids=lambda path: f"{path.parent.name}/{path.stem}")
 def test_golden_scripts_answer_as_without_columns(path: Path, tmp_path: Path) -> None:
     """Use columns for every namespace, however small. Only EXPLAIN may differ."""
@@ -87,6 +88,7 @@ async def _answer(store: TimedStore, lane: Lane, text: str, scheduler: Scheduler
     return repr(list(rows)), repr(result.notices)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
 def test_a_snapshot_stays_the_same_while_others_write(seed: int, tmp_path: Path) -> None:
     choices = random.Random(seed)
@@ -208,6 +210,7 @@ def test_making_columns_takes_turns(store: TimedStore) -> None:
     assert scheduler.offers > MANY // PAGE, "one for each page of the columns"
 
 
+@pytest.mark.long
 def test_long_values_are_decoded_in_short_steps(store: TimedStore) -> None:
     """Also, columns never keep copies of long texts."""
     store("UPDATE main SET body = key || ? WHERE n = 3", ["x" * 100_000])
@@ -219,6 +222,7 @@ def test_long_values_are_decoded_in_short_steps(store: TimedStore) -> None:
     assert store(question) == without_columns(store, question)
 
 
+@pytest.mark.long
 def test_the_upkeep_adds_changed_pairs_unless_there_are_many(store: TimedStore) -> None:
     store(COUNT)
     frame = store.engine._store.tables["main"].frame
@@ -307,6 +311,7 @@ def test_a_newer_statement_waits_for_an_older_one(store: TimedStore, answers: li
     assert set(answers) == {True}
 
 
+@pytest.mark.long
 def test_a_new_value_after_many_equal_ones_is_found(store: TimedStore) -> None:
     """After many rows, the decoder expects that there are no other values."""
     question = "SELECT city, count(*) FROM main WHERE n < 5 GROUP BY city"
@@ -381,6 +386,7 @@ def test_a_transaction_conflicts_if_what_columns_told_it_changes(store: TimedSto
     assert store.first.refusal("COMMIT").sqlstate == "40001"
 
 
+@pytest.mark.long
 def test_numpy_is_loaded_by_the_first_large_scan_only(tmp_path: Path) -> None:
     """Without numpy, the same statement reads the pairs."""
     script = f"""
@@ -402,6 +408,7 @@ with kvql.connect(sys.argv[1], autocommit=True) as c:
         assert printed == f"False {loaded} [(0, {MANY // 10}), (1, {MANY // 10})]\n"
 
 
+@pytest.mark.long
 def test_a_server_waits_for_numpy_instead_of_reading_all_pairs(
     store: TimedStore, answers: list[bool], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -424,6 +431,7 @@ def test_a_server_waits_for_numpy_instead_of_reading_all_pairs(
     assert not store.engine.status()["open_snapshots"]
 
 
+@pytest.mark.long
 def test_columns_are_renewed_in_idle_time(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
     """After many changes, most rows are dead. No statement must then decode all pairs again."""
     monkeypatch.setattr(column, "CODES_MAX", MANY // 2)
@@ -445,6 +453,7 @@ def test_columns_are_renewed_in_idle_time(store: TimedStore, monkeypatch: pytest
     assert table.frame is not first
 
 
+@pytest.mark.long
 def test_columns_that_nobody_asks_are_not_renewed(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(frame_module, "_STALE", 1_000)
     store(COUNT)
@@ -457,6 +466,7 @@ def test_columns_that_nobody_asks_are_not_renewed(store: TimedStore, monkeypatch
     assert not has_columns(store)
 
 
+@pytest.mark.long
 def test_the_top_rows_may_follow_many_equal_ones(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
     """New rows are at the end. So it is with scores that all begin with 0."""
     store("UPDATE main SET score = 0")

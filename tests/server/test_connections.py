@@ -67,6 +67,7 @@ def many_files() -> Any:
     resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
+@pytest.mark.long
 async def test_idle_connections_leave_files_to_the_engine(tmp_path: Path, many_files: None) -> None:
     settings = tmp_path / "settings.toml"
     settings.write_text("connection_idle_s = 20.0\n")
@@ -104,6 +105,7 @@ async def test_idle_connections_leave_files_to_the_engine(tmp_path: Path, many_f
 # ── many calls, and answers that are not read ─────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 async def test_2_000_requests_in_flight(server: Server) -> None:
     """The server must run them all. gRPC may cancel some at random if there are too many."""
     wire, other = Wire(server, "user"), Wire(server, "other")

@@ -75,6 +75,7 @@ async def test_others_are_answered_while_a_long_text_runs(here: Here, monkeypatc
     assert carried_out.count == count + 1 < MANY
 
 
+@pytest.mark.long
 async def test_a_long_text_ends_with_the_server(here: Here, monkeypatch: Any) -> None:
     ann = await metadata_of(here.stub, "ann")
     carried_out = Counted(here.service.executor, monkeypatch)
@@ -148,6 +149,7 @@ def searches(count: int) -> pb.Expression:
     return program(steps, constants=("a" * 500_000, "%" + "a_" * 2_500 + "b%"))
 
 
+@pytest.mark.long
 async def test_others_are_answered_while_one_row_is_computed(here: Here) -> None:
     ann, bob = await metadata_of(here.stub, "ann"), await metadata_of(here.stub, "bob")
     await here.stub.Execute(put([("a", 1)], "bobs"), metadata=bob)

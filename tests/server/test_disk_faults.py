@@ -78,6 +78,7 @@ def judge_after(folder: Path, confirmed: list[str], unknown: str | None) -> None
         assert server.stop() == 0
 
 
+@pytest.mark.long
 @needs_strace
 @pytest.mark.parametrize(
     ("call", "how", "reason"),
@@ -101,6 +102,7 @@ def test_a_failed_write_of_the_log_stops_the_server(folder: Path, call: str, how
     judge_after(folder, confirmed, f"k{len(confirmed)}")
 
 
+@pytest.mark.long
 def test_a_server_without_its_lock_exits(folder: Path) -> None:
     """The server exits even without any request. The next server must have all confirmed pairs."""
     server = Server(folder).start()
@@ -144,6 +146,7 @@ def test_a_log_that_fails_in_the_background_stops_the_server(mode: Any) -> None:
     assert "writing the log /store/log-00000001.kvl failed (Input/output error)" in asyncio.run(main())
 
 
+@pytest.mark.long
 async def test_the_maintenance_does_not_wait_for_reports_of_gateways(monkeypatch: pytest.MonkeyPatch) -> None:
     """A store in etcd may take a minute to write them."""
     monkeypatch.setattr(calls, "EVERY_S", 0)
@@ -163,6 +166,7 @@ async def test_the_maintenance_does_not_wait_for_reports_of_gateways(monkeypatch
                 task.cancel()
 
 
+@pytest.mark.long
 @needs_strace
 def test_unsynced_pairs_are_invisible_during_a_slow_sync(folder: Path) -> None:
     """A pair is visible only after its sync. The server answers other requests during the sync."""
@@ -288,6 +292,7 @@ async def test_a_query_sends_nothing_before_its_pairs_are_on_the_disk(
     assert first.result().rows_header.names == ["key", "sum"]
 
 
+@pytest.mark.long
 @needs_strace
 def test_a_full_disk_refuses_only_writes(folder: Path) -> None:
     server = Server(folder, prefix=failing("fallocate", "error=ENOSPC:when=2+")).start()
@@ -305,6 +310,7 @@ def test_a_full_disk_refuses_only_writes(folder: Path) -> None:
     judge_after(folder, sorted(there - {"first"}), None)
 
 
+@pytest.mark.long
 @needs_strace
 def test_a_checkpoint_without_space_is_logged_and_repeated(folder: Path) -> None:
     """All writes of checkpoint threads fail. The log must work on and keep all commits."""
@@ -327,6 +333,7 @@ def test_a_checkpoint_without_space_is_logged_and_repeated(folder: Path) -> None
     judge_after(folder, confirmed, None)
 
 
+@pytest.mark.long
 @needs_strace
 @pytest.mark.parametrize("which", ["log", "checkpoint", "MANIFEST"])
 def test_an_unreadable_file_refuses_the_start_and_is_kept(folder: Path, which: str) -> None:
@@ -377,6 +384,7 @@ def test_an_unreadable_file_refuses_the_start_and_is_kept(folder: Path, which: s
     judge_after(folder, [], None)
 
 
+@pytest.mark.long
 @needs_strace
 def test_no_space_at_the_start(folder: Path) -> None:
     done = subprocess.run(
@@ -417,6 +425,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
     subprocess.run(["umount", "-l", str(path)], check=True)
 
 
+@pytest.mark.long
 def test_a_disk_that_fills_up(small_disk: Path) -> None:
     """Fill the disk with the log and checkpoints. After another file is deleted, writes must work without a restart."""
     ballast = small_disk / "ballast"

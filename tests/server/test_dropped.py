@@ -157,6 +157,7 @@ def test_its_time_can_end_while_the_store_is_stopped(folder: TimedStore) -> None
     assert folder.first.refusal("RESTORE NAMESPACE main").sqlstate == "3F000"
 
 
+@pytest.mark.long
 def test_a_store_in_process_deletes_it_without_a_timer(tmp_path: Path) -> None:
     """A store in process has no event loop and no timer for its upkeep."""
     store = Watched(str(tmp_path / "store"))
@@ -219,6 +220,7 @@ def test_a_backup_has_it(folder: TimedStore) -> None:
     copy.close()
 
 
+@pytest.mark.long
 def test_a_killed_server_has_it(tmp_path: Path) -> None:
     """Kill the server right after DROP, after RESTORE and after PURGE."""
     server = Server(tmp_path).start()

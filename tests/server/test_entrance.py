@@ -50,6 +50,7 @@ def bystander(server: Server) -> Iterator[Bystander]:
     made._wire.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", [LOGIN, EXECUTE])
 async def test_calls_that_never_send_their_message(server: Server, bystander: Bystander, method: str) -> None:
     async with silent_calls(server, method, CALLS):
@@ -58,6 +59,7 @@ async def test_calls_that_never_send_their_message(server: Server, bystander: By
     assert server.logs[-1].read_text().count("opens calls without sending a message") <= 1
 
 
+@pytest.mark.long
 async def test_watches_of_the_servers_health(server: Server, bystander: Bystander) -> None:
     async with health_watches(server, CALLS):
         await asyncio.to_thread(wait_until, lambda: LIMIT in server.logs[-1].read_text())
@@ -65,6 +67,7 @@ async def test_watches_of_the_servers_health(server: Server, bystander: Bystande
     assert server.logs[-1].read_text().count(LIMIT) == 1
 
 
+@pytest.mark.long
 async def test_large_messages_without_a_token_are_not_parsed(server: Server, bystander: Bystander) -> None:
     before = memory_of(server)
     answers = await send(server, EXECUTE, [grown(4_000_000)] * 20)
@@ -85,6 +88,7 @@ async def test_a_message_that_cannot_be_parsed(server: Server, bystander: Bystan
 # ── calls with a token ────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 async def test_large_messages_of_one_user_are_parsed_one_after_the_other(server: Server, bystander: Bystander) -> None:
     """Twelve at once would take 3.1 GB."""
     wire = Wire(server, "user")

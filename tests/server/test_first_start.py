@@ -70,6 +70,7 @@ def elsewhere(tmp_path: Path) -> Path:
     return tmp_path / "elsewhere"
 
 
+@pytest.mark.long
 def test_the_printed_command_connects(tmp_path: Path, elsewhere: Path) -> None:
     with started(tmp_path) as command:
         assert run(command, elsewhere, "PUT a 1; GET a") == "key\tvalue\na\t1\n"
@@ -83,6 +84,7 @@ def test_the_printed_command_connects(tmp_path: Path, elsewhere: Path) -> None:
         assert refused.value.hint == f"to connect, run: {command.strip()}"
 
 
+@pytest.mark.long
 def test_on_a_terminal(tmp_path: Path, elsewhere: Path) -> None:
     """The command stands alone, and only logins that fail are shown after it."""
     terminal = pexpect.spawn(
@@ -105,6 +107,7 @@ def test_on_a_terminal(tmp_path: Path, elsewhere: Path) -> None:
         terminal.close(force=True)
 
 
+@pytest.mark.long
 def test_a_store_in_memory_has_the_same_administrator_each_time(tmp_path: Path, elsewhere: Path) -> None:
     with started(tmp_path, "--engine", "memory:") as command:
         assert run(command, elsewhere, "PUT a 1") == ""
@@ -114,6 +117,7 @@ def test_a_store_in_memory_has_the_same_administrator_each_time(tmp_path: Path, 
     assert (tmp_path / "data" / "admin-password").read_text() == word
 
 
+@pytest.mark.long
 def test_the_command_asks_for_a_changed_password(tmp_path: Path) -> None:
     with started(tmp_path) as command:
         assert "--password-file" in command
@@ -123,6 +127,7 @@ def test_the_command_asks_for_a_changed_password(tmp_path: Path) -> None:
         assert "kvql://admin@localhost:" in command and "--password-file" not in command
 
 
+@pytest.mark.long
 def test_two_first_starts_at_once(tmp_path: Path, elsewhere: Path) -> None:
     """Two stores that share the folder for certificates create one set, and clients can reach both servers."""
     with started(tmp_path, "--data", "one") as first, started(tmp_path, "--data", "two") as second:
@@ -169,6 +174,7 @@ async def test_an_interrupted_first_start_is_completed(
     assert await first_start.complete(engine, settings, tls=True) == ([], 0)
 
 
+@pytest.mark.long
 def test_nothing_is_created_outside_loopback(tmp_path: Path) -> None:
     code, said = refused(tmp_path, "--listen", "0.0.0.0:0")
     assert code == exits.CERTIFICATES and list(tmp_path.iterdir()) == []
@@ -217,6 +223,7 @@ def test_certificates_without_a_user(tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.long
 def test_users_without_certificates(tmp_path: Path) -> None:
     """If only the certificates are missing, no new ones are created, because clients trust the old ones."""
     add = [str(BIN / "kvql-server"), "users", "add", "ann"]

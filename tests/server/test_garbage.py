@@ -15,6 +15,8 @@ from tests.server.test_columns import store as store
 from tests.server.timed import TimedStore
 from tests.servers import WAIT_S
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(autouse=True)
 def _no_automatic_collections() -> Iterator[None]:

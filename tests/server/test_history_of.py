@@ -108,6 +108,7 @@ def test_reading_history_conflicts_with_new_commits(store: TimedStore, where: st
         assert one.refusal("COMMIT").sqlstate == "40001"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("source", ["t AS OF REVISION ?", "HISTORY OF t"])
 def test_counting_history_yields_to_others(source: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Counting reads the whole history. It must yield to other requests, and must be cancellable."""

@@ -290,6 +290,7 @@ def test_a_run_of_another_content() -> None:
     assert caught.value.sqlstate == errors.INVALID
 
 
+@pytest.mark.long
 def test_others_are_served_during_a_long_run(server: Server, key: bytes) -> None:
     """Splitting a long run with a key used to block the server, because each statement copied all of it."""
     busy, other = Wire(server), Wire(server)

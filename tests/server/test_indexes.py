@@ -111,6 +111,7 @@ def statement(chance: random.Random) -> str:
     return f"SELECT key, value, a FROM NS WHERE {where}{order}"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_random_statements_give_the_same_answers(connection: Any, seed: int) -> None:
     chance, inside, found = random.Random(seed), False, 0
@@ -138,6 +139,7 @@ VALUES: dict[str, tuple[Any, ...]] = {
 }
 
 
+@pytest.mark.long
 def test_declared_fields_give_the_same_answers() -> None:
     """JSON stores times and bytes as text, but an index finds them as what they are."""
     chance = random.Random(1)
@@ -161,6 +163,7 @@ def test_declared_fields_give_the_same_answers() -> None:
             assert plain == indexed, asked
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("path", harness.scripts(), ids=lambda path: f"{path.parent.name}/{path.stem}")
 def test_golden_scripts_answer_as_without_indexes(path: Path, tmp_path: Path) -> None:
     """Index every field that a condition names. Only statements that show the indexes may differ."""
@@ -259,6 +262,7 @@ async def write(server: Server, confirmed: dict[str, str], seed: int) -> None:
         await asyncio.wait_for(asyncio.gather(*[one(connection, number) for number in range(WRITERS)]), WAIT_S)
 
 
+@pytest.mark.long
 def test_a_unique_index_holds_under_many_writers_and_after_a_kill(tmp_path: Path) -> None:
     server = Server(tmp_path).start()
     confirmed: dict[str, str] = {}
@@ -282,6 +286,7 @@ def test_a_unique_index_holds_under_many_writers_and_after_a_kill(tmp_path: Path
 # ── others ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 def test_creating_an_index_lets_others_run(tmp_path: Path) -> None:
     engine = HashTableEngine.open(tmp_path)
     busy = BusyStore(engine=engine)

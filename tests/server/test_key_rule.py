@@ -162,6 +162,7 @@ def test_an_existing_forbidden_key_prevents_the_option(store: TimedStore) -> Non
     store("DELETE FROM s; ALTER NAMESPACE s SET (keys = 'text')")
 
 
+@pytest.mark.long
 def test_checking_all_keys_yields_to_others() -> None:
     busy = BusyStore()
     busy.run("CREATE NAMESPACE s WITH (keys = 'text')")

@@ -302,6 +302,7 @@ def test_an_idle_transaction_is_rolled_back(engine: Any) -> None:
     asyncio.run(_leave_idle(engine))
 
 
+@pytest.mark.long
 def test_a_server_looks_for_idle_transactions(tmp_path: Path) -> None:
     settings = tmp_path / "server.toml"
     settings.write_text("transaction_idle_s = 0.1\n")

@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
 from kvql_server import exits
 from kvql_server.clock import ManualClock
 from kvql_server.engines.base import Put
@@ -113,6 +114,7 @@ def change(folder: Path, how: str) -> None:
         os.truncate(log, ends(log.read_bytes())[3] + 30)
 
 
+@pytest.mark.long
 def test_the_examples(tmp_path: Path) -> None:
     """Run the examples in the order of the page, in one folder. ``…`` stands for text that differs between runs."""
     blocks = re.findall(r"^```console(?: after=(\w+))?\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
@@ -157,6 +159,7 @@ def environment(folder: Path) -> dict[str, str]:
     return {"PATH": f"{BIN}:/usr/bin:/bin", "HOME": str(folder)}
 
 
+@pytest.mark.long
 def test_a_backup_is_restored_as_printed(tmp_path: Path) -> None:
     """Afterwards the administrator of the first start can log in, with the password that nobody has ever read."""
     (commands,) = re.findall(r"^To restore a backup.*?```sh\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)

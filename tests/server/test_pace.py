@@ -22,6 +22,7 @@ def slow(admin: Wire, wires: dict[str, Wire]) -> Iterator[Wire]:
     admin.execute(command("ALTER USER user SET (statements_per_second = NULL)"))
 
 
+@pytest.mark.long
 def test_statements_wait(slow: Wire) -> None:
     for _ in range(6):
         assert slow.rows(get("a", namespace="mine")) == [("a", 1)]

@@ -64,6 +64,7 @@ def test_two_servers_on_one_port(stopped: Server, tmp_path: Path) -> None:
         assert first.stop() == 0
 
 
+@pytest.mark.long
 def test_a_folder_in_use(tmp_path: Path) -> None:
     first = Server(tmp_path / "first").start()
     try:
@@ -75,6 +76,7 @@ def test_a_folder_in_use(tmp_path: Path) -> None:
         first.stop()
 
 
+@pytest.mark.long
 def test_certificates_that_cannot_be_used(stopped: Server, tmp_path: Path) -> None:
     def refused_with(what: str) -> None:
         code, said = start(stopped, "--certs", str(tmp_path))
@@ -171,6 +173,7 @@ def test_passwords_become_hashes_in_place(tmp_path: Path) -> None:
         server.stop()
 
 
+@pytest.mark.long
 def test_users_of_a_stopped_store(tmp_path: Path) -> None:
     server = Server(tmp_path / "s").start()
     before = {name: Wire(server, name) for name in ("user", "other")}

@@ -56,6 +56,7 @@ def forged(backup: Path, user: str) -> str:
     return jwt.encode(claims, private, "EdDSA", headers={"kid": kid})
 
 
+@pytest.mark.long
 def test_a_token_signed_with_the_key_of_a_backup(stored: Server, tmp_path: Path) -> None:
     admin, thief = Wire(stored), Wire(stored, log_in=False)
     subprocess.run([str(BIN / "kvql-server"), "backup", str(stored.data), str(tmp_path / "old")], check=True)
@@ -95,6 +96,7 @@ def ended(wire: Wire) -> bool:
     return False
 
 
+@pytest.mark.long
 def test_an_idle_connection_goes_on(stored: Server) -> None:
     admin = Wire(stored)
     with stored.connect("idle", "user") as connection:
@@ -141,6 +143,7 @@ async def test_a_busy_connection_sends_a_new_token(here: Here, monkeypatch: pyte
         assert [value for (value,) in rows] == counted
 
 
+@pytest.mark.long
 def test_an_open_shell_goes_on(stored: Server, tmp_path: Path) -> None:
     admin = Wire(stored)
     target = [f"kvql://user@localhost:{stored.port}/shell", "--ca", str(stored.ca)]

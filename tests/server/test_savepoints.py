@@ -163,6 +163,7 @@ def test_a_savepoint_in_a_loop_over_many_writes(local: LocalSession) -> None:
     assert local.execute(request(list=pb.ListCommand()))[0].rows == [(5_000,)]
 
 
+@pytest.mark.long
 def test_rolled_back_writes_do_not_count(local: LocalSession) -> None:
     local.execute(act(BEGIN))
     local.execute(point(SAVEPOINT))

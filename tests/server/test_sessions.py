@@ -48,6 +48,7 @@ def test_requests_behind_a_long_one_stay_in_order(session: Session) -> None:
     assert session.rows_of(4) == [(2,)]
 
 
+@pytest.mark.long
 def test_a_long_text_is_parsed_in_another_thread(session: Session) -> None:
     """Parsing megabytes takes seconds. Requests for single pairs must be answered meanwhile."""
     long = "SELECT 1" + " + 1" * 150_000

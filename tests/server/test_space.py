@@ -173,6 +173,7 @@ def test_a_full_store_is_logged_once(store: SmallStore, caplog: pytest.LogCaptur
     assert [r.message for r in caplog.records if "the store is full" in r.message] == [caplog.records[0].message]
 
 
+@pytest.mark.long
 def test_another_user_of_a_server_that_is_full(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("KVQL_SERVER_MAX_BYTES", str(LIMIT))
     server = Server(tmp_path).start()

@@ -62,6 +62,7 @@ STATEMENTS: dict[str, tuple[str, list[tuple[int, int]]]] = {
 }  # fmt: skip
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", [*STATEMENTS])
 def test_a_server_killed_in_the_middle_has_all_or_nothing(tmp_path: Path, name: str) -> None:
     server = Server(tmp_path / "server").start()
@@ -109,6 +110,7 @@ def test_a_server_killed_in_the_middle_has_all_or_nothing(tmp_path: Path, name: 
 # ── watched ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 def test_a_reader_never_sees_half_of_a_statement(running: Server) -> None:
     with running.connect("t") as writer, running.connect("t") as reader:
         fill(writer, 20_000)
@@ -157,6 +159,7 @@ def test_no_update_of_32_tasks_is_lost(running: Server) -> None:
     assert asyncio.run(work()) == [("visits", 32 * 25)]
 
 
+@pytest.mark.long
 def test_statements_on_all_pairs_finish_while_others_write(running: Server) -> None:
     """Both must finish. No update may be lost, and there must be no conflict errors outside transactions."""
     pairs, big = 20_000, 1_000_000
@@ -188,6 +191,7 @@ def test_statements_on_all_pairs_finish_while_others_write(running: Server) -> N
     assert summary == [(written * big + rounds * pairs, rounds, rounds)]
 
 
+@pytest.mark.long
 def test_a_statement_on_all_pairs_finishes_while_pairs_expire(running: Server) -> None:
     with running.connect("t") as connection:
         fill(connection, 50_000)
@@ -202,6 +206,7 @@ def test_a_statement_on_all_pairs_finishes_while_pairs_expire(running: Server) -
         assert rows(connection, "SELECT min(value), max(value) FROM t WHERE key ^= 'k'") == [(1, 1)]
 
 
+@pytest.mark.long
 def test_a_quick_statement_overtakes_a_large_one_of_the_same_connection(running: Server) -> None:
     with running.connect("t") as connection:
         fill(connection, PAIRS)
@@ -255,6 +260,7 @@ def rows_of(connection: kvql.Connection, statement: str, **options: Any) -> None
         cursor.fetchall()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("stop", [_cancelled, _overdue])
 @pytest.mark.parametrize("name", LONG)
 def test_a_cancelled_statement_changes_nothing(

@@ -68,6 +68,7 @@ def test_wide_expressions_of_any_width(busy: BusyStore, count: int) -> None:
     assert busy.rows("SELECT json_length(value) FROM t WHERE key = 'j'") == [(2 + count,)]
 
 
+@pytest.mark.long
 def test_null_logic_in_wide_expressions(busy: BusyStore) -> None:
     for count in (3, 17, 70, 200):
         for at in (0, count - 1):
@@ -86,11 +87,13 @@ def test_many_functions_before_many_constants(busy: BusyStore) -> None:
     ]
 
 
+@pytest.mark.long
 def test_many_columns_and_many_orders(busy: BusyStore) -> None:
     names = [f"f{i}" for i in range(6_000)]
     assert len(busy.rows(f"SELECT {', '.join(names)} FROM t ORDER BY {', '.join(f'g{i}' for i in range(6_000))}")) == 4
 
 
+@pytest.mark.long
 def test_many_aliases(busy: BusyStore) -> None:
     aliases = ", ".join(f"value AS x{i}" for i in range(5_000))
     where = " OR ".join(f"Y{i} = 1" for i in range(5_000))
@@ -98,12 +101,14 @@ def test_many_aliases(busy: BusyStore) -> None:
     assert len(busy.rows(f"SELECT {aliases} FROM t WHERE {where.replace('Y', 'X')}")) == 1
 
 
+@pytest.mark.long
 def test_aliases_of_long_expressions(busy: BusyStore) -> None:
     alias = f"key.version{' + 1' * 200} AS x"
     assert busy.rows(f"SELECT {alias} FROM t WHERE ({' OR '.join(['x = 201'] * 100)}) AND key = 'a'") == [(201,)]
     assert busy.refused(f"SELECT {alias} FROM t WHERE {' OR '.join(['x = 201'] * 1_000)}").sqlstate == "54001"
 
 
+@pytest.mark.long
 def test_fields_that_no_pair_has(busy: BusyStore) -> None:
     busy.run("UPSERT j ?", [{f"name{i}": i for i in range(50_000)}])
     result = busy.run(f"SELECT {', '.join(f'nam{i}x' for i in range(5_000))} FROM t")
@@ -113,6 +118,7 @@ def test_fields_that_no_pair_has(busy: BusyStore) -> None:
     assert busy.gap_s < GAP_MAX_S
 
 
+@pytest.mark.long
 def test_a_declared_namespace_with_many_fields() -> None:
     busy = BusyStore()
     fields = [f"Field{i}" for i in range(1_000)]
@@ -161,6 +167,7 @@ DEEP: dict[str, Callable[[int], pb.Expression]] = {
 }  # fmt: skip
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("depth", [90, 12_000])
 @pytest.mark.parametrize("name", DEEP)
 def test_deep_programs_are_computed_or_refused(busy: BusyStore, name: str, depth: int) -> None:
@@ -194,6 +201,7 @@ def test_a_missing_field_is_missing_however_deep_the_expression(busy: BusyStore)
 # ── many values, large values ─────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 def test_many_values_that_are_computed(busy: BusyStore) -> None:
     count = 10_000
     pairs = ", ".join(f"('k{i}', {i} + 1)" for i in range(count))
@@ -206,6 +214,7 @@ def test_many_values_that_are_computed(busy: BusyStore) -> None:
     assert busy.gap_s < GAP_MAX_S
 
 
+@pytest.mark.long
 def test_a_value_that_takes_long_to_compute(busy: BusyStore) -> None:
     long = "1" + " + 1" * 9_000
     assert busy.run(f"INSERT INTO t VALUES ('z', {long})").row_count == 1
@@ -231,6 +240,7 @@ def test_long_values(busy: BusyStore, statement: str) -> None:
     busy.rows(statement)
 
 
+@pytest.mark.long
 def test_a_long_pattern_over_long_values_can_be_stopped(busy: BusyStore) -> None:
     busy.lane.namespace = "big"
     for number in range(20):
@@ -242,6 +252,7 @@ def test_a_long_pattern_over_long_values_can_be_stopped(busy: BusyStore) -> None
     assert time.process_time() - started < 10, "of minutes"
 
 
+@pytest.mark.long
 def test_long_json(busy: BusyStore) -> None:
     busy.lane.namespace = "big"
     for number in range(10):

@@ -33,6 +33,7 @@ DOCUMENTED = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", [n.removeprefix("OP_") for n, _ in pb.Op.items()])
 def test_absurd_steps(busy: BusyStore, name: str) -> None:
     for arity in HUGE:

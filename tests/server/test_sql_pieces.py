@@ -64,6 +64,7 @@ def _answers(busy: BusyStore, statements: list[str]) -> list[object]:
     return out
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_pieces_give_the_same_results(busy: BusyStore, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     random_ = random.Random(seed)

@@ -154,6 +154,7 @@ def test_a_client_that_does_not_read_is_subject_to_the_deadline() -> None:
     assert caught.value.sqlstate == "57014"
 
 
+@pytest.mark.long
 def test_a_stream_that_is_not_read_ends_in_time(admin: Wire) -> None:
     admin.execute(put([(f"k{i}", "x" * 1000) for i in range(2_000)], "big"))
     for start in range(2_000, 40_000, 2_000):

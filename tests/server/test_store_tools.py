@@ -250,6 +250,7 @@ def test_links_are_left_alone(store: Path, tmp_path: Path) -> None:
 # ── a server that runs ────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 def test_a_running_server(tmp_path: Path) -> None:
     """Take backups while clients write, and start a server from each. ``verify`` refuses a store in use."""
     server = Server(tmp_path / "s", arguments=("--checkpoint-interval", "0.2")).start()

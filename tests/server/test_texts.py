@@ -48,6 +48,7 @@ def repeated(statements: str, sequence: int, key: bytes = b"key", **fields: Any)
     return text(statements, repeat_key=key, repeat_sequence=sequence, **fields)
 
 
+@pytest.mark.long
 def test_a_repeated_text_is_carried_out_once(one: Wire) -> None:
     first = one.execute(repeated(ADD, 5))
     assert one.execute(repeated(ADD, 5)) == first
@@ -67,6 +68,7 @@ def test_a_repeat_key_needs_a_single_statement(one: Wire, session: Session) -> N
     assert value(one) == 1
 
 
+@pytest.mark.long
 def test_a_lost_answer_after_a_restart(tmp_path: Path) -> None:
     server = Server(tmp_path / "server").start()
     try:

@@ -156,6 +156,7 @@ def test_addresses(peer: str, address: str) -> None:
 # ── over the wire ─────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("form", ["text", "json"])
 def test_another_client_and_the_log_while_names_are_guessed(tmp_path: Path, form: str) -> None:
     server = Server(tmp_path / "s", engine="memory", arguments=("--log-format", form)).start()

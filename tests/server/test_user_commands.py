@@ -43,6 +43,7 @@ def kvql_server(
     )
 
 
+@pytest.mark.long
 def test_users_are_managed(run: Run) -> None:
     for arguments, stdin, said in (
         (("add", "ann@example.com"), "ann-1\n", "added user ann@example.com"),
@@ -57,6 +58,7 @@ def test_users_are_managed(run: Run) -> None:
     assert (done.stderr, done.returncode) == ("", 0)
 
 
+@pytest.mark.long
 def test_refusals(run: Run) -> None:
     for arguments, stdin, said in (
         (("add", "user"), "x\n", "user user already exists"),
@@ -69,6 +71,7 @@ def test_refusals(run: Run) -> None:
         assert said in done.stderr
 
 
+@pytest.mark.long
 def test_sync_creates_users_and_sets_permissions_but_no_passwords(run: Run, tmp_path: Path) -> None:
     file = tmp_path / "data" / "users.json"
     assert run("users", "passwd", "user", stdin="new-word\n").returncode == 0
@@ -89,6 +92,7 @@ def test_sync_creates_users_and_sets_permissions_but_no_passwords(run: Run, tmp_
     assert run("users", "list", "--login", "user", login="new-word").stdout == "admin\t\nann\t\nuser\tADMIN\n"
 
 
+@pytest.mark.long
 def test_a_running_server_needs_the_login_of_an_administrator(tmp_path: Path) -> None:
     server = Server(tmp_path).start()
     try:

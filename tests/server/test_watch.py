@@ -60,6 +60,7 @@ MATRIX = [  # the value before, the statement, and the event for WHERE value > 5
 ]  # fmt: skip
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("before", "change", "event"), MATRIX)
 def test_enter_and_leave(store: Watched, before: int | None, change: str, event: str | None) -> None:
     store.run("PUT other 1")

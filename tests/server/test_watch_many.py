@@ -20,6 +20,9 @@ from kvql.v1 import kvql_pb2_grpc
 from tests.server.support import UPSERT, Wire, error_of, put, request, write
 from tests.servers import WAIT_S, Server
 
+pytestmark = pytest.mark.long
+
+
 WATCHERS = 1_000
 COMMITS = 100_000
 

@@ -8,6 +8,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
+import pytest
 from kvql_server.settings import Settings
 from kvql_server.watching.watches import Watches
 
@@ -38,6 +39,7 @@ def change(connection: Any, choose: random.Random) -> None:
     )
 
 
+@pytest.mark.long
 def test_an_exact_copy_over_kill_9(tmp_path: Path) -> None:
     """The server is killed during the first load, after it, and in the middle of a large commit."""
     choose = random.Random(1)

@@ -252,6 +252,7 @@ def test_progress_without_events(busy: Server) -> None:
     wire.close()
 
 
+@pytest.mark.long
 def test_a_watch_ends_with_its_token(forgetful: Server) -> None:
     with forgetful.connect("shop") as writer:
         writer.execute("PUT a 1")
@@ -269,6 +270,7 @@ def test_a_watch_ends_with_its_token(forgetful: Server) -> None:
     raise AssertionError("no watch began within the life of a token")
 
 
+@pytest.mark.long
 def test_a_client_outlives_its_tokens(forgetful: Server) -> None:
     with forgetful.connect("shop") as writer, forgetful.connect("shop") as reader:
         writer.execute("PUT k 0")

@@ -72,6 +72,7 @@ def test_a_copy_expires_at_the_same_moment(kvql: Kvql, tmp_path: Path, source: P
         assert repr(pairs(tmp_path / "copy")) == repr(before)
 
 
+@pytest.mark.long
 def test_statements_that_name_their_keys(kvql: Kvql, tmp_path: Path, source: Path) -> None:
     before = [pair for pair in pairs(source) if pair[0] in ("forever", "lock")]
     for statement in ("GET lock", "GET lock, forever", "DELETE lock, forever"):

@@ -87,6 +87,7 @@ def test_no_line_of_a_table_is_wider_than_the_screen(rows: list[tuple[Any, ...]]
     assert len(text.splitlines()) == len(rows) + 2
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(TEXT, OBJECTS), min_size=2, max_size=4), SCREENS)  # with more rows, fields could be rare
 @settings(deadline=None)
 def test_nothing_is_lost_without_a_sign(rows: list[tuple[Any, ...]], columns: int) -> None:

@@ -75,6 +75,7 @@ def compare(data: bytes, seed: int, monkeypatch: pytest.MonkeyPatch) -> list[Any
     return quick
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(15))
 def test_scripts_that_mostly_go_well(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     compare(generated(random.Random(seed)).encode(), seed, monkeypatch)
@@ -97,6 +98,7 @@ def test_invalid_utf_8(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     assert said[2] == 4
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mark", ["\ufeff", ""])
 def test_the_position_of_an_error_in_the_file(mark: str, monkeypatch: pytest.MonkeyPatch) -> None:
     text = f"{mark}-- head\n" + "".join(f"PUT k{i} {i}; /* two\n lines */ PUT l{i}\n  'a;b';\n" for i in range(3000))

@@ -62,6 +62,7 @@ def run(client: Client, moment: Moment, *, pipelined: bool) -> tuple[Any, str]:
     return outcome, out.getvalue() + err.getvalue()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("pipelined", [False, True], ids=["one by one", "pipelined"])
 def test_at_every_moment(client: Client, pipelined: bool) -> None:
     lines = 0

@@ -126,6 +126,7 @@ def test_an_error_of_the_editor_is_one_line(shell: Shell) -> None:
     assert err.getvalue() == "internal error of the prompt: IndexError('list index out of range')\n"
 
 
+@pytest.mark.long
 def test_the_menu_covers_no_line_of_the_entry(terminal: Callable[..., Terminal]) -> None:
     t = terminal(":memory:")
     t.wait_for("@main >")

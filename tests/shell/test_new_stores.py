@@ -15,6 +15,7 @@ from tests.servers import BIN, WAIT_S
 Kvql = Callable[..., subprocess.CompletedProcess[str]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("word", "meant"),
     [
@@ -51,6 +52,7 @@ def test_a_server_without_its_scheme_keeps_its_password(kvql: Kvql, tmp_path: Pa
     assert os.listdir(tmp_path) == []
 
 
+@pytest.mark.long
 def test_a_new_store_on_purpose(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "a.kvql").write_text("PUT a 1;")
     (tmp_path / "made").mkdir()
@@ -90,6 +92,7 @@ def test_a_login_for_a_store_without_a_server_is_ignored_with_a_warning(kvql: Kv
     assert f"WARNING: a login needs a server, but {store} is opened without one; ignored: --user\n" in done.stderr
 
 
+@pytest.mark.long
 def test_no_store_inside_another_one(kvql: Kvql, tmp_path: Path) -> None:
     assert kvql("./monday", "-c", "PUT a 1").returncode == 0
     (tmp_path / "a.kvql").write_text("PUT a 1;")

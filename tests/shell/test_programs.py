@@ -63,6 +63,7 @@ def test_files_pipes_and_arguments_start_no_program(kvql: Kvql, tmp_path: Path, 
         assert not (tmp_path / "stolen").exists()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("term", TERMS)
 def test_a_file_that_the_prompt_reads_starts_no_program(terminal: Open, tmp_path: Path, term: str) -> None:
     t = terminal(":memory:", TERM=term, EDITOR="touch stolen")
@@ -77,6 +78,7 @@ def test_a_file_that_the_prompt_reads_starts_no_program(terminal: Open, tmp_path
         t.screen.reset()
 
 
+@pytest.mark.long
 def test_a_key_that_completion_inserts_starts_no_program(terminal: Open, tmp_path: Path) -> None:
     t = terminal(":memory:")
     t.wait_for("@main >")
@@ -95,6 +97,7 @@ def test_a_key_that_completion_inserts_starts_no_program(terminal: Open, tmp_pat
     assert not (tmp_path / "stolen").exists()
 
 
+@pytest.mark.long
 def test_a_pasted_text_asks_before_it_starts_a_program(terminal: Open, tmp_path: Path) -> None:
     t = terminal(":memory:")
     t.wait_for("@main >")
@@ -112,6 +115,7 @@ def test_a_pasted_text_asks_before_it_starts_a_program(terminal: Open, tmp_path:
 # ── results in programs and files ─────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("term", TERMS)
 def test_a_program_reads_the_result(terminal: Open, tmp_path: Path, term: str) -> None:
     t = terminal(":memory:", TERM=term)
@@ -127,6 +131,7 @@ def test_a_program_reads_the_result(terminal: Open, tmp_path: Path, term: str) -
     t.wait_for("ERROR 02000")
 
 
+@pytest.mark.long
 def test_jq_gets_json_lines(terminal: Open, tmp_path: Path) -> None:
     jq = tmp_path / "jq"
     jq.write_text(f"#!/bin/sh\nexec {shlex.quote(sys.executable)} -c 'import sys; print(sys.stdin.read().upper())'\n")
@@ -137,6 +142,7 @@ def test_jq_gets_json_lines(terminal: Open, tmp_path: Path) -> None:
     t.wait_for('{"ONE": 1, "TWO": "X"}')
 
 
+@pytest.mark.long
 def test_a_program_that_reads_only_the_beginning(terminal: Open, tmp_path: Path) -> None:
     (tmp_path / "many.kvql").write_text("".join(f"PUT k{i:05} {'x' * 50};\n" for i in range(20_000)))
     t = terminal(":memory:")
@@ -149,6 +155,7 @@ def test_a_program_that_reads_only_the_beginning(terminal: Open, tmp_path: Path)
     t.wait_for("20,000\n(1 row)")
 
 
+@pytest.mark.long
 def test_results_in_a_file(terminal: Open, tmp_path: Path) -> None:
     t = terminal(":memory:")
     t.wait_for("@main >")
@@ -174,6 +181,7 @@ def test_results_in_a_file(terminal: Open, tmp_path: Path) -> None:
     assert (tmp_path / "pairs.csv").stat().st_size > 0
 
 
+@pytest.mark.long
 def test_a_full_disk(terminal: Open) -> None:
     t = terminal(":memory:")
     t.wait_for("@main >")
@@ -185,6 +193,7 @@ def test_a_full_disk(terminal: Open) -> None:
     t.wait_for("\n here\n")
 
 
+@pytest.mark.long
 def test_a_file_with_an_error(terminal: Open, tmp_path: Path) -> None:
     (tmp_path / "stock of 2026.kvql").write_text("PUT a 1;\nPUT a 2;\nPUT b 3;\n")
     t = terminal(":memory:")
@@ -198,6 +207,7 @@ def test_a_file_with_an_error(terminal: Open, tmp_path: Path) -> None:
     t.wait_for("write the name of a file: \\i stock.kvql")
 
 
+@pytest.mark.long
 def test_watch_repeats_a_query(terminal: Open) -> None:
     t = terminal(":memory:")
     t.wait_for("@main >")

@@ -63,6 +63,7 @@ def count(t: Terminal, number: int) -> None:
     assert t.text().rsplit("right\n", 1)[1].split("\n")[1].strip() == "true", t.text()
 
 
+@pytest.mark.long
 def test_a_question_with_the_number_of_pairs(prompt: Terminal) -> None:
     prompt.keys("DELETE FROM main;\r")
     prompt.wait_for("this deletes all 3 pairs of main. Go on? [y/N]")
@@ -77,6 +78,7 @@ def test_a_question_with_the_number_of_pairs(prompt: Terminal) -> None:
     prompt.wait_for("0 pairs deleted")  # no question for an empty namespace
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("answer", ["\r", "\x03", "\x04", "yesterday\r"])
 def test_all_other_answers_mean_no(prompt: Terminal, answer: str) -> None:
     prompt.keys("TRUNCATE NAMESPACE main;\r")
@@ -139,6 +141,7 @@ def test_the_running_time_is_shown_while_the_pairs_are_counted() -> None:
     assert log == ["runs", "ends", question, "runs", "ends"]
 
 
+@pytest.mark.long
 def test_purge_after_drop(terminal: Open) -> None:
     t = opened(terminal)
     t.keys("DROP NAMESPACE main;\r")
@@ -303,6 +306,7 @@ def test_which_statements_wait_for_their_semicolon(text: str, lacks: bool) -> No
     assert lacks_end(text) is lacks
 
 
+@pytest.mark.long
 def test_a_pasted_script_with_bracketed_paste(terminal: Open) -> None:
     """The shell asks about each statement of a pasted script, and a no ends it."""
     t = opened(terminal)

@@ -36,6 +36,7 @@ def test_a_server_that_dies(server: Server, monkeypatch: pytest.MonkeyPatch) -> 
     shell.session.close()
 
 
+@pytest.mark.long
 def test_a_server_that_dies_in_a_transaction(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     """The transaction is over, so no message asks for ROLLBACK, and the next statement runs."""
     monkeypatch.setattr(repeats, "RETURN_S", 0.3)
@@ -61,6 +62,7 @@ def test_a_server_that_dies_in_a_transaction(server: Server, monkeypatch: pytest
     shell.session.close()
 
 
+@pytest.mark.long
 def test_ctrl_c_ends_the_wait_for_a_server(server: Server, terminal: Callable[..., Terminal]) -> None:
     """The shell shows that the statement is running. The next statement finds the server again."""
     server.keeps_port = True

@@ -236,6 +236,7 @@ def test_interrupt_cancels_in_the_server(server: Server, big: str, environ: Envi
     assert len(rest) < 1 << 30, "of six gigabytes"
 
 
+@pytest.mark.long
 def test_dev_shell(tmp_path: Path, environ: Environ) -> None:
     """The second start uses the data of the first one."""
     command = [sys.executable, str(ROOT / "tools" / "dev_shell.py")]
@@ -256,6 +257,7 @@ def test_dev_shell(tmp_path: Path, environ: Environ) -> None:
     assert word not in second.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("when", ["before", "meanwhile"])
 def test_dev_shell_where_the_usual_port_is_taken(when: str, tmp_path: Path, environ: Environ) -> None:
     """If two start at the same time, one gets the port and the other takes another port."""
@@ -284,6 +286,7 @@ def test_dev_shell_where_the_usual_port_is_taken(when: str, tmp_path: Path, envi
     assert any("port 7443 is in use, taking a free one" in err for _, err in done)
 
 
+@pytest.mark.long
 def test_a_second_dev_shell_prints_the_command_that_connects(tmp_path: Path, environ: Environ) -> None:
     """The first server keeps running, and the printed command connects to it."""
     command = [sys.executable, str(ROOT / "tools" / "dev_shell.py")]

@@ -46,6 +46,7 @@ def on_server(server: Server) -> Any:
     return other
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("size", SIZES, ids=str)
 @pytest.mark.parametrize("script", sorted(HERE.glob("*.txt")), ids=lambda path: path.stem)
 def test_session(
@@ -92,6 +93,7 @@ def test_the_screens_in_the_documents_are_real() -> None:
         assert re.search(re.escape(block).replace("\\ ⋮\\\n", "(?:.*\n)+?"), transcripts), block
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["shell.svg", "prompt.svg"])
 def test_the_pictures_in_the_documents_are_real(name: str) -> None:
     picture = (HERE.parents[2] / "docs" / name).read_text(encoding="utf-8")

@@ -68,6 +68,7 @@ def refused(function: Callable[[], object]) -> kvql_module.Error:
     return refusal.value
 
 
+@pytest.mark.long
 def test_a_second_shell(first: Terminal, terminal: Callable[..., Terminal], kvql: Kvql, store: Path) -> None:
     first.keys(pasted("PUT apples 5;"))
     first.wait_for("1 pair put")
@@ -163,6 +164,7 @@ def test_the_first_shell_is_suspended(first: Terminal, kvql: Kvql, store: Path) 
         assert other.execute("SHOW KEYS").fetchall() == [("a",)], "nothing of it was carried out, also not later"
 
 
+@pytest.mark.long
 def test_a_program_shares_the_folder_after_the_first_shell(
     first: Terminal, terminal: Callable[..., Terminal], kvql: Kvql, store: Path
 ) -> None:
@@ -190,6 +192,7 @@ def test_a_program_that_connects_for_each_statement(first: Terminal, kvql: Kvql,
         assert kvql("./store", "-c", "COUNT", "--format", "tsv").stdout == "count\n2\n"
 
 
+@pytest.mark.long
 def test_a_program_with_a_forked_child_is_killed(first: Terminal, store: Path) -> None:
     """The child has inherited the connections, but not the lock. So others notice the end, and open the folder."""
     command = [sys.executable, "-c", FORKS, str(store)]
@@ -216,6 +219,7 @@ def has(connection: kvql_module.Connection, key: str) -> bool:
         return False
 
 
+@pytest.mark.long
 def test_control_z_suspends_the_shell(terminal: Callable[..., Terminal], store: Path) -> None:
     """fg continues the shell, and the others that use the same folder through it."""
     first = terminal("./store", bash=True, PS1="bash$ ")
@@ -234,6 +238,7 @@ def test_control_z_suspends_the_shell(terminal: Callable[..., Terminal], store: 
     first.wait_for("bash$", times=3)
 
 
+@pytest.mark.long
 def test_two_shells_start_at_once(terminal: Callable[..., Terminal], store: Path) -> None:
     shells = [terminal("./store") for _ in range(3)]
     for number, shell in enumerate(shells):
@@ -248,6 +253,7 @@ def test_two_shells_start_at_once(terminal: Callable[..., Terminal], store: Path
         shells.pop(0).leave()
 
 
+@pytest.mark.long
 def test_a_long_query_lets_others_work(first: Terminal, store: Path) -> None:
     with connect(store) as other:
         other.executemany("PUT ? ?", [(f"k{i:05}", "a" * 2000) for i in range(3000)])

@@ -34,6 +34,7 @@ PUT c :n; PUT d :name;
 """
 
 
+@pytest.mark.long
 def test_skipped_statements_prepare_the_session(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "main.kvql").write_text(SCRIPT)
     (tmp_path / "names.kvql").write_text("PUT e 1; LET name = 'Ann';")

@@ -16,6 +16,7 @@ from tests.shell.terminal import Terminal
 Environ = Callable[..., dict[str, str]]
 
 
+@pytest.mark.long
 def test_a_typed_session(terminal: Callable[..., Terminal], tmp_path: Path) -> None:
     t = terminal(":memory:")
     t.wait_for('type "help"')
@@ -43,6 +44,7 @@ def test_a_typed_session(terminal: Callable[..., Terminal], tmp_path: Path) -> N
     assert history.stat().st_mode & 0o077 == 0
 
 
+@pytest.mark.long
 def test_completion_menu(terminal: Callable[..., Terminal]) -> None:
     t = terminal(":memory:")
     t.wait_for("@main >")
@@ -110,6 +112,7 @@ def test_the_syntax_begins_with_the_clause_that_the_user_types(text: str, shown:
     assert syntax(text, 60) == shown
 
 
+@pytest.mark.long
 def test_control_c_clears_the_line_and_cancels_the_statement(terminal: Callable[..., Terminal], tmp_path: Path) -> None:
     many = tmp_path / "many.kvql"
     many.write_text("".join(f"PUT k{i:06} {'x' * 60};\n" for i in range(60_000)))
@@ -139,6 +142,7 @@ def test_control_c_clears_the_line_and_cancels_the_statement(terminal: Callable[
     assert t.leave() == 0
 
 
+@pytest.mark.long
 def test_a_pasted_script(terminal: Callable[..., Terminal]) -> None:
     t = terminal(":memory:")
     t.wait_for("@main >")
@@ -152,6 +156,7 @@ def test_a_pasted_script(terminal: Callable[..., Terminal]) -> None:
     assert t.leave() == 0
 
 
+@pytest.mark.long
 def test_a_folder_that_is_made(terminal: Callable[..., Terminal], tmp_path: Path) -> None:
     """The shell announces a new store, so that the user notices a typing error in the path."""
     t = terminal("./shop")
@@ -178,6 +183,7 @@ def test_the_end_of_a_watch_is_a_line_of_its_own(terminal: Callable[..., Termina
     assert t.leave() == 0
 
 
+@pytest.mark.long
 def test_no_colour(terminal: Callable[..., Terminal]) -> None:
     t = terminal(":memory:", NO_COLOR="1")
     t.wait_for("@main >")
@@ -209,6 +215,7 @@ while True:
 """
 
 
+@pytest.mark.long
 def test_control_c_in_the_pager_does_not_end_the_shell(terminal: Callable[..., Terminal], tmp_path: Path) -> None:
     pager = tmp_path / "pager.py"
     pager.write_text(PAGER)

@@ -151,6 +151,7 @@ def test_an_open_transaction_is_reported(kvql: Kvql, tmp_path: Path) -> None:
     assert kvql("store", "--no-header", "-c", "HAS a").stdout == "a\tfalse\n"
 
 
+@pytest.mark.long
 def test_a_script_that_ends_inside_a_transaction_fails(kvql: Kvql, tmp_path: Path) -> None:
     """The transaction is rolled back, so the exit code must not be 0."""
     (tmp_path / "a.kvql").write_text("BEGIN;\nPUT a 1;\n")

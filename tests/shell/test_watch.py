@@ -70,6 +70,7 @@ def test_a_prompt_comes_back(tmp_path: Path) -> None:
     assert err.getvalue() == "", "that is the end of a watch, and no error"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("form", ["jsonl", "json", "csv", "tsv", "kvql", "markdown", "vertical", "table"])
 def test_events_are_there_when_they_happen(form: str, server_of: object, tmp_path: Path) -> None:
     server: Server = server_of("memory")  # type: ignore[operator]  # a fixture that is a function
