@@ -16,9 +16,8 @@ from kvql.parser import expected, is_complete, parse, parse_script, statements, 
 from kvql.printer import unparse
 from tests.language.forms import FORMS, text_of
 
-LENGTH = 1_200
-"""The length of the shorter text. From a hundred tokens on, the parser checks how deeply a statement is nested.
-Texts of up to a thousand characters can take a faster way, so they cannot be compared with longer ones."""
+LENGTH = 1_500
+"""The length of the shorter text. It must be long enough that the parser checks how deeply it is nested."""
 
 
 def calls_in(work: Callable[[str], object], text: str) -> int:
