@@ -55,6 +55,15 @@ class BaseClient:
     def tells_expiry(self, wanted: bool) -> None:
         self._lane.tells_expiry = wanted
 
+    @property
+    def exports(self) -> bool:
+        """Whether queries read pairs for EXPORT. The statement timeout then applies to each page of pairs."""
+        return self._lane.exports
+
+    @exports.setter
+    def exports(self, wanted: bool) -> None:
+        self._lane.exports = wanted
+
     def on_commit(self, function: OnCommit | None) -> None:
         """Call ``function`` after each commit of a statement with BATCHES, to show its progress. None ends this."""
         self._lane.tells_changed = function is not None

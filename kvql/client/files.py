@@ -41,7 +41,8 @@ class Call:
     ) -> None:
         if key is not None:
             raise errors.error(errors.NOT_SUPPORTED, "IMPORT and EXPORT take no idempotency key")
-        self._folder = Folder(folder, f"this connection uses only files in {folder}", "connect with another files=…")
+        user = "this connection"
+        self._folder = Folder(folder, f"{user} uses only files in {folder}", "connect with another files=…", user)
         self._statement, self._parameters, self._source = statement, parameters, source
         self._ends = None if timeout is None else time.monotonic() + deadline_ms(timeout) / 1000
 
@@ -77,7 +78,7 @@ class _Bridge:
     def __init__(self, client: AsyncClient, loop: asyncio.AbstractEventLoop) -> None:
         self._client, self._loop = client, loop
         self.is_cancelled = False
-        self.namespace, self.tells_expiry = client.namespace, False
+        self.namespace, self.tells_expiry, self.exports = client.namespace, False, False
 
     @property
     def transaction_state(self) -> TransactionState:
@@ -98,11 +99,11 @@ class _Bridge:
         source: str | None = None,
     ) -> Result:
         client, before = self._client, self._client.namespace
-        client.namespace, client.tells_expiry = self.namespace, self.tells_expiry
+        client.namespace, client.tells_expiry, client.exports = self.namespace, self.tells_expiry, self.exports
         try:
             result = self._wait(client.run(statement, parameters, timeout, source))
         finally:
-            client.namespace, client.tells_expiry = before, False
+            client.namespace, client.tells_expiry, client.exports = before, False, False
         if isinstance(rows := result.rows, AsyncRows):
             result.rows = Rows(lambda: self._wait(rows.more()), lambda: self._close(rows))
         return result

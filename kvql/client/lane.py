@@ -26,7 +26,7 @@ class Lane:
     failure, so the lane itself refuses all statements until ROLLBACK or ROLLBACK TO.
     """
 
-    __slots__ = ("lost", "namespace", "number", "tells_changed", "tells_expiry", "transaction", "unsent")
+    __slots__ = ("exports", "lost", "namespace", "number", "tells_changed", "tells_expiry", "transaction", "unsent")
 
     def __init__(self, number: int, namespace: str = "") -> None:
         self.number = number
@@ -36,6 +36,7 @@ class Lane:
         self.unsent = False
         self.tells_expiry = False
         self.tells_changed = False
+        self.exports = False
 
     def prepare(self, request: pb.Request, timeout: float | None = None) -> None:
         """Set the lane, namespace and timeout of ``request``.
@@ -54,6 +55,8 @@ class Lane:
         request.namespace = self.namespace
         if self.tells_expiry:
             request.tell_expiry = True
+        if self.exports:
+            request.export = True
         if self.tells_changed:
             request.tell_changed = True
         if timeout is not None:

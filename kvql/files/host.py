@@ -23,6 +23,7 @@ class Session(Protocol):
 
     namespace: str
     tells_expiry: bool
+    exports: bool
 
     @property
     def transaction_state(self) -> str: ...
@@ -54,6 +55,8 @@ class Folder(NamedTuple):
     rule: str
     """The beginning of the error message for another path."""
     hint: str
+    user: str = "a script"
+    """The subject of error messages."""
 
 
 def _nothing(*_: Any) -> None:
@@ -75,6 +78,8 @@ class Host:
     """Raises 57014 if the user has cancelled the statement."""
     ask: Callable[[str], bool] | None = None
     """Asks the user a question. None if nobody can answer."""
+    ends_at_closed_pipe: bool = False
+    """Whether EXPORT to a closed pipe raises ``BrokenPipeError``, which ends a script. Otherwise it raises 58P01."""
     progress: Callable[[int, float], None] = _nothing
     """Takes the number of rows that were written since the last call, and the share of the work that is done."""
 

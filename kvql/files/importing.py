@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any, Final
 
@@ -53,6 +53,28 @@ def import_file(host: Host, statement: ast.Import, *, dry_run: bool = False) -> 
         session.namespace = before
 
 
+def pages_of(
+    source: Source,
+    form: str,
+    chosen: options.Options,
+    findings: Findings,
+    key_names: Collection[str],
+    declared: Mapping[str, Type],
+) -> Iterable[Page]:
+    """Return the rows of a file in any format but kvql."""
+    if form == formats.PARQUET:
+        from kvql.files.parquet import pages
+
+        return pages(source, findings)
+    if form in (formats.JSON, formats.JSONL):
+        from kvql.files.readers.json_rows import JsonRows
+
+        return JsonRows(source, chosen, findings, key_names, declared, is_named_lines=form == formats.JSONL)
+    from kvql.files.types.tables import table_pages
+
+    return table_pages(source, form, chosen, findings, key_names, declared)
+
+
 class _Import:
     """One IMPORT of one file."""
 
@@ -78,28 +100,14 @@ class _Import:
 
     # ── the stages ────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _pages(self) -> Iterable[Page]:
-        source, chosen, findings, declared = self._source, self._options, self._findings, self._target.declared
-        key_names = names_in(self._statement.key)
-        if self._form == formats.PARQUET:
-            from kvql.files.parquet import pages
-
-            return pages(source, findings)
-        if self._form in (formats.JSON, formats.JSONL):
-            from kvql.files.readers.json_rows import JsonRows
-
-            return JsonRows(source, chosen, findings, key_names, declared, is_named_lines=self._form == formats.JSONL)
-        from kvql.files.types.tables import table_pages
-
-        return table_pages(source, self._form, chosen, findings, key_names, declared)
-
     def _items(self) -> Iterator[Pairs | Statement]:
         if self._form == formats.KVQL:
             from kvql.files.readers.script import statements
 
-            yield from statements(self._source, self._options, self._reject)
+            yield from statements(self._source, self._options, self._target, self._reject)
             return
-        for page in self._pages():
+        key_names, declared = names_in(self._statement.key), self._target.declared
+        for page in pages_of(self._source, self._form, self._options, self._findings, key_names, declared):
             for origin, error in page.failed:
                 self._reject(origin, error)
             if len(page):
@@ -123,6 +131,8 @@ class _Import:
             try:
                 with self._all_or_nothing():
                     writer.write(self._items())
+                    if (self._target.options or self._target.fields) and not rejected.count:
+                        self._target.prepare(())  # an export without pairs
             except Error as e:
                 e.hint = "; ".join(filter(None, [e.hint, self._state(writer, e)])) or None
                 raise

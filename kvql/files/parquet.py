@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import tempfile
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import datetime
@@ -176,13 +177,11 @@ def write_parquet(rows: Iterable[tuple[Any, ...]], path: str, notices: list[Noti
 
     A column has one type, which is only known at the end. So the pairs are first written to a second file, as text.
     """
-    if not os.path.isfile(path):
-        raise errors.error(errors.NOT_SUPPORTED, "a Parquet file cannot be written to a pipe")
     package = _package()
-    spool = f"{path}.jsonl"
+    handle, spool = tempfile.mkstemp(".jsonl", dir=os.path.dirname(path))
     texts, count = _Texts(rows), 0
     try:
-        with open(spool, "w", encoding="utf-8") as file:
+        with open(handle, "w", encoding="utf-8") as file:
             for count, (key, text) in enumerate(texts, 1):  # noqa: B007 - the last number is returned
                 file.write(f'{{"{KEY}": {as_json(key)}, "{VALUE}": {as_json(text)}}}\n')
         kind = texts.kind()

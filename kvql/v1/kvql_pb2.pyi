@@ -595,6 +595,7 @@ class Request(_message.Message):
     TELL_CHANGED_FIELD_NUMBER: _builtins.int
     RESUME_FIELD_NUMBER: _builtins.int
     STANDALONE_FIELD_NUMBER: _builtins.int
+    EXPORT_FIELD_NUMBER: _builtins.int
     WRITE_FIELD_NUMBER: _builtins.int
     GET_FIELD_NUMBER: _builtins.int
     HAS_FIELD_NUMBER: _builtins.int
@@ -676,6 +677,11 @@ class Request(_message.Message):
     """For callers that share a lane: execute the request without the open transaction and the namespace of the lane, so
     that it can neither join nor end the transaction of another caller. It fails with 0A000 before anything is executed
     if later requests would depend on it: if it contains USE, or a transaction that does not begin and end in it.
+    """
+    export: _builtins.bool
+    """For SHOW DATA, and for a SELECT that has only plain columns, FROM and WHERE: the server's statement timeout begins
+    again with each page of pairs, so that a namespace of any size can be read from one snapshot. deadline_ms still
+    applies to the whole request. Other commands ignore this field.
     """
     @_builtins.property
     def write(self) -> Global___WriteCommand: ...
@@ -766,6 +772,7 @@ class Request(_message.Message):
         tell_changed: _builtins.bool = ...,
         resume: _builtins.str | None = ...,
         standalone: _builtins.bool = ...,
+        export: _builtins.bool = ...,
         write: Global___WriteCommand | None = ...,
         get: Global___GetCommand | None = ...,
         has: Global___HasCommand | None = ...,
@@ -805,7 +812,7 @@ class Request(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_user", b"create_user", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "get", b"get", "grant", b"grant", "has", b"has", "insert", b"insert", "list", b"list", "namespaces", b"namespaces", "rename", b"rename", "restore", b"restore", "restore_namespace", b"restore_namespace", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "watch", b"watch", "write", b"write"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_user", b"create_user", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "get", b"get", "grant", b"grant", "has", b"has", "id", b"id", "idempotency_key", b"idempotency_key", "insert", b"insert", "lane", b"lane", "list", b"list", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "on_error", b"on_error", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "restore", b"restore", "restore_namespace", b"restore_namespace", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "watch", b"watch", "write", b"write"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_user", b"create_user", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "has", b"has", "id", b"id", "idempotency_key", b"idempotency_key", "insert", b"insert", "lane", b"lane", "list", b"list", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "on_error", b"on_error", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "restore", b"restore", "restore_namespace", b"restore_namespace", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "watch", b"watch", "write", b"write"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__resume: _TypeAlias = _typing.Literal["resume"]  # noqa: Y015
     _WhichOneofArgType__resume: _TypeAlias = _typing.Literal["_resume", b"_resume"]  # noqa: Y015

@@ -63,6 +63,7 @@ class Arguments:
     """The texts to run: a pair ("-c", TEXT) or ("-f", FILE) for each such option, in the order of the command line."""
     form: str | None = None
     no_header: bool = False
+    escape_formulas: bool = False
     set: list[str] = field(default_factory=list)
     carry_on: bool = False
     ca: str | None = None
@@ -174,6 +175,7 @@ def _statements(parser: _Parser) -> None:
         help=f"the output format: {', '.join(Format)}; by default table on a terminal, else tsv",
     )
     add("--no-header", action="store_true", help="omit the names of the columns (table, csv, tsv)")
+    add("--escape-formulas", action="store_true", help="keep spreadsheets from running texts (csv, tsv)")
     add("--set", action="append", metavar="NAME=VALUE", help="set the parameter :NAME; may be repeated")
     add("--continue", dest="carry_on", action="store_true", help="continue after errors")
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
+from kvql.files.writers.delimited import Formulas
 from kvql_shell.exits import Misuse
 from kvql_shell.last import BY_ENDING
 from kvql_shell.output import Output
@@ -21,5 +22,7 @@ def opened(path: str, output: Output) -> Output:
     except OSError as e:
         raise Misuse(f"{path}: {e.strerror}") from None
     form = BY_ENDING.get(Path(path).suffix.lower(), output.form)
-    style = Style(header=output.style.header)
-    return replace(output, out=file, form=form, style=style, pager=None, results=None, terminal=output)
+    style = Style(header=output.style.header, formulas=Formulas(escapes=True))
+    return replace(
+        output, out=file, form=form, style=style, has_told_formulas=False, pager=None, results=None, terminal=output
+    )

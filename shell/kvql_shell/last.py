@@ -6,6 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TextIO, cast
 
+from kvql.files.writers.delimited import Formulas
 from kvql.names import KEY, VALUE
 from kvql_shell.arguments import format_named
 from kvql_shell.exits import Misuse
@@ -38,6 +39,7 @@ def last(output: Output, argument: str, file_to_write: Callable[[str], str]) -> 
         raise Misuse("the last result does not contain when pairs expire; run \\format kvql and the statement again")
     if not wants_file:
         _show(recent, form, output)
+        output.tell_formulas()
         return
     if not file:
         raise Misuse("the name of the file is missing: \\last csv > FILE")
@@ -46,15 +48,18 @@ def last(output: Output, argument: str, file_to_write: Callable[[str], str]) -> 
         raise Misuse(f"{kept}; to write all, run \\o {file} and the statement again")
     path = file_to_write(file)
     if path:
-        _save(recent, form, path, output.style.header)
+        formulas = Formulas(escapes=True)
+        _save(recent, form, path, Style(header=output.style.header, formulas=formulas))
         output.out.write(f"{plural(recent.count, 'row', separators=True)} written to {screen.safe(path)}\n")
+        if formulas.count:
+            output.notice(formulas.notice())
 
 
-def _save(recent: Recent, form: Format, path: str, header: bool) -> None:
+def _save(recent: Recent, form: Format, path: str, style: Style) -> None:
     try:
         with open(path, "w", encoding="utf-8", errors="backslashreplace", newline="") as out:
             names, rows = columns_of(recent.names, recent.kept, form)
-            write_rows(form, names, rows, out, Style(header=header), recent.foot)
+            write_rows(form, names, rows, out, style, recent.foot)
     except OSError as e:
         raise Misuse(f"{path}: {e.strerror}") from None
 

@@ -82,7 +82,9 @@ def _open_missing_streams() -> None:
 
 def _shell(options: Arguments) -> int:
     settings = config.load(os.environ)
-    output = Output.standard(_format(options, settings), header=not options.no_header, pager=settings.pager)
+    output = Output.standard(
+        _format(options, settings), header=not options.no_header, escapes=options.escape_formulas, pager=settings.pager
+    )
     from kvql_shell import script
     from kvql_shell.session import Session
 
@@ -197,7 +199,7 @@ def _run(options: Arguments) -> int:
         target, other = redact(file), options.target or "FILE"
         raise Misuse(f"{target} is a target, but the file comes first: kvql run {other} {target}")
     settings = config.load(os.environ)
-    output = Output.standard(_format(options, settings), header=not options.no_header)
+    output = Output.standard(_format(options, settings), header=not options.no_header, escapes=options.escape_formulas)
     output.messages = False
     parameters = script.parameters_of(options.set)
     start = None if options.start is None else skipping.place(options.start)

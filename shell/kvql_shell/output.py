@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import os
-import re
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -12,8 +11,11 @@ from typing import TYPE_CHECKING, Any, Final, TextIO, cast
 
 from kvql import ast, errors
 from kvql.errors import Error
+from kvql.files.writers.delimited import Formulas
 from kvql.result import Notice, Result
 from kvql.span import Position
+from kvql.values.texts import shorten
+from kvql.visible import safe_data
 from kvql_shell.render import PEOPLE, Format, Style, plural, screen, write_rows
 from kvql_shell.render.messages import footer, message
 
@@ -22,7 +24,6 @@ if TYPE_CHECKING:
 
 _QUERIES: Final = (ast.Select, ast.ShowKeys, ast.ShowData)
 """Statements that change nothing and can have a very long result."""
-_UNSEEN: Final = re.compile("(?![\t\n\r])" + screen.UNSAFE.pattern)
 
 
 def colored(stream: TextIO) -> bool:
@@ -51,12 +52,15 @@ class Output:
     """Shows results at a prompt, as much as fits on the screen. If it is None, results are written whole."""
     terminal: Output | None = None
     """Gets the messages if ``out`` is a file that the command ``\\o`` has opened."""
+    has_told_formulas: bool = False
 
     @classmethod
-    def standard(cls, form: Format | None, *, header: bool = True, pager: str | None = None) -> Output:
+    def standard(
+        cls, form: Format | None, *, header: bool = True, pager: str | None = None, escapes: bool = False
+    ) -> Output:
         """Create an ``Output`` that writes to standard output and standard error.
 
-        The default format is a table on a terminal, and TSV otherwise.
+        The default format is a table on a terminal, and TSV otherwise. ``escapes`` is ``--escape-formulas``.
         """
         _use_utf8(sys.stdout)
         _use_utf8(sys.stderr)
@@ -64,7 +68,7 @@ class Output:
             sys.stdout,
             sys.stderr,
             form or (Format.TABLE if sys.stdout.isatty() else Format.TSV),
-            Style(color=colored(sys.stdout), header=header),
+            Style(color=colored(sys.stdout), header=header, formulas=Formulas(escapes)),
             color_errors=colored(sys.stderr),
             pager=pager if sys.stdout.isatty() else None,
         )
@@ -122,6 +126,19 @@ class Output:
                 self.tell(text)
         for notice in result.notices:
             self.notice(notice)
+        self.tell_formulas()
+
+    def tell_formulas(self) -> None:
+        """Report the texts that a spreadsheet would run as formulas. Do this once for each output."""
+        formulas = self.style.formulas
+        if formulas is None or not formulas.count or self.has_told_formulas:
+            return
+        self.has_told_formulas = True
+        if formulas.escapes:
+            self.notice(formulas.notice())
+        else:
+            hint = "HINT: if the output is for a spreadsheet, add --escape-formulas"
+            self.warning(f"a spreadsheet would run the cell {shorten(formulas.first)} as a formula\n{hint}")
 
     def events(self, result: Result, interrupted: Callable[[], object]) -> None:
         """Write the events of a WATCH as they arrive.
@@ -147,6 +164,7 @@ class Output:
                 raise
         finally:
             live.finish()
+            self.tell_formulas()
 
     @property
     def shows_messages(self) -> bool:
@@ -207,7 +225,7 @@ class Escaped:
         self._out = out
 
     def write(self, text: str) -> int:
-        return self._out.write(_UNSEEN.sub(lambda m: screen.safe(m[0]), text))
+        return self._out.write(safe_data(text))
 
     def flush(self) -> None:
         self._out.flush()

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from heapq import nsmallest
 from typing import Final
 
+from kvql.visible import UNSAFE
 from kvql_shell.config import config_path
-from kvql_shell.render.screen import UNSAFE
 
 OFFERED_MAX: Final = 200
 STATEMENTS: Final = re.compile(r"\b(?:IMPORT\s+FROM|SOURCE|TO)\s+\Z", re.IGNORECASE)

@@ -16,7 +16,7 @@ from dataclasses import replace
 from typing import Final
 
 from kvql_shell.output import Output
-from kvql_shell.render import PEOPLE, Format, Style
+from kvql_shell.render import PEOPLE, Format
 
 PIPE: Final = "\\|"
 _FORMATS: Final = {"jq": Format.JSONL}
@@ -53,7 +53,7 @@ def started(command: str, output: Output) -> Iterator[Output]:
         # a program such as ``head`` may end before it has read everything; this is no error
         with suppress(BrokenPipeError):
             yield replace(
-                output, out=stream, form=form, style=Style(header=output.style.header), pager=None, results=None
+                output, out=stream, form=form, style=replace(output.style, color=False), pager=None, results=None
             )
         with suppress(BrokenPipeError):
             stream.close()

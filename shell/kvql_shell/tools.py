@@ -12,6 +12,7 @@ from kvql.errors import Error
 from kvql.files.positions import Positions
 from kvql.names import nearest
 from kvql.redaction import redact
+from kvql.visible import safe_data
 from kvql_shell import exits, sources
 from kvql_shell.output import Output
 from kvql_shell.session import Access
@@ -87,7 +88,7 @@ def fmt(name: str, output: Output, *, write: bool, only_check: bool) -> int:
         if formatted != text:
             Path(name).write_text(formatted, encoding="utf-8", newline="")
     else:
-        output.out.write(formatted)
+        output.out.write(safe_data(formatted) if output.out.isatty() else formatted)
     return exits.FINE
 
 

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain
 from typing import Any, Final
 
 from kvql import ast, errors
 from kvql.files import text as texts
+from kvql.files.definition import Definition
 from kvql.files.options import Options
-from kvql.files.pages import Origin
+from kvql.files.pages import ROW_LENGTH_MAX, Origin
 from kvql.files.positions import Positions
 from kvql.files.source import Source
+from kvql.files.target import Target
 from kvql.files.writes import Reject, Statement
 from kvql.names import KEY
 from kvql.parser import read_statements
@@ -18,9 +21,17 @@ from kvql.parser import read_statements
 _PAIRS: Final = (ast.Put, ast.Upsert, ast.Insert)
 
 
-def statements(source: Source, options: Options, reject: Reject) -> Iterator[Statement]:
+def statements(source: Source, options: Options, target: Target, reject: Reject) -> Iterator[Statement]:
+    """Yield the statements. If the script is an export, first give ``target`` the definition of its namespace."""
     with source.open() as file:
-        positions = Positions(texts.script(file, options.encoding))
+        chunks, start = iter(texts.script(file, options.encoding)), ""
+        for chunk in chunks:
+            start += chunk
+            if "\n" in chunk or len(start) > ROW_LENGTH_MAX:
+                break
+        if not target.exists:
+            target.options, target.fields = Definition.of_script(start).nodes()
+        positions = Positions(chain([start], chunks))
         for parsed in read_statements(positions):
             origin = Origin(positions.at(parsed.span.start).line, parsed.text, {"statement": parsed.text})
             statement = parsed.statement

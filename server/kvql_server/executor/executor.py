@@ -183,6 +183,7 @@ class Executor:
         """Carry out one request and return its result. If it fails for any reason, raise an ``Error`` that the client
         may see. With ``steps``, carry out these. The request then contains only the namespace."""
         work.request, work.is_done = request, False
+        work.page_limit_s = self.settings.statement_timeout_s if request.export and _only_reads_pairs(request) else 0.0
         call = self.call(request, lane, principal, work)
         if lane.account is not None and lane.account.pace is not None:
             await self.delay(call, 0 if steps is None else steps.statements)
@@ -486,6 +487,17 @@ def _in_mode(statement: Statement, call: Call, command: str) -> Statement:
     if call.request.mode == pb.MODE_DRY_RUN:
         return lambda transaction, call: modes.dry_run(statement, transaction, call)
     return lambda transaction, call: modes.explain(statement, transaction, call, command)
+
+
+def _only_reads_pairs(request: pb.Request) -> bool:
+    """Return whether a request passes once over one namespace, and computes nothing but a condition."""
+    if request.mode or not request.HasField("select"):
+        return not request.mode and request.HasField("list") and request.list.what == pb.ListCommand.DATA
+    clauses = {field.name for field, _ in request.select.ListFields()}
+    are_columns = all(
+        [step.op for step in item.expression.steps] == [pb.OP_COLUMN] for item in request.select.projections
+    )
+    return are_columns and clauses <= {"namespace", "from_session", "projections", "where"}
 
 
 def _unknown(command: str | None) -> Error:

@@ -18,7 +18,17 @@ from kvql_server.engines.foreign.engine import ForeignEngine
 from kvql_server.executor.executor import Executor, Steps
 from kvql_server.request.context import Lane, Work
 
-_REQUEST: Final = {"id", "lane", "namespace", "deadline_ms", "on_error", "mode", "tell_expiry", "tell_changed"}
+_REQUEST: Final = {
+    "id",
+    "lane",
+    "namespace",
+    "deadline_ms",
+    "on_error",
+    "mode",
+    "tell_expiry",
+    "tell_changed",
+    "export",
+}
 _SELECT: Final = {
     "namespace", "from_session", "projections", "where", "distinct", "group_by", "group_all", "having", "order_by",
     "limit", "offset", "alias", "joins",

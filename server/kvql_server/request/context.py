@@ -53,7 +53,7 @@ class Work:
 
     __slots__ = (
         "_deadline_s", "_end_s", "_is_new", "begun_s", "cancelled", "computed_s", "discarded", "held", "is_done",
-        "on_cancel", "on_commit", "reply_bytes_max", "request", "revision", "scheduler", "user", "why",
+        "on_cancel", "on_commit", "page_limit_s", "reply_bytes_max", "request", "revision", "scheduler", "user", "why",
     )  # fmt: skip
 
     def __init__(self, limit_s: float, deadline_ms: int = 0) -> None:
@@ -76,6 +76,8 @@ class Work:
         self.request: pb.Request | None = None
         """The statement that is being carried out, or None if the request still waits. A request with a text can
         contain several statements."""
+        self.page_limit_s = 0.0
+        """For an export, the time that each page of pairs may take. Otherwise 0."""
         self.revision = 0
         self.reply_bytes_max: int | None = None
         """The maximum size, in bytes, of a result that must fit into one message; otherwise None. Writes check it
@@ -165,6 +167,11 @@ class Work:
     def renew(self, limit_s: float) -> None:
         """Give the request ``limit_s`` more seconds from now on, but not more than its client allows."""
         self._deadline_s = min(self._end_s, time.monotonic() + limit_s)
+
+    def page_done(self) -> None:
+        """Start the timeout of an export again. Call this when a page of pairs was read or sent."""
+        if self.page_limit_s:
+            self.renew(self.page_limit_s)
 
     def check(self) -> None:
         """Raise error 57014 if the request was cancelled or its deadline has passed. Call it before each commit."""

@@ -415,6 +415,7 @@ class Session(OpenSession):
         self._in_its_own(response, size)
         self._filled(size)
         self._wake_writer.set()
+        work.page_done()
         work.check()
 
     async def _wait_for_room(self, work: Work) -> None:

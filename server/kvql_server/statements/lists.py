@@ -106,6 +106,7 @@ def rows_of(
 
     async def pages() -> AsyncIterator[Rows]:
         async for page in read(transaction, namespace, path):
+            call.work.page_done()
             await call.work.turn()
             rows = page_rows(page)
             if rows or transaction.is_foreign:  # between two pages, other threads can use a store in process

@@ -203,6 +203,7 @@ class Stages:
             kinds = reader.kinds(namespace) if builder.heavy and path.keys is None else None
             read = scheduling.in_turns(read, call.work, builder, kinds)
             async for page in joins.rows_of(read) if self.joining else read:
+                call.work.page_done()
                 yield page
 
         detail = ""

@@ -7,12 +7,15 @@ from the database safe to show on a terminal.
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any, TextIO, TypeAlias, assert_never
+from typing import TYPE_CHECKING, TextIO, assert_never
 
-Row: TypeAlias = tuple[Any, ...]
-Write: TypeAlias = Callable[[str], object]
+from kvql.files.writers import Row as Row
+from kvql.files.writers import Write as Write
+
+if TYPE_CHECKING:
+    from kvql.files.writers.delimited import Formulas, Writer
 
 
 class Format(enum.StrEnum):
@@ -36,11 +39,26 @@ PEOPLE: frozenset[Format] = frozenset({Format.TABLE, Format.VERTICAL})
 class Style:
     """Options for the output of rows. ``color`` allows colours.
 
-    With ``header``, the names of the columns come first, if the format has them.
+    With ``header``, the names of the columns come first, if the format has them. ``formulas`` counts or escapes the
+    texts of CSV and TSV that a spreadsheet would run.
     """
 
     color: bool = False
     header: bool = True
+    formulas: Formulas | None = None
+
+
+def begin_delimited(form: Format, columns: Sequence[str], out: Write, style: Style) -> Writer:
+    """Write the header of CSV or TSV, and return the writer for the rows."""
+    from kvql.files.writers.delimited import CSV, TSV, Writer
+
+    formulas = style.formulas
+    if form is Format.TSV and formulas is not None and not formulas.escapes:
+        formulas = None  # TSV is the default for pipes, whose readers are not spreadsheets
+    writer = Writer(TSV if form is Format.TSV else CSV, formulas)
+    if style.header:
+        out(writer.header(columns))
+    return writer
 
 
 def write_rows(
@@ -63,11 +81,9 @@ def write_rows(
 
             vertical.write(columns, counted, write, style)
         case Format.CSV | Format.TSV:
-            from kvql_shell.render import delimited
-
-            delimited.write(columns, counted, write, style, tabs=form is Format.TSV)
+            begin_delimited(form, columns, write, style).write(counted, write)
         case Format.JSON | Format.JSONL:
-            from kvql_shell.render import objects
+            from kvql.files.writers import objects
 
             objects.write(columns, counted, write, lines=form is Format.JSONL)
         case Format.MARKDOWN:
@@ -75,9 +91,9 @@ def write_rows(
 
             markdown.write(columns, counted, write)
         case Format.KVQL:
-            from kvql_shell.render import statements
+            from kvql.files.writers import script
 
-            statements.write(columns, counted, write)
+            script.write(columns, counted, write)
         case _:
             assert_never(form)
     if form in PEOPLE:

@@ -11,11 +11,11 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final, TextIO
 
 from kvql import ast
+from kvql.files.writers.script import pair
 from kvql.printer import unparse
 from kvql.values.times import EPOCH
-from kvql_shell.render import PEOPLE, Format, Row, Style, Write, plural
+from kvql_shell.render import PEOPLE, Format, Row, Style, Write, begin_delimited, plural
 from kvql_shell.render.screen import cell
-from kvql_shell.render.statements import pair
 
 _WIDTHS: Final = (7, 8, 16, 12, 12, 0)
 """Widths of the columns event, revision, key, old_value, value and by, in characters."""
@@ -66,13 +66,10 @@ class Live:
 
                 return lambda page: vertical.write(columns, page, out, self._style, first=self._count + 1)
             case Format.CSV | Format.TSV:
-                from kvql_shell.render import delimited
-
-                tabs = form is Format.TSV
-                delimited.write(columns, (), out, self._style, tabs=tabs)
-                return lambda page: delimited.write(columns, page, out, Style(header=False), tabs=tabs)
+                writer = begin_delimited(form, columns, out, self._style)
+                return lambda page: writer.write(page, out)
             case Format.JSON | Format.JSONL:
-                from kvql_shell.render import objects
+                from kvql.files.writers import objects
 
                 lines = form is Format.JSONL
                 return lambda page: objects.write_part(columns, page, out, lines=lines, begun=self._count > 0)

@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
-from typing import Any
+from typing import Any, Final
 
 from kvql.values import display
 from kvql_shell.render import Row, Write
 from kvql_shell.render.screen import safe
+
+_MARKUP: Final = re.compile(r"[\\|\[\]]|(?<=\])\(")
+_ENTITY: Final = re.compile(r"&(?=#?\w+;)")
+_INSIDE_ADDRESS: Final = re.compile(r"(?=://)|(?<=www)(?=\.)|(?<=\S)(?=@[\w.-])", re.IGNORECASE)
+"""GitHub makes links of bare addresses, and finds some after it has removed backslashes. A comment cuts them in two."""
 
 
 def write(columns: Sequence[str], rows: Iterable[Row], out: Write) -> None:
@@ -25,5 +31,10 @@ def _field(value: Any) -> str:
     if value is None:
         return "*NULL*"
     lines = display(value).replace("\r\n", "\n").split("\n")
-    escaped = [safe(line).replace("\\", "\\\\").replace("|", "\\|").replace("<", "&lt;") for line in lines]
-    return "<br>".join(escaped)
+    return "<br>".join(map(_literal, lines))
+
+
+def _literal(line: str) -> str:
+    """Return Markdown that shows a line, and makes no link, image or HTML of it."""
+    text = _ENTITY.sub("&amp;", _MARKUP.sub(r"\\\g<0>", safe(line))).replace("<", "&lt;")
+    return _INSIDE_ADDRESS.sub("<!-- -->", text)

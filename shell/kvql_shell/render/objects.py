@@ -1,71 +1,18 @@
-"""The formats ``json`` (an array of objects for each result) and ``jsonl`` (an object on each line).
-
-Numbers keep all digits. NaN and the infinities are text, as in PostgreSQL. BYTES are hexadecimal text, and times are
-text in ISO 8601.
-"""
+"""Refuse statements whose results the formats ``json`` and ``jsonl`` cannot show."""
 
 from __future__ import annotations
 
-import json
-from collections.abc import Collection, Iterable, Sequence
-from itertools import count
-from typing import Final
+from collections.abc import Collection
 
 from kvql import ast, errors
 from kvql.errors import Error
-from kvql.values import as_json
-from kvql_shell.render import Row, Write
-
-_BATCH_ROWS: Final = 500
-_text = json.JSONEncoder(ensure_ascii=False).encode
-
-
-def write(columns: Sequence[str], rows: Iterable[Row], out: Write, *, lines: bool) -> None:
-    """Write a whole result as JSON: an object on each line if ``lines`` is true, otherwise an array."""
-    pattern = _pattern(columns)
-    batch: list[str] = []
-    begun = False
-    for row in rows:
-        batch.append(pattern % tuple(map(as_json, row)))
-        if len(batch) >= _BATCH_ROWS:
-            _flush(batch, out, lines, begun)
-            begun = True
-            batch.clear()
-    if batch:
-        _flush(batch, out, lines, begun)
-        begun = True
-    if not lines:
-        out("\n]\n" if begun else "[]\n")
-
-
-def write_part(columns: Sequence[str], rows: Iterable[Row], out: Write, *, lines: bool, begun: bool) -> None:
-    """Write some rows of a result that arrives in parts. There must be at least one row.
-
-    ``begun`` means that earlier parts were written. The caller must write the bracket that ends the JSON array.
-    """
-    pattern = _pattern(columns)
-    _flush([pattern % tuple(map(as_json, row)) for row in rows], out, lines, begun)
-
-
-def _pattern(columns: Sequence[str]) -> str:
-    names: list[str] = []
-    for name in columns:
-        names.append(_free(name, {*names, *columns}) if name in names else name)
-    return "{" + ", ".join(_text(name).replace("%", "%%") + ": %s" for name in names) + "}"
-
-
-def _free(name: str, taken: Collection[str]) -> str:
-    """Return a name for a column that no other column has: ``name_2``, ``name_3`` and so on.
-
-    ``taken`` contains the names of the other columns.
-    """
-    return next(numbered for n in count(2) if (numbered := f"{name}_{n}") not in taken)
+from kvql.files.writers.objects import free_name
 
 
 def refusal(statement: ast.Statement) -> Error | None:
     """Return an error if a statement returns two columns of the same name: a JSON object cannot have both.
 
-    Return None otherwise. The columns of ``SELECT *`` are not known before the statement runs. Later, ``write`` adds a
+    Return None otherwise. The columns of ``SELECT *`` are not known before the statement runs. The writer adds a
     number to such names.
     """
     match statement:
@@ -101,11 +48,4 @@ def _alias(node: ast.Expression, name: str, taken: Collection[str]) -> str:
     if isinstance(node, ast.Column):
         name = "_".join([*[part.lower() for part in node.parts[:-1]], node.parts[-1]])
     name = name if name.isidentifier() else "column"
-    return _free(name, taken) if name in taken else name
-
-
-def _flush(batch: list[str], out: Write, lines: bool, begun: bool) -> None:
-    if lines:
-        out("\n".join(batch) + "\n")
-    else:
-        out((",\n  " if begun else "[\n  ") + ",\n  ".join(batch))
+    return free_name(name, taken) if name in taken else name

@@ -95,6 +95,8 @@ class ForeignStore(Protocol):
     exact: bool
     """Set this while pairs are read to be copied. Then a pair that KVQL would show with other bytes is left out with a
     notice, like one that cannot be read."""
+    skips_expiring_fields: bool
+    """Whether ``exact`` also leaves out a hash whose fields have times to live. Otherwise it only gets a notice."""
 
     def begin(self) -> None:
         """Begin a statement."""

@@ -38,6 +38,7 @@ class RedisStore:
         address = self._address = Address.parse(url)
         self.name, self.writable, self.plain = address.shown, address.writable, address.plain
         self.exact = False
+        self.skips_expiring_fields = True
         self._escapes = Escapes()
         self._links: dict[str, Link] = {}
         self._has_scanned = False
@@ -97,7 +98,9 @@ class RedisStore:
 
     def _reader(self, namespace: str, parts: Collection[str], *, exact: bool) -> Reader:
         values = Values(_exact_text if exact else self._escapes.text_of, plain=self.plain)
-        return Reader(self._link(namespace), frozenset(parts), values, exact=exact)
+        reader = Reader(self._link(namespace), frozenset(parts), values, exact=exact)
+        reader.skips_expiring_fields = self.skips_expiring_fields
+        return reader
 
     def _page(self, reader: Reader, entries: dict[bytes, ForeignEntry], *, exact: bool) -> Page:
         """Return pairs with the texts of their keys. If ``exact``, leave out those that a copy would change."""

@@ -45,6 +45,7 @@ class Reader:
         self._values = values
         self._parts = parts
         self._exact = exact
+        self.skips_expiring_fields = True
         self._entry = entry_type(parts)
         self._has_others = False
         """Whether the last keys had values that are not strings."""
@@ -182,8 +183,12 @@ class Reader:
                 self.on_skip(one.key, e.message)  # a JSON text in it exceeds a limit of KVQL
         if self._exact and EXPIRES_AT in self._parts:
             for key in self._with_expiring_fields({key: state for key, (state, _) in found.items()}):
-                self.on_skip(key, "fields of the hash have times to live, which KVQL does not keep")
-                del found[key]
+                why = "fields of the hash have times to live, which KVQL does not keep"
+                if self.skips_expiring_fields:
+                    self.on_skip(key, why)
+                    del found[key]
+                else:
+                    self.note(key, "converted", why)
         return found
 
     def _with_expiring_fields(self, states: dict[bytes, Any]) -> set[bytes]:

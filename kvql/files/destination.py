@@ -1,0 +1,108 @@
+"""Bring the file of an EXPORT to its place: a path, a compressed file, a pipe or a terminal.
+
+EXPORT always writes a regular file first. So an old file is replaced only by a complete one, the new one can be read
+again, and a slow reader of a pipe does not keep the query open.
+"""
+
+from __future__ import annotations
+
+import errno
+import importlib
+import os
+import shutil
+import tempfile
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import PurePath
+from typing import BinaryIO, Final
+
+from kvql import ast, errors
+from kvql.files import formats
+from kvql.files.host import Host
+from kvql.files.text import CHUNK_BYTES
+from kvql.visible import safe_data
+
+_PACKINGS: Final = {".gz": "gzip", ".bz2": "bz2", ".xz": "lzma"}
+_OTHER_DATA: Final = (".md", ".markdown", ".table", ".vertical")
+_FULL: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+
+
+class Destination:
+    """The place that an EXPORT names."""
+
+    def __init__(self, host: Host, operand: ast.Operand) -> None:
+        self._host = host
+        self.name = host.path(operand)
+        self._real = os.path.realpath(self.name)
+        self._packing = _PACKINGS.get(PurePath(self.name).suffix.lower())
+        self.replaces = os.path.isfile(self.name)
+        self.is_pipe = os.path.exists(self.name) and not self.replaces
+        self.folder = None if self.is_pipe else os.path.dirname(self._real)
+        """The folder for temporary files, or None for that of the system."""
+
+    def check_is_data(self, form: str) -> None:
+        """Raise 42501 if a statement that is confined to a folder would write a program or a file of settings."""
+        folder, real = self._host.folder, PurePath(self._real)
+        if folder is not None and formats.by_ending(self._real) is None and real.suffix.lower() not in _OTHER_DATA:
+            hint = f"use a name such as {real.name}.{form}"
+            raise errors.error(errors.PERMISSION_DENIED, f"{folder.user} writes only data files", hint=hint)
+
+    @contextmanager
+    def draft(self, *, is_text: bool) -> Iterator[str]:
+        """Yield the path of a regular file. If the block succeeds, its content goes to the destination.
+
+        A symbolic link stays, and the file to which it leads is replaced. The new file has the mode of the old one.
+        """
+        try:
+            with ExitStack() as ending:
+                path = self.name if self.is_pipe else ending.enter_context(self._part())
+                if not self.is_pipe and self._packing is None:
+                    yield path
+                    return
+                out = ending.enter_context(open(path, "wb"))
+                if out.isatty() and (self._packing or not is_text):
+                    raise errors.error(errors.NOT_SUPPORTED, "binary data is not written to a terminal")
+                folder = ending.enter_context(tempfile.TemporaryDirectory(prefix=".kvql-export-", dir=self.folder))
+                yield (plain := os.path.join(folder, "plain"))
+                self._copy(plain, out)
+        except OSError as e:
+            if isinstance(e, BrokenPipeError) and self._host.ends_at_closed_pipe:
+                raise
+            code = errors.DISK_FULL if e.errno in _FULL else errors.NO_SUCH_FILE
+            raise errors.error(code, f"{self.name}: {e.strerror}") from None
+
+    @contextmanager
+    def _part(self) -> Iterator[str]:
+        part = f"{self._real}.part"
+        with suppress(FileNotFoundError):
+            os.unlink(part)  # it may be a link to another file
+        try:
+            os.close(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600 if self.replaces else 0o666))
+            yield part
+            if self.replaces:
+                with suppress(FileNotFoundError):
+                    shutil.copymode(self._real, part)
+            os.replace(part, self._real)
+        except BaseException:
+            with suppress(OSError):
+                os.unlink(part)
+            raise
+
+    def _copy(self, plain: str, out: BinaryIO) -> None:
+        if out.isatty():
+            with open(plain, encoding="utf-8", newline="") as text:
+                while lines := text.readlines(CHUNK_BYTES):
+                    self._host.check()
+                    out.write(safe_data("".join(lines)).encode())
+            return
+        with open(plain, "rb") as file, ExitStack() as ending:
+            if self._packing == "gzip":
+                import gzip
+
+                # the default name would be that of the unfinished file; level 9 takes three times as long
+                out = ending.enter_context(gzip.GzipFile("", "wb", 6, out))  # type: ignore[assignment]  # it is a binary file
+            elif self._packing is not None:
+                out = ending.enter_context(importlib.import_module(self._packing).open(out, "wb"))
+            while data := file.read(CHUNK_BYTES):
+                self._host.check()
+                out.write(data)

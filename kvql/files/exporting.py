@@ -1,0 +1,174 @@
+"""Carry out EXPORT: read the pairs with one query, write them in a format, and report what the file loses."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import islice
+from typing import Any, Final, TextIO
+
+from kvql import ast, errors
+from kvql.files import formats, options
+from kvql.files.definition import Definition
+from kvql.files.destination import Destination
+from kvql.files.host import Host, Report, counted
+from kvql.files.spool import Batch, Spool, batches
+from kvql.files.writers import delimited, objects
+from kvql.names import KEY, VALUE, listed, short
+from kvql.result import Notice, Result
+
+_FORMATS: Final = tuple([form for form in formats.FORMATS if form != formats.XLSX])
+_DIALECTS: Final = {formats.CSV: delimited.CSV, formats.TSV: delimited.QUOTED_TSV}
+_OPTIONS: Final = ("escape_formulas",)
+_PAGE_ROWS: Final = 1000
+_EXACT: Final = "to copy the pairs exactly, export to a file whose name ends in .kvql"
+
+
+def export_file(host: Host, statement: ast.Export, source: str | None) -> Report:
+    """Carry out an EXPORT whose parameters are bound. If the user keeps the old file, the row count is -1."""
+    chosen, destination = options.read(statement.options, _OPTIONS), Destination(host, statement.path)
+    form = _format(statement, destination.name)
+    options.check_used(statement.options, _OPTIONS if form in _DIALECTS else (), form)
+    destination.check_is_data(form)
+    if (
+        destination.replaces
+        and host.ask is not None
+        and not host.ask(f"this replaces {destination.name}. Go on? [y/N] ")
+    ):
+        return Report("nothing was written", Result())
+    with destination.draft(is_text=form != formats.PARQUET) as path:
+        work = _Export(host, statement, source, form, chosen)
+        work.write(path, destination)
+    message = f"{counted(work.count, 'pair')} written to {destination.name}"
+    return Report(message, Result(row_count=work.count, notices=work.notices))
+
+
+def _format(statement: ast.Export, path: str) -> str:
+    """Return the format that the statement names, or else the one that the end of the file's name means."""
+    form = formats.by_ending(path) if statement.format is None else formats.named(statement.format, _FORMATS)
+    if form is None or form not in _FORMATS:
+        message = f"the end of {path} says no format" if form is None else f"EXPORT does not write the format {form}"
+        hint = f"add FORMAT and one of {', '.join(_FORMATS)}" if form is None else "spreadsheets open a .csv file"
+        raise errors.error(errors.INVALID, message, hint=hint, span=statement.path.span)
+    return form
+
+
+class _Export:
+    """One EXPORT of one namespace."""
+
+    def __init__(
+        self, host: Host, statement: ast.Export, source: str | None, form: str, chosen: options.Options
+    ) -> None:
+        self._host, self._statement, self._source, self._form, self._options = host, statement, source, form, chosen
+        self.count = self._expiring = 0
+        self.notices: list[Notice] = []
+        self._definition = Definition()
+        name = statement.namespace or ast.Name(host.session.namespace)
+        if name.text and host.session.foreign is None:
+            self._definition = Definition.of_namespace(host.session, name, source)
+
+    def write(self, path: str, destination: Destination) -> None:
+        if self._form == formats.KVQL:
+            with self._query() as rows, _text_file(path) as file:
+                self._write_script(rows, file)
+            return
+        from kvql.files.losses import changes
+
+        with tempfile.TemporaryFile(dir=destination.folder) as kept:
+            spool = Spool(kept)
+            with self._query() as rows:
+                is_told = self._write_pairs(spool.keep(self._batches(rows)), spool, path, destination)
+            self._note_losses([] if is_told else changes(self._host, path, self._form, self._options, spool))
+
+    # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+    @contextmanager
+    def _query(self) -> Iterator[Iterator[list[tuple[Any, ...]]]]:
+        """Yield the pages of rows with a key, a value and a time of expiry. All are from one snapshot."""
+        session, statement = self._host.session, self._statement
+        query: ast.Statement = ast.ShowData(statement.namespace, None, None)
+        if statement.where is not None:
+            items = (ast.Item(ast.Column((KEY,))), ast.Item(ast.Column((VALUE,))))
+            table = None if statement.namespace is None else ast.Source(statement.namespace)
+            query = ast.Select(items, source=table, where=statement.where)
+        told, result, foreign = session.tells_expiry, Result(), session.foreign
+        session.tells_expiry = session.exports = True
+        if foreign is not None:
+            foreign.exact, foreign.skips_expiring_fields = True, self._form == formats.KVQL
+        try:
+            self._host.check()
+            result = session.run(query, source=self._source)
+            yield self._pages(result.rows)
+            self.notices[:0] = result.notices
+        finally:
+            session.tells_expiry, session.exports = told, False
+            if foreign is not None:
+                foreign.exact, foreign.skips_expiring_fields = False, True
+            if close := getattr(result.rows, "close", None):
+                close()
+
+    def _pages(self, rows: Any) -> Iterator[list[tuple[Any, ...]]]:
+        every = iter(rows)
+        more = getattr(rows, "more", lambda: list(islice(every, _PAGE_ROWS)))
+        while page := more():
+            self._host.check()
+            self.count += len(page)
+            yield page
+
+    def _batches(self, pages: Iterator[list[tuple[Any, ...]]]) -> Iterator[Batch]:
+        for page in pages:
+            keys, values, times = zip(*page, strict=True)
+            self._expiring += len(times) - times.count(None)
+            yield from batches(keys, values)
+
+    # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _write_script(self, pages: Iterator[list[tuple[Any, ...]]], file: TextIO) -> None:
+        from kvql.files.writers.script import pair
+
+        has_default_ttl = "default_ttl" in self._definition.options
+        file.write(self._definition.comment())
+        for page in pages:
+            file.writelines(pair(*row, has_default_ttl=has_default_ttl) for row in page)
+
+    def _write_pairs(self, pairs: Iterator[Batch], spool: Spool, path: str, destination: Destination) -> bool:
+        """Write any format but kvql. Return true if a notice already says how the values change."""
+        rows = (row for batch in pairs for row in zip(batch.keys, batch.values, strict=True))
+        if self._form == formats.PARQUET:
+            from kvql.files.parquet import write_parquet
+
+            notices: list[Notice] = []
+            write_parquet(rows, path, notices)
+            self.notices += notices
+            return bool(notices)
+        with _text_file(path) as file:
+            if self._form not in _DIALECTS:
+                objects.write((KEY, VALUE), rows, file.write, lines=self._form == formats.JSONL)
+                return False
+            from kvql.files.writers import fields
+
+            # the program behind a pipe relies on the columns key and value
+            escapes, may_flatten = self._options.escape_formulas, not destination.is_pipe
+            formulas = fields.write(pairs, spool, file, _DIALECTS[self._form], escapes=escapes, may_flatten=may_flatten)
+        if formulas.count:
+            self.notices.append(formulas.notice("IMPORT removes it; to write none, add WITH (escape_formulas = false)"))
+        return False
+
+    def _note_losses(self, changes: list[str]) -> None:
+        if self._expiring:
+            changes.insert(0, f"{counted(self._expiring, 'pair')} would lose the time to live")
+        if changes:
+            self.notices.append(
+                Notice(f"IMPORT would not make the same pairs from this file: {'; '.join(changes)}", _EXACT)
+            )
+        # IMPORT finds out by itself whether the keys need keys = 'text'
+        lost = {"options": [name for name in self._definition.options if name != "keys"]}
+        lost["declared fields"] = [short(name) for name in self._definition.fields]
+        if parts := [f"{what} ({listed(names)})" for what, names in lost.items() if names]:
+            message = f"the file does not contain the {' and the '.join(parts)} of the namespace"
+            self.notices.append(Notice(message, None if changes else "a file whose name ends in .kvql contains them"))
+
+
+def _text_file(path: str) -> TextIO:
+    return open(path, "w", encoding="utf-8", errors="backslashreplace", newline="")

@@ -1,0 +1,136 @@
+"""Find out what an exported file loses: read it as IMPORT does, and compare the result with the pairs."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from decimal import Decimal
+from typing import Any, Final
+
+import msgspec
+
+from kvql import ast, errors
+from kvql.errors import Error
+from kvql.files.host import Host
+from kvql.files.importing import pages_of
+from kvql.files.keys import Keys
+from kvql.files.options import Options
+from kvql.files.pages import Findings
+from kvql.files.source import Source
+from kvql.files.spool import Batch, text_of
+from kvql.files.writers.fields import column_of, is_object
+from kvql.names import VALUE, listed, short
+from kvql.values import display, type_of
+from kvql.values.texts import shorten
+
+_CHANGED_OBJECTS_MAX: Final = 10_000
+"""The comparison ends after so many objects that differ. Each takes ten times as long as one that does not."""
+_decode_members: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+def changes(host: Host, path: str, form: str, options: Options, pairs: Iterable[Batch]) -> list[str]:
+    """Say in a few phrases how the pairs that IMPORT makes of a file differ from ``pairs``."""
+    found = _Changes()
+    with Source(Host(host.session, check=host.check), ast.Literal(path)) as source:
+        try:
+            found.compare(pairs, _imported(source, form, options))
+        except Error as e:
+            if e.sqlstate == errors.CANCELLED:
+                raise
+            found.rows = f"it would fail ({e.message.replace(path, 'the file')})"
+    return found.phrases()
+
+
+def _imported(source: Source, form: str, options: Options) -> Iterator[tuple[list[Any], list[Any]]]:
+    """Yield the keys and the values of the rows that IMPORT accepts."""
+    findings = Findings()
+    keys = Keys(None, findings, ())
+    for page in pages_of(source, form, options, findings, (), {}):
+        if len(page):
+            pairs, _ = keys.pairs(page)
+            yield pairs.keys or [None] * len(pairs.values), pairs.values
+
+
+class _Changes:
+    """The differences between pairs and their copies. Each dictionary is a set with an order."""
+
+    def __init__(self) -> None:
+        self.rows = ""
+        """The reason why the comparison has ended early."""
+        self._general: dict[str, None] = {}
+        self._types: dict[str, None] = {}
+        self._contents: dict[str, None] = {}
+        self._names: dict[str, None] = {}
+        self._plain: dict[str, None] = {}
+        self._changed_objects = 0
+
+    def phrases(self) -> list[str]:
+        lists = {"other types in": self._types, "other values in": self._contents, "other names:": self._names}
+        out = [*self._general, *[f"{words} {listed([*map(short, names)])}" for words, names in lists.items() if names]]
+        if self._plain:
+            out.append(f"other types of values: {', '.join(self._plain)}")
+        return [*out, self.rows] if self.rows else out
+
+    def compare(self, pairs: Iterable[Batch], copies: Iterator[tuple[list[Any], list[Any]]]) -> None:
+        keys: list[Any] = []
+        values: list[Any] = []
+        done = 0
+        for batch in pairs:
+            if self._changed_objects > _CHANGED_OBJECTS_MAX:
+                self.rows = f"only the first {done:,} pairs were compared"
+                return
+            count = len(batch.keys)
+            while len(keys) < count and (more := next(copies, None)) is not None:
+                keys += more[0]
+                values += more[1]
+            same = count
+            if keys[:count] != list(batch.keys):
+                same = next((at for at, key in enumerate(keys[:count]) if key != batch.keys[at]), len(keys))
+            self._compare_values(batch, values[:same])
+            if same < count:
+                self.rows = f"the key {shorten(batch.keys[same])} is changed or left out"
+                return
+            del keys[:count], values[:count]
+            done += count
+        if keys or any(more for more, _ in copies):
+            self.rows = "there are more pairs"
+
+    def _compare_values(self, batch: Batch, copies: Sequence[Any]) -> None:
+        with suppress(AttributeError):  # a copy is not JSON
+            if batch.is_json and list(map(text_of, copies)) == batch.cells:
+                return
+        for value, copy in zip(batch.values, copies, strict=False):
+            if type(value) is not type(copy):
+                if is_object(copy) and VALUE in _decode_members(copy.text):
+                    self._general["all values become objects"] = None
+                else:
+                    self._plain[f"{type_of(value).name} becomes {type_of(copy).name}"] = None
+            elif display(value) == display(copy):
+                continue
+            elif is_object(value) and is_object(copy):
+                self._compare_objects(_decode_members(value.text), _decode_members(copy.text))
+            elif is_object(copy):
+                self._general["all values become objects"] = None
+            else:
+                self._contents[VALUE] = None
+
+    def _compare_objects(self, members: dict[str, Any], copy: dict[str, Any]) -> None:
+        if members == copy:  # only the order differs
+            return
+        is_changed = False
+        for name, member in members.items():
+            column = column_of(name) if column_of(name) in copy and column_of(name) not in members else name
+            own = copy.pop(column, None)
+            if own is None or column != name:
+                self._names[column], is_changed = None, True
+            if own is not None and own != member:
+                before, after = (
+                    json.loads(bytes(raw), parse_float=Decimal, parse_int=Decimal) for raw in (member, own)
+                )
+                if type(before) is not type(after) or before != after:
+                    (self._contents if type(before) is type(after) else self._types)[name], is_changed = None, True
+        # the column ``value`` has the values that are not objects, which are reported themselves
+        if any(name != VALUE and bytes(member) == b"null" for name, member in copy.items()):
+            self._general["missing fields become null"] = None
+        self._changed_objects += is_changed or bool(copy.keys() - {VALUE})

@@ -1,0 +1,114 @@
+"""Write CSV (RFC 4180) and TSV, column by column.
+
+In CSV, lines end with CRLF, NULL is an empty field and the empty text is ``""``, as in PostgreSQL. The TSV for programs
+has no quotes: tab, line feed, carriage return and backslash are ``\\t \\n \\r \\\\``, and NULL is ``\\N``. The TSV of
+EXPORT is for spreadsheets and IMPORT, which expect the quotes of CSV.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+from kvql.files.formulas import SIGNS, is_formula
+from kvql.files.writers import Row, Write
+from kvql.result import Notice
+from kvql.values import display
+from kvql.values.texts import shorten
+
+_BATCH_CHARACTERS: Final = 1 << 16
+_ESCAPED: Final = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n", "\r": "\\r"})
+_may_have_formula: Final = re.compile(f"\0['\"{re.escape(SIGNS)}]").search
+_AT_ENDS: Final = re.compile("\0(?:[ \0]|(?<= \0))").search
+"""Finds an empty text, or a space at the end of one, among texts that stand between NUL characters."""
+
+
+class Dialect(NamedTuple):
+    delimiter: str
+    line_end: str
+    has_quotes: bool
+
+
+CSV: Final = Dialect(",", "\r\n", True)
+QUOTED_TSV: Final = Dialect("\t", "\r\n", True)
+TSV: Final = Dialect("\t", "\n", False)
+
+
+@dataclass(slots=True)
+class Formulas:
+    """Counts the texts that a spreadsheet would run as formulas. With ``escapes``, they get an apostrophe."""
+
+    escapes: bool
+    count: int = 0
+    first: str = ""
+
+    def guarded(self, text: str, dialect: Dialect) -> str:
+        # in a TSV without quotes, a spreadsheet would take the quotes of the text for those of the cell
+        if not is_formula(text if dialect.has_quotes else text.lstrip('"')):
+            return text
+        if self.escapes or text[0] != "'":
+            self.count, self.first = self.count + 1, self.first or text[:100]
+        return "'" + text if self.escapes else text
+
+    def notice(self, hint: str | None = None) -> Notice:
+        """Return the notice about the texts that were escaped."""
+        cells = "1 cell" if self.count == 1 else f"{self.count:,} cells"
+        why = "so that a spreadsheet runs no formula"
+        example = f"{':' if self.count == 1 else ', such as'} {shorten(self.first)}"
+        return Notice(f"{why}, an apostrophe was put before {cells}{example}", hint)
+
+
+class Writer:
+    """Converts values to cells, and cells to lines."""
+
+    def __init__(self, dialect: Dialect, formulas: Formulas | None = None) -> None:
+        self._dialect, self._formulas = dialect, formulas
+        self._null = "" if dialect.has_quotes else "\\N"
+        self._special = dialect.delimiter + ('"\r\n' if dialect.has_quotes else "\\\r\n")
+        self._needs_quotes = re.compile(rf"[{self._special}]|\A | \Z|\A\Z").search
+
+    def cells(self, values: Sequence[Any]) -> Sequence[str]:
+        """Return the cells for the values of a column."""
+        kinds = set(map(type, values))
+        if kinds == {int}:
+            return list(map(str, values))
+        if kinds == {str}:
+            return self.texts(values)
+        texts = iter(self.texts([value for value in values if type(value) is str]))
+        others = iter(self._encoded([display(v) for v in values if v is not None and type(v) is not str]))
+        return [self._null if v is None else next(texts if type(v) is str else others) for v in values]
+
+    def texts(self, texts: Sequence[str]) -> Sequence[str]:
+        """Return the cells for values that are all texts."""
+        if self._formulas is not None and _may_have_formula("\0" + "\0".join(texts)):
+            texts = [self._formulas.guarded(text, self._dialect) for text in texts]
+        return self._encoded(texts)
+
+    def _encoded(self, texts: Sequence[str]) -> Sequence[str]:
+        joined = "\0".join(texts)
+        is_special = any(mark in joined for mark in self._special)
+        if not self._dialect.has_quotes:
+            return [text.translate(_ESCAPED) for text in texts] if is_special else texts
+        if not is_special and not _AT_ENDS(f"\0{joined}\0"):
+            return texts
+        needs_quotes = self._needs_quotes
+        return ['"' + text.replace('"', '""') + '"' if needs_quotes(text) else text for text in texts]
+
+    def header(self, names: Sequence[str]) -> str:
+        return self._dialect.delimiter.join(self.texts(names)) + self._dialect.line_end
+
+    def lines(self, columns: Sequence[Sequence[str]]) -> str:
+        """Return the lines for columns of cells. There must be at least one row."""
+        delimiter, end, _ = self._dialect
+        return end.join(map(delimiter.join, zip(*columns, strict=True))) + end
+
+    def write(self, rows: Iterable[Row], out: Write) -> None:
+        """Write rows as they arrive, in batches of about the same length."""
+        rows, count = iter(rows), 1
+        while batch := list(islice(rows, count)):
+            text = self.lines([self.cells(column) for column in zip(*batch, strict=True)])
+            out(text)
+            count = max(1, min(8 * count, count * _BATCH_CHARACTERS // len(text)))
