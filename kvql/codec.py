@@ -53,6 +53,10 @@ def encode_values(values: Sequence[Any], into: pb.Values | None = None) -> pb.Va
         out.types += b"\x03" * len(values)
         out.integers.extend(values)
         return out
+    if kinds == {Json}:
+        out.types += b"\x09" * len(values)
+        out.texts.extend([value.text for value in values])
+        return out
     types = bytearray()
     integers: list[int] = []
     texts: list[str] = []
@@ -127,6 +131,9 @@ _READERS: Final[dict[int, tuple[str, Callable[[Any], Any] | None]]] = {
 }  # fmt: skip
 _CONSTANTS: Final = {NULL: None, FALSE: False, TRUE: True}
 _PART: Final = 4_096
+_MANY: Final = 8
+"""From this number on, JSON values are read together."""
+_WITHOUT_TEXT: Final = bytes(set(range(256)) - {DECIMAL, TEXT, JSON})
 
 
 def decode_values(values: pb.Values, *, expressions: bool = False, intervals: bool = False) -> list[Any]:
@@ -148,6 +155,8 @@ def decode_values(values: pb.Values, *, expressions: bool = False, intervals: bo
             return in_parts(values.texts)
         if kinds == {INTEGER} and len(values.integers) == len(types) and not _other_payloads(values, "integers"):
             return in_parts(values.integers)
+        if kinds == {JSON} and _MANY <= len(values.texts) == len(types) and not _other_payloads(values, "texts"):
+            return list(Json.parse_many(values.texts))
     out = list(_decode_mixed(values, kinds))
     used = dict.fromkeys(("integers", "texts", "floats", "blobs", "expressions"), 0)
     for kind in kinds:
@@ -198,6 +207,10 @@ def _decode_mixed(values: pb.Values, kinds: set[int]) -> Iterator[Any]:
             readers[kind] = (sources[name], convert)
         elif kind not in _CONSTANTS:
             raise _malformed(f"unknown type {kind}")
+    if JSON in kinds and values.types.count(JSON) >= _MANY:
+        codes = values.types.translate(None, _WITHOUT_TEXT)
+        documents = Json.parse_many([text for text, code in zip(values.texts, codes, strict=False) if code == JSON])
+        readers[JSON] = (sources["texts"], lambda _: next(documents))
     for kind in values.types:
         reader = readers.get(kind)
         if reader is None:

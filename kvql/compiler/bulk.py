@@ -361,7 +361,8 @@ class RowRuns:
                 continue
             keys.append(key)
             values.append(value)
-            size += len(key) + (4 * len(value) if type(value) in _SIZED else 64)
+            content = value.text if type(value) is Json else value
+            size += len(key) + (4 * len(content) if type(content) in _SIZED else 64)
         if keys:
             yield Message(self._next, len(keys), self._message(keys, values))
             self._next += len(keys)

@@ -16,6 +16,7 @@ from kvql import errors
 from kvql.errors import Error
 
 CHUNK_BYTES: Final = 1 << 18
+_LONE_CR: Final = re.compile("\r(?!\n)")
 _MARKS: Final = (
     (codecs.BOM_UTF32_LE, "UTF-32-LE"),  # it begins with the mark of UTF-16
     (codecs.BOM_UTF32_BE, "UTF-32-BE"),
@@ -69,7 +70,7 @@ def line_ends(text: str) -> int:
     """Count the line ends of a text, which are LF, CRLF or CR."""
     if "\r" not in text:
         return text.count("\n")
-    return text.count("\n") + text.count("\r") - text.count("\r\n")
+    return text.count("\n") + len(_LONE_CR.findall(text))
 
 
 def script(file: BinaryIO, encoding: str | None = None) -> Iterator[str]:

@@ -1,7 +1,7 @@
 """Convert JSON to the form in which KVQL stores it, ten times faster than ``json_text``.
 
-``of_value`` and ``Reader.of_text`` return None for unusual and invalid values. Then ``json_text`` converts the value or
-raises an error.
+``of_value``, ``of_text`` and ``of_texts`` return None for unusual and invalid values. Then ``json_text`` converts the
+value or raises an error.
 """
 
 from __future__ import annotations
@@ -9,7 +9,9 @@ from __future__ import annotations
 import json
 import re
 import sys
+from collections.abc import Sequence
 from decimal import Decimal
+from functools import partial
 from typing import Any, Final
 
 from kvql.values.limits import DECIMAL_DIGITS_MAX, NESTING_MAX
@@ -21,7 +23,9 @@ _SCALARS: Final = frozenset({str, int, float, bool, type(None)})
 _NAMES: Final = frozenset({str})
 _encode: Final = json.JSONEncoder(ensure_ascii=False, allow_nan=False, check_circular=False).encode
 _LONG_NUMBER: Final = re.compile(rf"[0-9.]{{{DECIMAL_DIGITS_MAX}}}")
-_LARGE_EXPONENT: Final = re.compile(r"[0-9]E[+-]?[0-9]{3}")
+_LARGE_EXPONENT: Final = re.compile(r"E(?<=[0-9]E)[+-]?[0-9]{3}")
+_TOGETHER_MAX: Final = 1 << 17
+"""The number of characters that are read in one step. No other thread can run meanwhile."""
 _DEEP: Final = b"\n" + b" " * NESTING_MAX
 
 
@@ -66,7 +70,7 @@ class Reader:
 
     def of_text(self, text: str) -> str | None:
         """Return the stored form of a JSON text, or None if more than white space must change."""
-        codec = self._codec or self._load()
+        codec = self._codec or self._load(1)
         if codec is None:
             return None
         decode, encode, formatted, error = codec
@@ -79,16 +83,45 @@ class Reader:
         except (error, ArithmeticError, UnicodeEncodeError, RecursionError):
             # Decimal raises ArithmeticError if the exponent of a number is too large
             return None
-        if out[0] not in "{[" or ("E" in out and _LARGE_EXPONENT.search(out)):
-            return None
-        if len(out) >= DECIMAL_DIGITS_MAX and _LONG_NUMBER.search(out):
-            return None
-        if out.count("{") + out.count("[") > NESTING_MAX and _DEEP in formatted(raw, indent=1):
-            return None
-        return out
+        return out if self._is_allowed(out) else None
 
-    def _load(self) -> Any:
-        self._count += 1
+    def of_texts(self, texts: Sequence[str]) -> Sequence[str | None]:
+        """Return what ``of_text`` returns for each of some hundred texts, in a third of the time."""
+        codec = self._codec or self._load(len(texts))
+        if codec is None:
+            return [None] * len(texts)
+        if not 0 < sum(map(len, texts)) <= _TOGETHER_MAX:
+            return list(map(self.of_text, texts))
+        decode, encode, formatted, error = codec
+        spaced = partial(formatted, indent=0)
+        try:
+            # Decode each text alone: "[1" and "2]" would be valid if they were joined.
+            values = list(map(decode, texts))
+            whole = spaced(encode(values)).decode()
+            out: Sequence[Any] = texts
+            if whole[1:-1] != ", ".join(out):
+                out = list(map(spaced, texts))
+                if whole[1:-1] != ", ".join(out):
+                    again = map(bytes.decode, map(spaced, map(encode, values)))
+                    out = [text if text == other else None for text, other in zip(out, again, strict=True)]
+        except (error, ArithmeticError, UnicodeEncodeError, RecursionError):
+            return list(map(self.of_text, texts))
+        # a short text can have neither too many levels nor too many digits
+        are_short = max(map(len, texts)) <= 2 * NESTING_MAX
+        if are_short and {dict, list}.issuperset(map(type, values)) and not _LARGE_EXPONENT.search(whole):
+            return out
+        return [text if text and self._is_allowed(text) else None for text in out]
+
+    def _is_allowed(self, text: str) -> bool:
+        """Return whether valid JSON in the stored form is an object or array, and certainly within the limits."""
+        if text[0] not in "{[" or ("E" in text and _LARGE_EXPONENT.search(text)):
+            return False
+        if len(text) >= DECIMAL_DIGITS_MAX and _LONG_NUMBER.search(text):
+            return False
+        return text.count("{") + text.count("[") <= NESTING_MAX or _DEEP not in self._codec[2](text.encode(), indent=1)
+
+    def _load(self, count: int) -> Any:
+        self._count += count
         if self._count < IMPORT_AFTER and "msgspec" not in sys.modules:
             return None
         import msgspec
@@ -99,4 +132,6 @@ class Reader:
         return self._codec
 
 
-of_text: Final = Reader().of_text
+_reader: Final = Reader()
+of_text: Final = _reader.of_text
+of_texts: Final = _reader.of_texts

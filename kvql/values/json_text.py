@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal, InvalidOperation
+from itertools import chain
 from json.encoder import encode_basestring
 from typing import Any, Final
 
@@ -13,6 +14,8 @@ from kvql import errors
 from kvql.values import json_normal
 from kvql.values.limits import DECIMAL_DIGITS_MAX, NESTING_MAX, check_decimal, check_text, too_many_digits
 from kvql.values.texts import shorten
+
+_PART: Final = 256
 
 
 class Json:
@@ -29,6 +32,19 @@ class Json:
         """Read a JSON text. Raise error 22P02 if it is not an object or array, 54001 if it is nested too deeply."""
         normal = json_normal.of_text(text)
         return cls.dump(_loads(text)) if normal is None else cls(normal)
+
+    @classmethod
+    def parse_many(cls, texts: Sequence[str]) -> Iterator[Json]:
+        """Read many JSON texts, with the results and errors of ``map(Json.parse, texts)``, but faster."""
+
+        def part(start: int) -> Iterator[Json]:
+            some = texts[start : start + _PART]
+            normal: Sequence[Any] = json_normal.of_texts(some)
+            if all(normal):
+                return map(cls, normal)
+            return (cls(one) if one else cls.dump(_loads(text)) for one, text in zip(normal, some, strict=True))
+
+        return chain.from_iterable(map(part, range(0, len(texts), _PART)))
 
     @classmethod
     def scan(cls, text: str, start: int) -> tuple[Json, int]:

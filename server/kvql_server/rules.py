@@ -223,6 +223,8 @@ def values_are_valid(values: Sequence[Any], words_only: bool) -> bool:
         kinds = set(map(type, values))
         if kinds <= {int, bool, float, type(None)}:
             return True
+        if kinds == {Json} and max([len(value.text) for value in values]) * 4 <= VALUE_BYTES_MAX:
+            return True
         if kinds == {str}:
             joined = "".join(values)
             if len(joined) * 4 <= VALUE_BYTES_MAX or len(max(values, key=len)) * 4 <= VALUE_BYTES_MAX:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import random
+from collections.abc import Iterator
 from decimal import Decimal
 from typing import Any
 
@@ -12,6 +13,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from kvql.codec import decode_values, encode_values
 from kvql.errors import Error
 from kvql.values import Json, json_normal
 from kvql.values.json_text import _dumps, _loads
@@ -108,3 +110,39 @@ def test_common_documents_take_the_fast_way() -> None:
     assert json_normal.of_value(document) is not None
     assert json_normal.of_text(json.dumps(document)) is None, "the escaped ë is written as it is"
     assert json_normal.of_text(json.dumps(document, ensure_ascii=False)) is not None
+
+
+# ── many texts at once ────────────────────────────────────────────────────────────────────────────────────────────
+
+_USUAL = ['{"a": 1, "b": [1.50, "é"]}', "[]", '{"a":{"b":null}}', ' [ true ,\n"x, y" ] ']
+_UNUSUAL = [
+    *(['{"a": 1, "a": 2}'], ['["\\u00e9"]'], ["[1e5]"], ["[-0]"], ["[1E+999]"], ["[1E+1000]"], ["[1e999999999]"]),
+    *(["7"], ['"a"'], [""], ["[NaN]"], ['["\\ud800"]'], ["[" + "9" * 1001 + "]"], ["[" + "9" * 5000 + "]"]),
+    *(["[" * depth + "]" * depth] for depth in (100, 101, 50_000)),
+    # these are valid only if they are joined
+    *(["[1", "2]"], ["[1], [2]"], ["[1], [2", "3]"], ['["a', 'b"]', "[], []"], ['{"a": 1', '"b": 2}', "{}, {}"]),
+]
+
+
+def _outcomes(values: Iterator[Json]) -> list[str]:
+    found: list[str] = []
+    try:
+        found.extend(value.text for value in values)
+    except Error as e:
+        found.append(f"{e.sqlstate} {e.message}")
+    return found
+
+
+@pytest.mark.parametrize("usual", [_USUAL[:2], _USUAL], ids=["stored form", "other spaces"])
+@pytest.mark.parametrize("unusual", _UNUSUAL, ids=lambda texts: "|".join(texts)[:20])
+def test_many_texts_give_what_each_gives_alone(usual: list[str], unusual: list[str]) -> None:
+
+    texts = [*usual * 150, *unusual, *usual]
+    alone = _outcomes(map(Json.parse, texts))
+    assert _outcomes(Json.parse_many(texts)) == alone
+    for between in ([], ["[1"]):
+        message = encode_values([one for text in texts for one in (*between, Json(text))])
+        try:
+            assert [value.text for value in decode_values(message) if value != "[1"] == alone
+        except Error as e:
+            assert f"{e.sqlstate} {e.message}" == alone[-1]

@@ -100,6 +100,15 @@ class Journal:
         if self.on_change is not None:
             self.on_change()
 
+    def add_new(self, steps: Sequence[Step]) -> None:
+        """Append the records of the newest commit, which has only created pairs."""
+        self._records += steps
+        self.newest = steps[-1].revision
+        self.bytes += STEP_BYTES * len(steps)
+        self._trim_bytes(TRIM_CHANGES + len(steps))
+        if self.on_change is not None:
+            self.on_change()
+
     def begin(self, pending: Pending) -> None:
         """Add a large commit whose writes are not in the tables yet. Call :meth:`complete` when they all are."""
         self.pending = pending

@@ -53,4 +53,6 @@ def run_bytes(keys: Sequence[str], values: Sequence[Any]) -> int:
         return size
     if kinds == {str} and all(map(str.isascii, values)):
         return size + sum(map(len, values))
+    if kinds == {Json} and all(map(str.isascii, texts := [value.text for value in values])):
+        return size + _ASCII_BYTES * len(texts) + sum(map(len, texts))
     return size + sum(map(value_bytes, values))

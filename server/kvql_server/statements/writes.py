@@ -11,6 +11,7 @@ from __future__ import annotations
 import copy
 from collections.abc import Iterable, Sequence
 from contextlib import closing
+from itertools import repeat
 
 from kvql import errors
 from kvql.errors import Error
@@ -377,10 +378,8 @@ async def _put(batch: Batch) -> None:
             if index in failures:
                 continue
             keys = run.keys[first:last]
-            guards = tuple([Absent(storage, key) for key in keys]) if run.mode == PUT else ()
-            writes = tuple(
-                [Put(storage, key, value, expires_at) for key, value in zip(keys, run.values[first:last], strict=True)]
-            )
+            guards = tuple(map(Absent, repeat(storage), keys)) if run.mode == PUT else ()
+            writes = tuple(map(Put, repeat(storage), keys, run.values[first:last], repeat(expires_at)))
             transactions.append(base.Transaction(guards, writes, user, comment))
             indexes.append(index)
     await batch.commit(indexes, transactions)

@@ -137,6 +137,9 @@ class Writer:
 
 
 def _blocks(pairs: Pairs) -> Iterator[Pairs]:
+    if pairs and run_bytes([key for key, _ in pairs], [entry.value for _, entry in pairs]) <= BLOCK_BYTES:
+        yield pairs
+        return
     start, size = 0, 0
     for at, (key, entry) in enumerate(pairs):
         size += pair_bytes(key, entry.value)

@@ -43,7 +43,10 @@ def encode_states(entries: list[Entry]) -> tuple[Any, ...]:
     """Encode the values and metadata of some pairs for a checkpoint: first all types, then all values, and so on."""
     values = [entry.value for entry in entries]
     types = b""
-    if not _NATIVE.issuperset(map(type, values)):
+    kinds = set(map(type, values))
+    if kinds == {Json}:
+        types, values = bytes([Type.JSON]) * len(values), [value.text for value in values]
+    elif not kinds <= _NATIVE:
         types = bytes([_type_code(value) for value in values])
         values = [_plain(value) for value in values]
     metas, which = encode_metas([entry.meta for entry in entries])
@@ -66,16 +69,11 @@ def encode_metas(metas: list[Meta]) -> tuple[list[tuple[int, str, str]], bytes]:
 
     Return a list with each different item once, and for each pair the index of its item in this list.
     """
-    numbers: dict[int, int] = {}  # finds the index of an item in ``distinct`` by the id of its Python object
-    distinct: list[Meta] = []
-    which = array("H")
-    for meta in metas:
-        number = numbers.get(id(meta))
-        if number is None:
-            number = numbers[id(meta)] = len(distinct)
-            distinct.append(meta)
-        which.append(number)
-    return [(meta.time, meta.user, meta.comment) for meta in distinct], numbers_bytes(which)
+    ids = list(map(id, metas))
+    distinct = dict(zip(ids, metas, strict=True))
+    numbers = dict(zip(distinct, range(len(distinct)), strict=True))
+    which = array("H", list(map(numbers.__getitem__, ids)))
+    return [(meta.time, meta.user, meta.comment) for meta in distinct.values()], numbers_bytes(which)
 
 
 def numbers_bytes(numbers: array[int]) -> bytes:

@@ -40,6 +40,8 @@ UPKEEP_STEPS: Final = 32
 FEW_STEPS: Final = 4
 """The same for work that can wait: to sort keys, which scans do themselves if they need it, and to free old changes
 while a query runs."""
+MANY_WRITES: Final = 16
+"""From this number of writes on, it pays to check whether a commit only creates pairs."""
 SWEEP_PAIRS: Final = 1024
 """If a TRUNCATE removes more pairs than this, the history records a single change and keeps the old table. For fewer
 pairs, it records each removal, which takes a microsecond for each pair."""
@@ -96,12 +98,41 @@ class Store:
             key = write.key
             new, old = self.put(table, key, write.value, write.expires_at, meta, revision)
             table.journal.add(Step(revision, meta, key, new, old))
-        else:
+        elif len(writes) < MANY_WRITES or not self._apply_new(writes, meta, revision):
             commit = Backlog(self, expired=expired)
             commit.add(writes)
             commit.start(meta, revision)
             commit.carry_out(ALL)
         self.revision = revision
+
+    def _apply_new(self, writes: Sequence[Any], meta: Meta, revision: int) -> bool:
+        """Apply a commit that only creates pairs without expiry in one namespace, a column at a time. For any other
+        commit, change nothing and return false."""
+        if set(map(type, writes)) != {Put} or {write.expires_at for write in writes} != {None}:
+            return False
+        if len({write.namespace for write in writes}) > 1:
+            return False
+        table, keys = self.table(writes[0].namespace), [write.key for write in writes]
+        if table.owed or not table.entries.keys().isdisjoint(keys) or len(set(keys)) < len(keys):
+            return False
+        values = [write.value for write in writes]
+        entries = list(map(Entry, values, repeat(revision), repeat(meta)))
+        self._insert(table, keys, values, entries)
+        table.changed = revision
+        for key, entry in zip(keys, entries, strict=True) if table.indexes else ():
+            self.indexes.changed(table.name, key, None, entry, revision)
+        table.journal.add_new(list(map(Step, repeat(revision), repeat(meta), keys, entries, repeat(None))))
+        return True
+
+    def _insert(self, table: Table, keys: Sequence[str], values: Sequence[Any], entries: list[Entry]) -> None:
+        """Add new pairs to a table, but not to its indexes and its journal."""
+        # convert the new pairs to a dict first, because ``update`` is faster with a dict
+        table.entries.update(dict(zip(keys, entries, strict=True)))
+        table.order.add_many(keys)
+        table.note(values)
+        self.grow(table, run_bytes(keys, values))
+        if table.frame is not None:
+            table.frame.changes.add_new(keys, entries)
 
     def begin(self, commit: Backlog, meta: Meta, revision: int) -> None:
         """Begin to apply a large commit. Then call ``commit.carry_out`` until all its writes are in the tables."""
@@ -130,13 +161,7 @@ class Store:
         table = self.tables.get(run.namespace) or self.table(run.namespace)
         entries = list(map(Entry, run.values, range(first, last + 1), repeat(meta)))
         whole = len(table.entries) + len(run.keys)
-        # convert the new pairs to a dict first, because ``update`` is faster with a dict
-        table.entries.update(dict(zip(run.keys, entries, strict=True)))
-        table.order.add_many(run.keys)
-        table.note(run.values)
-        self.grow(table, run_bytes(run.keys, run.values))
-        if table.frame is not None:
-            table.frame.changes.add_new(run.keys, entries)
+        self._insert(table, run.keys, run.values, entries)
         table.changed = self.revision = last
         if table.indexes:
             self.indexes.add_run(run, last)
