@@ -18,8 +18,8 @@ from kvql.parser import read_statements  # noqa: E402 - as above
 from tests.golden import harness  # noqa: E402 - as above
 
 SCRIPTED: frozenset[type] = frozenset({ast.Let, ast.SourceFile, ast.Import, ast.Export})
-"""Statements that the Python API does not carry out. They have tests in ``tests/shell/test_scripts.py`` and
-``tests/shell/test_transfer.py``."""
+"""Statements that need a script or a file. They have tests in ``tests/shell/test_scripts.py`` and
+``tests/files``."""
 VARYING: frozenset[type] = frozenset({ast.ShowSessions, ast.CancelSession})
 """Statements whose output is different each time. They have tests in ``tests/server/test_show_sessions.py``."""
 

@@ -92,8 +92,11 @@ class Host:
         if self.folder is None:
             return name
         path = os.path.join(self.folder.path, name)
-        inside = os.path.relpath(os.path.realpath(path), os.path.realpath(self.folder.path or os.curdir))
-        if any(part.startswith(".") for part in inside.split(os.sep)):
+        root = os.path.realpath(self.folder.path or os.curdir)
+        # the file of rejected rows is written beside the name, which may be a link
+        beside = os.path.join(os.path.realpath(os.path.dirname(path)), "file")
+        inside = [part for one in (os.path.realpath(path), beside) for part in os.path.relpath(one, root).split(os.sep)]
+        if any(part.startswith(".") for part in inside):
             message = f"{self.folder.rule}, not {name}"
             raise errors.error(errors.PERMISSION_DENIED, message, hint=self.folder.hint, span=operand.span)
         return path

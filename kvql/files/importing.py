@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any, Final
 
@@ -58,7 +58,7 @@ def pages_of(
     form: str,
     chosen: options.Options,
     findings: Findings,
-    key_names: Collection[str],
+    key: ast.Expression | None,
     declared: Mapping[str, Type],
 ) -> Iterable[Page]:
     """Return the rows of a file in any format but kvql."""
@@ -69,10 +69,10 @@ def pages_of(
     if form in (formats.JSON, formats.JSONL):
         from kvql.files.readers.json_rows import JsonRows
 
-        return JsonRows(source, chosen, findings, key_names, declared, is_named_lines=form == formats.JSONL)
+        return JsonRows(source, chosen, findings, names_in(key), declared, is_named_lines=form == formats.JSONL)
     from kvql.files.types.tables import table_pages
 
-    return table_pages(source, form, chosen, findings, key_names, declared)
+    return table_pages(source, form, chosen, findings, key, declared)
 
 
 class _Import:
@@ -106,8 +106,8 @@ class _Import:
 
             yield from statements(self._source, self._options, self._target, self._reject)
             return
-        key_names, declared = names_in(self._statement.key), self._target.declared
-        for page in pages_of(self._source, self._form, self._options, self._findings, key_names, declared):
+        key, declared = self._statement.key, self._target.declared
+        for page in pages_of(self._source, self._form, self._options, self._findings, key, declared):
             for origin, error in page.failed:
                 self._reject(origin, error)
             if len(page):
@@ -144,6 +144,10 @@ class _Import:
             hints = [error.hint, *[n.message for n in self._findings.notices], f"the rows are in {rejected.path}"]
             hint = "; ".join(filter(None, hints))
             raise errors.error(error.sqlstate, f"{rows} line {origin.line}: {error.message}", hint=hint)
+        if not writer.accepted and self._form != formats.KVQL:
+            self._findings.note(
+                "the file has no rows" + " below its header" * bool(self._findings.options.get("header"))
+            )
         self._note_outcome(writer.generated)
         message = f"{counted(writer.count, 'pair')} imported in {time.monotonic() - self._start:.1f} s"
         if self._statement.on_conflict is not None and writer.accepted > writer.count:
@@ -184,6 +188,10 @@ class _Import:
 
     def _note_outcome(self, generated: list[str]) -> None:
         rejected = self._rejected
+        if generated and self._statement.on_conflict is not None:
+            self._findings.note(
+                "ON CONFLICT has no effect, because generated keys are always new", "add KEY and a column"
+            )
         if generated:
             columns, hint = self._keys.advice()
             keys = " to ".join(dict.fromkeys(generated))

@@ -46,7 +46,7 @@ def _imported(source: Source, form: str, options: Options) -> Iterator[tuple[lis
     """Yield the keys and the values of the rows that IMPORT accepts."""
     findings = Findings()
     keys = Keys(None, findings, ())
-    for page in pages_of(source, form, options, findings, (), {}):
+    for page in pages_of(source, form, options, findings, None, {}):
         if len(page):
             pairs, _ = keys.pairs(page)
             yield pairs.keys or [None] * len(pairs.values), pairs.values

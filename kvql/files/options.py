@@ -14,6 +14,8 @@ from kvql.values import Json, literal
 from kvql.values.types import TYPE_NAMES, Type
 
 ALL_COLUMNS: Final = "*"
+_NOT_OF_FILES: Final = ("idna", "punycode", "unicode-escape", "raw-unicode-escape", "utf-7")
+"""Codecs that cannot read a part of a file, or that can give invalid Unicode."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +69,7 @@ def _encoding(value: Any) -> str:
     try:
         "a".encode(value)  # codecs such as zlib and rot13 are refused here
         codecs.getincrementaldecoder(value)
+        _need(codecs.lookup(value).name not in _NOT_OF_FILES)
     except (LookupError, ValueError):
         raise _Wrong from None
     return str(value)

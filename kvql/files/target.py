@@ -10,9 +10,12 @@ from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files.host import Session
 from kvql.files.pages import Findings
+from kvql.node import replaced
+from kvql.values import display
 from kvql.values.types import TYPE_NAMES, Type
 
 GENERATED_DIGITS: Final = 12
+_COMPUTED_AT_ONCE: Final = 100
 _TEXT_KEYS: Final = ast.Option(ast.Name("keys"), ast.Literal("text"))
 _HIGHEST: Final = (
     f"SELECT key FROM \"{{}}\" WHERE key >= '{'0' * GENERATED_DIGITS}' AND key <= '{'9' * GENERATED_DIGITS}' "
@@ -30,7 +33,8 @@ class Target:
         if not name:
             session.run("COUNT")  # the server says that no namespace is in use
         self._node = ast.Name(name)
-        session.run(ast.Use(self._node))
+        if not re.fullmatch("[A-Za-z0-9]{1,64}", name):
+            session.run(ast.Use(self._node))  # only for its error: the server would remember a valid name
         self.exists = any(row[0] == name for row in list(session.run(ast.ShowNamespaces()).rows))
         described = list(session.run(ast.Describe(self._node)).rows) if self.exists else []
         fields = [(field, re.split(r"\(| NOT NULL", kind)[0]) for what, field, kind in described if what == "field"]
@@ -42,11 +46,11 @@ class Target:
         """Whether the rule for keys may still be changed. The rule of an existing namespace never is."""
 
     def is_ready_for(self, keys: Sequence[Any]) -> bool:
-        return self.exists and not (self._may_widen and _needs_text(keys))
+        return self.exists and not (self._may_widen and self._needs_text(keys))
 
     def prepare(self, keys: Sequence[Any]) -> None:
         """Create the namespace if it does not exist, and allow dots and spaces in its keys if these need it."""
-        widens = self._may_widen and _needs_text(keys)
+        widens = self._may_widen and self._needs_text(keys)
         if not self.exists:
             has_rule = any(option.name.text == "keys" for option in self.options)
             widens = widens and not has_rule
@@ -60,6 +64,18 @@ class Target:
             self._findings.note(
                 f"namespace {self.name} was created with keys = 'text', because keys have dots or spaces"
             )
+
+    def _needs_text(self, keys: Sequence[Any]) -> bool:
+        texts = [key for key in keys if type(key) is str]
+        if len(texts) < len(keys):
+            doubtful = [ast.Item(key) for key in keys if type(key) is not str and _has_marks(_constants(key))]
+            for at in range(0, len(doubtful), _COMPUTED_AT_ONCE):
+                try:
+                    [row] = self._session.run(ast.Select(tuple(doubtful[at : at + _COMPUTED_AT_ONCE]))).rows
+                except Error:
+                    return True  # the write rejects the row that is wrong
+                texts += map(display, row)
+        return _has_marks(texts)
 
     def _create(self, options: tuple[ast.Option, ...]) -> bool:
         """Create the namespace. Return false if somebody else has just done so, or if the store creates none."""
@@ -77,7 +93,12 @@ class Target:
         return int(rows[0][0]) if rows else 0
 
 
-def _needs_text(keys: Sequence[Any]) -> bool:
-    texts = [key for key in keys if type(key) is str]
+def _constants(key: ast.Expression) -> list[str]:
+    found: list[ast.Literal] = []
+    replaced(key, ast.Literal, found.append)
+    return [display(one.value) for one in found]
+
+
+def _has_marks(texts: Sequence[str]) -> bool:
     joined = "".join(texts)
     return ("." in joined or " " in joined) and any("." in key or " " in key.strip(" ") for key in texts)

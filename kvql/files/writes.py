@@ -19,6 +19,7 @@ from kvql.files.keys import Pairs
 from kvql.files.pages import ROWS_MAX, Origin
 from kvql.files.target import GENERATED_DIGITS, Target
 from kvql.names import KEY, VALUE
+from kvql.node import changed
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import KEY_BYTES_MAX, VALUE_BYTES_MAX, Json, encoded_size
 from kvql.values.limits import check_text
@@ -131,6 +132,7 @@ class Writer:
         """Generate the keys of a batch that has none. They go on after the highest one in the namespace."""
         if batch.keys is not None:
             return batch
+        self._statement = changed(self._statement, on_conflict=None)  # it would drop rows if others take the keys
         first = self._target.highest_generated() + 1 if self._next is None else self._next
         self._next = first + len(batch.values)
         if self._next > 10**GENERATED_DIGITS:

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import io
 import json
 import os
-import signal
 import subprocess
 import sys
 from collections.abc import Callable
@@ -14,24 +12,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_shell import exits, importing
-from kvql_shell.output import Output
-from kvql_shell.progress import Progress
-from kvql_shell.render import Format, Style
-from kvql_shell.script import Runner, Text
+from kvql_shell import exits
 
 import kvql as api
-from kvql.client import connect
 from tests.shell.terminal import Terminal
 
 Kvql = Callable[..., subprocess.CompletedProcess[str]]
-ORDERS = """\
-id;customer;total;items;code;paid;tags;note
-o1;Ann;3.50;2;007;true;[1, 2.50];
-o2;"Bob ""B"" Lee";12;1;010;false;{"a": 1};"two
-lines"
-o3;Köln;0.25;"";011;true;;""
-"""
 
 
 def pairs(folder: Path, namespace: str = "main") -> list[Any]:
@@ -42,21 +28,6 @@ def pairs(folder: Path, namespace: str = "main") -> list[Any]:
 def rejected(path: Path) -> list[tuple[int, str]]:
     entries = [json.loads(line) for line in path.read_text(encoding="utf-8").splitlines()]
     return [(entry["line"], entry["reason"]) for entry in entries]
-
-
-def test_csv(kvql: Kvql, tmp_path: Path) -> None:
-    (tmp_path / "orders.csv").write_text(ORDERS)
-    done = kvql("./s", "--format", "table", "-c", "IMPORT FROM 'orders.csv' INTO orders KEY id")
-    assert done.returncode == exits.FINE, done.stderr
-    types = "id text, customer text, total decimal, items integer, code text, paid boolean, tags json, note text"
-    assert done.stdout.startswith("3 pairs imported in ") and done.stdout.endswith(f" s: {types}\n")
-    _, second, third = [json.loads(row[2]) for row in pairs(tmp_path / "s", "orders")]
-    assert second["customer"] == 'Bob "B" Lee' and second["note"] == "two\nlines" and second["tags"] == {"a": 1}
-    assert third["items"] is None and third["code"] == "011" and third["note"] == ""
-    first = json.loads(pairs(tmp_path / "s", "orders")[0][2])
-    assert first["note"] is None, "an empty cell is NULL"
-    assert '"total": 3.50' in pairs(tmp_path / "s", "orders")[0][2], "a number keeps its digits"
-    assert not list(tmp_path.glob("*.rejected.jsonl"))
 
 
 @pytest.mark.parametrize("form", ["kvql", "jsonl", "json", "csv"])
@@ -77,88 +48,14 @@ def test_a_copy(kvql: Kvql, tmp_path: Path, form: str) -> None:
     assert not list(tmp_path.glob("*.part"))
 
 
-def test_the_hint_for_a_rejected_row_is_shown(kvql: Kvql, tmp_path: Path) -> None:
-    (tmp_path / "users.csv").write_text("email,n\nann@example.com,1\n")
-    done = kvql("./s", "-c", "IMPORT FROM 'users.csv' KEY email")
-    assert "HINT: to allow it: CREATE NAMESPACE main WITH (keys = 'text'); all rejected rows" in done.stderr
-
-
-def test_rows_that_cannot_be_written(kvql: Kvql, tmp_path: Path) -> None:
-    rows = [{"id": f"k{i}", "n": i} for i in range(1200)]
-    rows[700]["id"], rows[800]["id"] = "k5", "two words"
-    text = "".join(json.dumps(row) + "\n" for row in rows) + "{broken\n[1]\n\n" + '{"n": 1}\n'
-    (tmp_path / "rows.jsonl").write_text(text)
-    done = kvql("./s", "-c", "IMPORT FROM 'rows.jsonl' KEY id")
-    assert (done.returncode, len(pairs(tmp_path / "s"))) == (exits.FINE, 1198)
-    assert "NOTICE: 5 rows were rejected, such as line " in done.stderr
-    assert "HINT: all rejected rows are in rows.jsonl.rejected.jsonl" in done.stderr
-    reasons = sorted(rejected(tmp_path / "rows.jsonl.rejected.jsonl"))
-    assert any(f"such as line {line}: {reason}" in done.stderr for line, reason in reasons)
-    assert [line for line, _ in reasons] == [701, 801, 1201, 1202, 1204]
-    assert reasons[0][1] == "23505 key already exists: k5"
-    assert reasons[1][1].startswith("22023 invalid key 'two words'")
-    assert reasons[4][1] == "22023 the row has no field id"
-    done = kvql("./s", "--format", "table", "-c", "IMPORT FROM 'rows.jsonl' KEY id TTL 5m ON CONFLICT DO NOTHING")
-    assert done.stdout.startswith("0 pairs imported")
-    done = kvql("./s", "-c", "BEGIN; IMPORT FROM 'rows.jsonl' KEY id")
-    assert done.returncode == exits.FAILED and "ERROR 23505" in done.stderr, "a transaction has all rows or none"
-
-
-def test_json_that_cannot_be_stored(kvql: Kvql, tmp_path: Path) -> None:
-    """Such a row is rejected, and the other rows of its request are written."""
-    rows = [f'{{"id": "k{i}", "n": {i}}}' for i in range(50)]
-    rows[7] = '{"id": "k7", "n": ' + "[" * 101 + "]" * 101 + "}"
-    rows[8] = '{"id": "k8", "n": ' + "[" * 100_000 + "]" * 100_000 + "}"
-    rows[9] = '{"id": "k9", "n": 1e1001}'
-    (tmp_path / "rows.jsonl").write_text("\n".join(rows))
-    done = kvql("./s", "-c", "IMPORT FROM 'rows.jsonl' KEY id")
-    assert (done.returncode, len(pairs(tmp_path / "s"))) == (exits.FINE, 47), done.stderr
-    reasons = dict(rejected(tmp_path / "rows.jsonl.rejected.jsonl"))
-    assert sorted(reasons) == [8, 9, 10]
-    assert reasons[8].startswith("54001 ") and reasons[10].startswith("22003 ")
-
-
 def test_an_export_shows_the_notices_of_its_condition(kvql: Kvql) -> None:
     done = kvql(":memory:", "-c", """PUT a {"city": "Ulm"}; EXPORT WHERE city = Ulm TO 'a.csv'""")
     assert "NOTICE: no row has a field Ulm\nHINT: text needs single quotes: 'Ulm'\n" in done.stderr
 
 
-def test_a_key_that_is_computed(kvql: Kvql, tmp_path: Path) -> None:
-    (tmp_path / "a.csv").write_text("id,name\n1,Ann\n2,Bob\n")
-    done = kvql("./s", "-c", "IMPORT FROM 'a.csv' KEY ('user:' || upper(name) || id) TTL 1h")
-    assert done.returncode == exits.FINE, done.stderr
-    assert [(row[0], row[2]) for row in pairs(tmp_path / "s")] == [
-        ("user:ANN1", '{"id": 1, "name": "Ann"}'),
-        ("user:BOB2", '{"id": 2, "name": "Bob"}'),
-    ]
-
-
-def test_a_key_that_is_joined(kvql: Kvql, tmp_path: Path) -> None:
-    """The shell joins texts and numbers itself. All other expressions, and NULLs, are left to the server."""
-    (tmp_path / "a.csv").write_text("id,name,price\n1,Ann,1.50\n2,,2.00\n")
-    done = kvql("./s", "-c", "IMPORT FROM 'a.csv' INTO a KEY (id || ':' || name); IMPORT FROM 'a.csv' KEY ('p' || id)")
-    assert "1 row was rejected: line 3: 22023 a key cannot be NULL" in done.stderr
-    assert [row[0] for row in pairs(tmp_path / "s")] == ["p1", "p2"]
-    assert kvql("./s", "--no-header", "-c", "SHOW KEYS FROM a").stdout == "1:Ann\n"
-    assert "42883" in kvql("./s", "-c", "IMPORT FROM 'a.csv' INTO b KEY (id || id || name)").stderr
-
-
 @pytest.mark.parametrize(
     ("name", "content", "statement", "message"),
     [
-        ("a.csv", b"id,name\n1,Ann\n", "IMPORT FROM 'a.csv'", "HINT: say which column is the key: KEY id"),
-        ("a.csv", b"id,name\n1,Ann\n", "IMPORT FROM 'a.csv' KEY nam", "HINT: did you mean name?"),
-        ("a.csv", b"id,id\n1,2\n", "IMPORT FROM 'a.csv'", "HINT: rename one of the columns id"),
-        ("a.csv", b"", "IMPORT FROM 'a.csv'", "the names of the columns"),
-        ("a.csv", b'id,"na"me\n1,2\n', "IMPORT FROM 'a.csv'", "the names of the columns are not valid CSV"),
-        ("a.csv", b'id,"name\n1,2\n', "IMPORT FROM 'a.csv'", "not valid CSV: unexpected end of data"),
-        ("a.csv", b"key,value\na,\xff\n", "IMPORT FROM 'a.csv'", "not valid UTF-8: byte 0xff in line 2"),
-        ("a.json", b"\x00\x01\x02", "IMPORT FROM 'a.json'", "not a JSON array of objects"),
-        ("a.json", b'[{"key": "a", "value": 1}, {"ke', "IMPORT FROM 'a.json'", "up to line 1"),
-        ("a.jsonl", b"x" * (17 << 20), "IMPORT FROM 'a.jsonl'", "line 1 has more than 16,777,216 characters"),
-        ("a.txt", b"a", "IMPORT FROM 'a.txt'", "HINT: add FORMAT and one of csv, json, jsonl, kvql"),
-        ("a.txt", b"a", "IMPORT FROM 'a.txt' FORMAT cvs", "HINT: did you mean csv?"),
-        ("a.txt", b"a", "IMPORT FROM 'b.csv'", "ERROR 58P01: b.csv: no such file"),
         ("a.txt", b"a", "EXPORT TO '/dev/full' FORMAT csv", "ERROR 53100: /dev/full: No space left on device"),
         ("a.txt", b"a", "EXPORT TO 'none/b.csv'", "ERROR 58P01: none/b.csv: No such file or directory"),
     ],
@@ -171,25 +68,6 @@ def test_a_file_that_cannot_be_used(
     assert done.returncode in (exits.FAILED, exits.SYNTAX)
     assert message in done.stderr
     assert "Traceback" not in done.stderr
-
-
-@pytest.mark.parametrize("text", [
-    "sep=;\nkey;name\na;Ann\nb;\n",
-    "key,name,,\na,Ann,,\nb,,,\n,,,\n",
-    'key, name\na, "Ann"\nb, \n',
-    " key ,name \na,Ann\nb,\n",
-], ids=["separator", "empty rows and columns", "spaces after commas", "spaces around names"])  # fmt: skip
-def test_csv_of_spreadsheets(kvql: Kvql, tmp_path: Path, text: str) -> None:
-    (tmp_path / "a.csv").write_text(text)
-    done = kvql("./s", "--format", "tsv", "--no-header", "-c", "IMPORT FROM 'a.csv'; SELECT key, value.name FROM main")
-    assert done.stdout == "a\tAnn\nb\t\\N\n", done.stderr
-
-
-def test_broken_csv(kvql: Kvql, tmp_path: Path) -> None:
-    (tmp_path / "a.csv").write_text('key,value\na,1\nb\nc,"x"y\nd,2,3\ne,5\nf,"open\n')
-    done = kvql("./s", "-c", "IMPORT FROM 'a.csv'")
-    assert [row[0] for row in pairs(tmp_path / "s")] == ["a", "e"], done.stderr
-    assert [line for line, _ in rejected(tmp_path / "a.csv.rejected.jsonl")] == [3, 4, 5, 7]
 
 
 # ── somebody else's files ─────────────────────────────────────────────────────────────────────────────────────────────
@@ -238,21 +116,6 @@ def test_a_script_uses_only_files_beside_it(kvql: Kvql, tmp_path: Path) -> None:
     assert not (folder / "tool.py").exists()
 
 
-def test_an_import_of_statements_only_writes_pairs(kvql: Kvql, tmp_path: Path) -> None:
-    statements = [
-        "DROP NAMESPACE other PURGE",
-        "SOURCE 'x.kvql'",
-        "EXPORT TO 'x.csv'",
-        "DELETE a",
-        "INSERT INTO other VALUES ('b', 1)",
-    ]
-    (tmp_path / "evil.kvql").write_text("".join(f"{s};\n" for s in [*statements, "UPSERT c 3"]))
-    done = kvql("./s", "--no-header", "-c", "PUT a 1; USE other; PUT a 1; IMPORT FROM 'evil.kvql' INTO main; SHOW DATA")
-    assert (done.returncode, done.stdout) == (exits.FINE, "a\t1\n"), done.stderr
-    assert [row[0] for row in pairs(tmp_path / "s")] == ["a", "c"]
-    assert len(rejected(tmp_path / "evil.kvql.rejected.jsonl")) == len(statements)
-
-
 def test_the_prompt_asks_before_it_replaces_a_file(terminal: Callable[..., Terminal], tmp_path: Path) -> None:
     (tmp_path / "a.csv").write_text("mine")
     t = terminal(":memory:")
@@ -269,60 +132,6 @@ def test_the_prompt_asks_before_it_replaces_a_file(terminal: Callable[..., Termi
     t.keys("y\r")
     t.wait_for("1 pair written to a.csv")
     assert (tmp_path / "a.csv").read_text() == "key,value\na,1\n"
-
-
-def test_control_c(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Ctrl-C ends an IMPORT. The same statement with ON CONFLICT DO NOTHING writes the rest."""
-    (tmp_path / "many.csv").write_text("key,value\n" + "".join(f"k{i},{i}\n" for i in range(30_000)))
-    statement = f"IMPORT FROM '{tmp_path}/many.csv'"
-    with connect(":memory:") as client:
-        client.run("USE main")
-
-        def run(text: str) -> tuple[int, str]:
-            out = io.StringIO()
-            outcome = Runner(client, Output(out, out, Format.TABLE, Style())).run(Text(iter((text,))))
-            return outcome.code, out.getvalue()
-
-        def press(progress: Progress, count: int = 1) -> None:
-            patched.undo()  # only once
-            os.kill(os.getpid(), signal.SIGINT)
-
-        with monkeypatch.context() as patched:
-            patched.setattr(importing, "_ROWS_MAX", 1)  # more batches than are sent before the first answer
-            patched.setattr(Progress, "step", press)
-            code, shown = run(statement)
-        assert code == exits.INTERRUPTED
-        assert "ERROR 57014" in shown and "ON CONFLICT DO NOTHING goes on there" in shown
-        ((written,),) = client.run("COUNT").rows
-        assert 0 < written < 30_000
-        assert run(f"{statement} ON CONFLICT DO NOTHING")[1].startswith(f"{30_000 - written:,} pairs imported in ")
-
-
-def test_the_names_of_columns_cannot_control_the_terminal(tmp_path: Path) -> None:
-    (tmp_path / "evil.csv").write_text("key,a\x1b]0;title\x07\nb,1\n")
-    out = io.StringIO()
-    with connect(":memory:") as client:
-        client.run("USE main")
-        text = f"IMPORT FROM '{tmp_path}/evil.csv'"
-        Runner(client, Output(out, out, Format.TABLE, Style())).run(Text(iter((text,))))
-    assert out.getvalue().endswith(": key text, a\\x1b]0;title\\x07 integer\n")
-
-
-class Screen(io.StringIO):
-    def isatty(self) -> bool:
-        return True
-
-
-def test_the_bar_is_shown_before_a_row_is_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """IMPORT reads a CSV file twice, first to find the types of its columns."""
-    monkeypatch.setattr("kvql_shell.progress._INTERVAL_S", 0.0)
-    (tmp_path / "a.csv").write_text("key,value\na,1\nb,2\n")
-    out, err = io.StringIO(), Screen()
-    with connect(":memory:") as client:
-        client.run("USE main")
-        Runner(client, Output(out, err, Format.TABLE, Style())).run(Text(iter((f"IMPORT FROM '{tmp_path}/a.csv'",))))
-    assert err.getvalue().startswith("\r\x1b[K" + "░" * 20 + " 0 %\r\x1b[K")
-    assert out.getvalue().startswith("2 pairs imported in ")
 
 
 # ── Parquet ───────────────────────────────────────────────────────────────────────────────────────────────────────────

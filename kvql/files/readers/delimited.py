@@ -28,6 +28,8 @@ from kvql.values import quote
 _DELIMITERS: Final = "\t;|,"
 """If several delimiters fit equally well, the first one wins: it is the least likely to be a part of a cell."""
 _BLOCK: Final = 1 << 17
+_START: Final = 1 << 17
+"""So many characters decide the dialect."""
 _SEPARATOR_LINE: Final = re.compile(r'"?sep=([^\r\n])"?[,;\t]*(?:\r\n?|\n|\Z)', re.IGNORECASE)
 _LINE: Final = re.compile(r"[^\r\n]*(?:\r\n?|\n)")
 
@@ -57,14 +59,14 @@ class Delimited:
         findings.options["encoding"] = texts.encoding_of(source.head(), options.encoding)
         given = options.delimiter or (named and named[1])
         self._use(given or _delimiter(start, prefers_tabs, findings), start)
-        if not given and options.header is not False and is_one_column(self.sample, key_names):
+        if not given and options.header is not False and is_one_column(self.sample, key_names, options):
             self._use(next((mark for mark in _DELIMITERS[::-1] if mark not in start), self.delimiter), start)
 
     def _use(self, delimiter: str, start: str) -> None:
         """Read the file with this delimiter. ``start`` has its first lines."""
         self.delimiter = delimiter
         # the row that has all its cells is the header, or looks like it
-        lines = _lines(start[:_BLOCK])[:SAMPLE_ROWS]
+        lines = _lines(start[:_START])[:SAMPLE_ROWS]
         bare = [re.sub('"[^"]*"', '"', line) for line in lines]
         usual = Counter([line.count(delimiter) for line in bare if delimiter in line]).most_common(1)
         head = next((line for line in bare if usual and line.count(delimiter) == usual[0][0]), "")
@@ -77,7 +79,7 @@ class Delimited:
         with closing(self._texts(self.first_line, counts=False)) as chunks:
             for chunk in chunks:
                 start += chunk
-                if len(start) > _BLOCK and (cut := _last_line_end(start)) and texts.line_ends(start) > 2:
+                if len(start) > _START and (cut := _last_line_end(start)) and texts.line_ends(start) > 2:
                     return start[:cut]
                 if len(start) > ROW_LENGTH_MAX:
                     raise too_long(self.first_line + texts.line_ends(start))
@@ -122,9 +124,14 @@ class Delimited:
         rows, used = _rows(text, self._dialect, line)
         if is_last and used < len(text):
             raise _open_quote(line + texts.line_ends(text[:used]), text[used:])
-        for row in rows:
-            if row.error and texts.line_ends(row.text):
+        for at, row in enumerate(rows):
+            if not row.error and len(row.cells) == width:
+                continue
+            counts = [part.count(self.delimiter) + 1 for part in _lines(row.text)]
+            if len(counts) > 1 and (row.error or counts.count(width) > 1):
                 raise _open_quote(row.line, row.text)  # a later quote has closed it, and the rows between are unclear
+            if row.error and self.delimiter == "\t" and counts == [width]:
+                rows[at] = Row(row.line, row.text, row.text.split("\t"))  # many programs write TSV without quoting
         return RowBlock(rows, width), used
 
 

@@ -29,7 +29,7 @@ _decode_texts: Final = msgspec.json.Decoder(list[str]).decode
 _decode_integers: Final = msgspec.json.Decoder(list[int]).decode
 _encode: Final = msgspec.json.Encoder().encode
 _FAULTS: Final = (msgspec.MsgspecError, UnicodeError, RecursionError)
-_NOT_FINITE: Final = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"|(-?\bInfinity\b|\bNaN\b)')
+_NOT_FINITE: Final = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"?|(-?\bInfinity\b|\bNaN\b)')
 _OF_MONGODB: Final = re.compile(
     r'\{\s*"\$(?:oid"\s*:\s*("[0-9a-fA-F]{24}")'
     r'|number(?:Int|Long|Double|Decimal)"\s*:\s*"(-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][-+]?[0-9]+)?)"'
@@ -154,6 +154,10 @@ class JsonRows:
         if any('"$' in row for row in written):
             rows = [self._changed("mongodb", line, row, _plain(row)) for line, row in zip(lines, rows, strict=True)]
         if names is not None:
+            if any("NaN" in row for row in rows):
+                rows = [
+                    self._changed("NaN", line, row, _without_nan(row)) for line, row in zip(lines, rows, strict=True)
+                ]
             return _Members(lines, written, rows, names)
         page = _Objects(lines, written)
         try:
@@ -177,9 +181,9 @@ class JsonRows:
         words = set(filter(None, _NOT_FINITE.findall(row)))
         if words - {"NaN"}:
             return errors.error(errors.BAD_CAST, "JSON has no number Infinity", hint="write null, or a text")
-        # Python and pandas write NaN for a missing number; a file that was joined from several has their marks
-        mended = _NOT_FINITE.sub(lambda found: "null" if found[1] else found[0], row) if words else row
+        mended = _without_nan(row) if words else row
         with suppress(*_FAULTS):
+            # a file that was joined from several has their byte order marks
             found = _decode_row(mended.lstrip("\ufeff").rstrip().removesuffix(","))
             self._changed("NaN", line, row, mended)
             return found
@@ -221,6 +225,11 @@ def _on_lines(chunks: Iterator[str]) -> Iterator[_Texts]:
 
 def _split(text: str) -> list[str]:
     return (text.replace("\r\n", "\n").replace("\r", "\n") if "\r" in text else text).split("\n")
+
+
+def _without_nan(row: str) -> str:
+    """Replace NaN, which Python and pandas write for a missing number, by null."""
+    return _NOT_FINITE.sub(lambda found: "null" if found[1] == "NaN" else found[0], row)
 
 
 def _plain(row: str) -> str:

@@ -52,13 +52,14 @@ class Scanner:
 
     def _more(self) -> bool:
         """Read as much again as is left. Return false at the end of the file."""
-        at = self._at = self._at - (self._text[self._at - 1 : self._at] == "\r" and self._at > self._counted)
-        self._line, parts = self.line, [self._text[at:]]
+        held = self._text[self._at - 1 : self._at] == "\r" and self._at > self._counted  # LF may follow
+        self._at -= held
+        self._line, parts = self.line, [self._text[self._at :]]
         size = 0
         while size <= len(parts[0]) and (chunk := next(self._chunks, None)):
             parts.append(chunk)
             size += len(chunk)
-        self._text, self._at, self._counted = "".join(parts), 0, 0
+        self._text, self._at, self._counted = "".join(parts), int(held), 0
         return size > 0
 
     def peek(self) -> str:
@@ -68,7 +69,6 @@ class Scanner:
             if self._at < len(self._text):
                 return self._text[self._at]
             if not self._more():
-                self._at = len(self._text)
                 return ""
 
     def take(self, mark: str) -> None:
@@ -97,7 +97,7 @@ class Scanner:
                     self._at = place
                     raise self.mistake(why.lower().replace("expecting", "expected")) from None
                 if not self._grow():
-                    self._at = min(place - at, len(self._text))
+                    self._at = min(self._at + place - at, len(self._text))
                     why = why.lower().replace("expecting", "expected").removesuffix(" starting at")
                     raise self.mistake(why) from None
             else:

@@ -74,6 +74,8 @@ def shape_of(scanner: Scanner, key_names: Collection[str], *, is_named_lines: bo
     mark = scanner.peek()
     if mark == "[":
         return Shape(Layout.ARRAY)
+    if not mark:
+        raise errors.error(errors.SYNTAX, "the file is empty: it is not a JSON array of objects, nor an object")
     if mark != "{":
         raise scanner.mistake("the file is not a JSON array of objects, nor an object,")
     top = _Survey()
@@ -86,7 +88,8 @@ def shape_of(scanner: Scanner, key_names: Collection[str], *, is_named_lines: bo
     if not is_whole_survey:
         return Shape(Layout.MEMBERS)
     has_key = any(name in top.plain for name in (KEY, *key_names)) or any(name in top.objects for name in key_names)
-    if scanner.peek() == "{" or has_key:
+    is_row = "_id" in top.names or (is_named_lines and top.plain and _WRAPPERS.isdisjoint(map(str.lower, top.names)))
+    if scanner.peek() == "{" or has_key or is_row:
         return Shape(Layout.SEQUENCE)
     inside = _wrapped(top)
     if inside is not None:

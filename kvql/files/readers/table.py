@@ -111,7 +111,9 @@ class Table:
         rows = [row for row in grid.sample if row.error or _length(row.cells)]
         if not rows:
             message = "the file is empty: the first line must contain the names of the columns"
-            raise errors.error(errors.SYNTAX, message)
+            raise errors.error(
+                errors.SYNTAX, f"the file ends before line {options.skip + 1}" if options.skip else message
+            )
         key_names = {KEY, *key_names}
         titles = 0 if options.skip is not None or options.header is False else _titles(rows, key_names)
         first = rows[titles]
@@ -129,7 +131,7 @@ class Table:
         self._header = written
         names = [formulas.unescaped(name) for name in written] if options.escape_formulas else written
         self.escaped_names = sum([a != b for a, b in zip(names, written, strict=True)])
-        self.names = _completed(names or [""] * self.width, first.line)
+        self.names = _completed(names or [""] * self.width, first.line, key_names, findings)
         self.unnamed = [at for at, name in enumerate(names) if not name]
         """The columns without a name in the header."""
         self._least = _length(written) or self.width
@@ -140,7 +142,9 @@ class Table:
         if titles:
             where = f"line {rows[0].line}" if titles == 1 else f"lines {rows[0].line} to {rows[titles - 1].line}"
             hint = f"to begin with line {rows[0].line}, add WITH (skip = {rows[0].line - 1})"
-            findings.note(f"{where} above the header left out: {shorten(rows[0].text)}", hint)
+            findings.note(
+                f"{where} above the header left out: {shorten(rows[0].text.strip(grid.delimiter or None))}", hint
+            )
         if options.header is None and not has_header:
             message = f"line {first.line} looks like data, so the columns are called {listed(self.names[:3])}"
             findings.note(message + " …" * (self.width > 3), "if it has their names, add WITH (header = true)")
@@ -200,26 +204,37 @@ class Table:
         return errors.error(errors.INVALID, f"{counted(count, 'cell')}, but {what} {self._least}", hint=hint)
 
 
-def _completed(names: list[str], line: int) -> list[str]:
-    """Give the columns without a name their number as a name. Raise 42601 if a name occurs twice."""
-    counts = Counter(filter(None, names))
-    for name, count in counts.items():
-        if count > 1:
-            message = f"line {line} must contain the names of the columns, each once"
-            hint = f"rename one of the columns {short(name)}; if this line is not the header, add WITH (header = false)"
-            raise errors.error(errors.SYNTAX, message, hint=hint + " or WITH (skip = …)")
-    out = []
+def _completed(names: list[str], line: int, key_names: Collection[str], findings: Findings) -> list[str]:
+    """Make names for the columns that have none, or that of an earlier one. Raise 42601 if the key is one of these."""
+    taken, counts = set(names), Counter[str]()
+    out, renamed = [], []
+    hint = "if this line is not the header, add WITH (header = false) or WITH (skip = …)"
     for number, name in enumerate(names, 1):
-        made = f"column{number}"
-        while made in counts:
+        counts[name] += 1
+        if name and counts[name] == 1:
+            out.append(name)
+            continue
+        if name in key_names:
+            message = f"line {line} has two columns {short(name)}, so the key is ambiguous"
+            raise errors.error(errors.SYNTAX, message, hint=f"rename one of the columns {short(name)}; {hint}")
+        made = f"{name}_{counts[name]}" if name else f"column{number}"
+        while made in taken:
             made += "_"
-        out.append(name or made)
+        taken.add(made)
+        out.append(made)
+        renamed += [short(made)] * bool(name)
+    if renamed:
+        findings.note(f"line {line} repeats names of columns; the later ones are called {listed(renamed)}", hint)
     return out
 
 
 def _shape(cell: str) -> str:
     found = _SHAPES.fullmatch(cell) if len(cell) < 200 else None
     return "" if _is_blank(cell) else found.lastgroup or "" if found else "text"
+
+
+def _is_year(cell: str) -> bool:
+    return re.fullmatch("(?:18|19|20)[0-9][0-9]|2100", cell) is not None
 
 
 def _names_key(row: Row, key_names: Collection[str]) -> bool:
@@ -229,7 +244,7 @@ def _names_key(row: Row, key_names: Collection[str]) -> bool:
 def _is_header(first: Row, below: Sequence[Row]) -> bool:
     """Return whether a row has the names of the columns. If nothing tells it from the rows below, it has."""
     rows = [row.cells for row in below if len(row.cells) == len(first.cells)]
-    alike = False
+    alike = not rows and "text" not in map(_shape, first.cells)
     for cell, column in zip(first.cells, as_columns(rows, len(first.cells)), strict=True):
         shapes = Counter(filter(None, map(_shape, column))).most_common(1)
         own = _shape(cell)
@@ -240,17 +255,28 @@ def _is_header(first: Row, below: Sequence[Row]) -> bool:
     # years and the numbers 0, 1, 2 are frequent as names
     numbers = [int(cell) for cell in first.cells if cell.isascii() and cell.isdigit() and len(cell) < 5]
     steps = {b - a for a, b in pairwise(numbers)}
-    are_years = len(numbers) > 1 and all(1800 <= n <= 2100 for n in numbers) and (min(steps) > 0 or max(steps) < 0)
+    are_years = len(numbers) > 1 and all(_is_year(str(n)) for n in numbers) and (min(steps) > 0 or max(steps) < 0)
+    under_years = [cell for row in rows for name, cell in zip(first.cells, row, strict=True) if _is_year(name)]
+    are_years = are_years and 2 * sum(map(_is_year, under_years)) <= len(under_years)
     return not alike or are_years or (numbers[:3] == [0, 1, 2] and steps == {1})
 
 
-def is_one_column(sample: Sequence[Row], key_names: Collection[str]) -> bool:
+def is_one_column(sample: Sequence[Row], key_names: Collection[str], options: Options) -> bool:
     """Return whether the first row has one cell, and is the header. The delimiter is then a part of the other cells."""
     rows = [row for row in sample if _length(row.cells)]
     if len(rows) < 2 or len(rows[0].cells) > 1 or all(len(row.cells) == 1 for row in rows):
         return False
     key_names = {KEY, *key_names}
-    return _names_key(rows[0], key_names) or (not _titles(rows, key_names) and _shape(rows[0].cells[0]) == "text")
+    is_title = options.skip is None and _titles(rows, key_names)
+    return _names_key(rows[0], key_names) or (not is_title and _shape(rows[0].cells[0]) == "text")
+
+
+def _has_only_names(rows: Sequence[Row], width: int) -> bool:
+    """Return whether the first row has a text in each column, and one of them stands above other things only."""
+    if not rows or list(map(_shape, rows[0].cells[:width])) != ["text"] * width:
+        return False
+    below = as_columns([row.cells[:width] for row in rows[1:] if len(row.cells) >= width], width)
+    return any(any(shapes := set(map(_shape, column))) and "text" not in shapes for column in below)
 
 
 def _titles(rows: Sequence[Row], key_names: Collection[str]) -> int:
@@ -263,6 +289,9 @@ def _titles(rows: Sequence[Row], key_names: Collection[str]) -> int:
         is_short = _length(row.cells) < width and (filled <= max(1, (width - 1) // 2) or is_apart)
         is_odd = len(row.cells) != usual and (is_apart or row.text.startswith("#") or len(row.cells) <= width // 2)
         is_lone = filled == 1 and width > 2
-        if (_names_key(row, key_names) and len(row.cells) >= width) or not (is_short or is_odd or is_lone):
+        # a row such as "Exported:,2024-01-02" above a row that has only names
+        is_label = "text" in (shapes := set(map(_shape, row.cells))) and bool(shapes - {"text", ""})
+        is_label = is_label and (is_apart or _length(row.cells) < width) and _has_only_names(rows[at + 1 :], width)
+        if (_names_key(row, key_names) and len(row.cells) >= width) or not (is_short or is_odd or is_lone or is_label):
             return at if _names_key(row, key_names) or _is_header(row, rows[at + 1 :]) else 0
     return 0

@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.files.host import counted
 from kvql.files.options import Options
 from kvql.files.pages import ROWS_MAX, Findings
 from kvql.files.readers.table import SAMPLE_ROWS, Block, Row, RowBlock
@@ -25,8 +26,13 @@ from kvql.values import display, quote
 
 BYTES_MAX: Final = 1 << 30
 CELLS_MAX: Final = 20_000_000
-_COLUMN: Final = re.compile(rb"""\br=["']([A-Za-z]{1,7})""")
-_ROW: Final = re.compile(rb"""\br=["'][A-Za-z]{0,7}([0-9]{1,10})""")
+_CELL: Final = re.compile(
+    rb"""<(?:\w{1,20}:)?c(?=[\s>])(?:[^<>]*?\sr\s*=\s*["']([A-Za-z]{1,7})([0-9]{1,10})["'])?+[^<>]*+(?<!/)>"""
+)
+"""Matches a cell that has more than a style, with its column and row if it names them."""
+_ROW: Final = re.compile(rb"""\br\s*=\s*["']([0-9]{1,10})""")
+_NO_VALUE: Final = re.compile(rb"""\st=["']e["']|</f>(?:<v ?/>|<v></v>|</c>)""")
+_EMPTY_TEXT: Final = re.compile(rb"""t="str"[^<>]*><f[^<]*</f><v(?: ?/>|></v>)""")
 
 
 class Sheet:
@@ -36,14 +42,14 @@ class Sheet:
 
     def __init__(self, source: Source, options: Options, findings: Findings) -> None:
         path = source.plain_path()
-        _check_size(path, source)
+        without_value = _check_size(path, source)
         try:
             import python_calamine as calamine
         except ImportError:
             message = "Excel workbooks need the Python package python-calamine"
             hint = "pip install python-calamine, or save the sheet as CSV"
             raise errors.error(errors.NOT_SUPPORTED, message, hint=hint) from None
-        self._source = source
+        self._source, self._mark = source, options.decimal or "."
         try:
             with open(path, "rb") as file, calamine.CalamineWorkbook.from_filelike(file) as book:
                 names = [one.name for one in book.sheets_metadata if one.typ == calamine.SheetTypeEnum.WorkSheet]
@@ -54,6 +60,9 @@ class Sheet:
         except calamine.CalamineError as e:
             raise _damaged(source, e) from None
         self.sample = list(islice(self._rows(1 + (options.skip or 0)), SAMPLE_ROWS))
+        if without_value:
+            message = f"the workbook has {counted(without_value, 'cell')} with an error or a formula without a result"
+            findings.note(f"{message}; such cells are read as NULL", "to compute formulas, save it in a spreadsheet")
         if self._sheet is not None:
             findings.options["sheet"] = name = self._sheet.name
             others = [quote(other) for other in wanted if other != name]
@@ -64,7 +73,7 @@ class Sheet:
     def _rows(self, first_line: int) -> Iterator[Row]:
         rows = () if self._sheet is None else self._sheet.iter_rows()
         for line, values in islice(enumerate(rows, 1), first_line - 1, None):
-            cells = [value if type(value) is str else _text(value) for value in values]
+            cells = [value if type(value) is str else _text(value, self._mark) for value in values]
             yield Row(line, re.sub("[\r\n]+", " ", "\t".join(cells)), cells)
 
     def blocks(self, first_line: int, width: int) -> Iterator[Block]:
@@ -74,9 +83,9 @@ class Sheet:
             yield RowBlock(some, width)
 
 
-def _text(value: Any) -> str:
+def _text(value: Any, mark: str) -> str:
     if type(value) is float:
-        return f"{value:.15g}" if abs(value) < 1e15 else display(value)  # Excel shows 15 digits
+        return (f"{value:.15g}" if abs(value) < 1e15 else display(value)).replace(".", mark)  # Excel shows 15 digits
     if isinstance(value, datetime | date | time):
         return value.isoformat()
     if isinstance(value, timedelta):
@@ -99,9 +108,10 @@ def _damaged(source: Source, cause: Exception) -> Error:
     return errors.error(errors.INVALID, f"{source.name} is not a valid Excel workbook: {cause}")
 
 
-def _check_size(path: str, source: Source) -> None:
-    """Raise an error if a file is not a workbook, or if a sheet would take too much memory."""
-    hint = "save the sheet as CSV"
+def _check_size(path: str, source: Source) -> int:
+    """Raise an error if a file is not a workbook, or if a sheet would take too much memory. Return the number of cells
+    that the package gives as empty, although they have an error or a formula."""
+    hint, without_value = "save the sheet as CSV", 0
     try:
         with zipfile.ZipFile(path) as archive:
             parts = archive.infolist()
@@ -111,20 +121,29 @@ def _check_size(path: str, source: Source) -> None:
             if sum([part.file_size for part in parts]) > BYTES_MAX:
                 raise errors.error(errors.TOO_COMPLEX, f"a workbook has at most {BYTES_MAX:,} bytes", hint=hint)
             for part in parts:
-                if "sheet" in part.filename.lower() and _area(archive, part, source) > CELLS_MAX:
+                area, count = _measure(archive, part, source) if "sheet" in part.filename.lower() else (0, 0)
+                without_value += count
+                if area > CELLS_MAX:
                     message = f"a sheet has at most {CELLS_MAX:,} cells, with the empty ones"
                     raise errors.error(errors.TOO_COMPLEX, message, hint=hint)
     except (zipfile.BadZipFile, zlib.error, NotImplementedError, RuntimeError, EOFError) as e:
         raise _damaged(source, e) from None
+    return without_value
 
 
-def _area(archive: zipfile.ZipFile, part: zipfile.ZipInfo, source: Source) -> int:
-    """Return the number of cells from A1 to the last row and the last column of a sheet."""
-    letters, last_row, before = {b"A"}, 0, b""
+def _measure(archive: zipfile.ZipFile, part: zipfile.ZipInfo, source: Source) -> tuple[int, int]:
+    """Return the number of cells from A1 to the last row and column with a value, and of cells that lack theirs."""
+    letters, last_row, any_row, unplaced, without_value, rest = {b"A"}, 0, 0, 0, 0, b""
     with archive.open(part) as file:
-        while data := file.read(1 << 20):
+        while text := rest + (data := file.read(1 << 20)):
             source.count(0)
-            letters.update(_COLUMN.findall(before + data))
-            last_row = max(last_row, *map(int, set(_ROW.findall(before + data))), 0)
-            before = data[-32:]
-    return last_row * int(max([sum([(c % 32) * 26**at for at, c in enumerate(name[::-1])]) for name in letters]))
+            cut = text.rfind(b"<c", len(rest)) if data else -1  # leave the last cell for the next round
+            text, rest = (text[:cut], text[cut:]) if cut > 0 else (text, b"")
+            cells = _CELL.findall(text)
+            letters.update([column for column, _ in cells])
+            last_row = max([last_row, *[int(row) for row in {row for _, row in cells} if row]])
+            any_row = max([any_row, *map(int, _ROW.findall(text))])
+            unplaced += cells.count((b"", b""))
+            without_value += len(_NO_VALUE.findall(text)) - len(_EMPTY_TEXT.findall(text))
+    width = max([sum([(c % 32) * 26**at for at, c in enumerate(name[::-1])]) for name in letters])
+    return (max(last_row, any_row) if unplaced else last_row) * width, without_value

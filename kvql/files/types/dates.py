@@ -4,15 +4,19 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import datetime
 from functools import lru_cache, partial
 from typing import Final
 
 _CLOCK: Final = r"(?:,?[ T]+([0-9]{1,2}):([0-9]{2})(?::([0-9]{2})(?:[.,]([0-9]{1,6}))?)? ?([AaPp][Mm])?)?"
-LOCAL: Final = re.compile(
-    rf"([0-9]{{1,2}})([-/.])([0-9]{{1,2}})\2([0-9]{{4}}|(?<!\.)[0-9]{{2}}|(?<=\...\.)[0-9]{{2}}){_CLOCK}"
-)
-"""A date with the year at its end, and perhaps a time. ``1.2.10`` is left out, because it is probably a version."""
+_LOCAL: Final = re.compile(rf"([0-9]{{1,2}})([-/.])([0-9]{{1,2}})\2([0-9]{{4}}|[0-9]{{2}}){_CLOCK}").fullmatch
+"""Matches a date with the year at its end, and perhaps a time."""
+_VERSION: Final = re.compile(r"[0-9]{1,2}\.[0-9]\.[0-9]{2}").fullmatch
+_MONTH: Final = "(?:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)[a-z]{0,6}"
+_NAMED: Final = re.compile(
+    rf"(?:[0-9]{{1,2}}[- /]{_MONTH}[- /]|{_MONTH} [0-9]{{1,2}},? )(?:[0-9]{{2}}){{1,2}}", re.IGNORECASE
+).fullmatch
 _TOKENS: Final = {
     "YYYY": "%Y", "YY": "%y", "MMMM": "%B", "MONTH": "%B", "MMM": "%b", "MON": "%b", "HH24": "%H", "HH12": "%I",
     "HH": "%H", "MI": "%M", "MM": "%m", "M": "%m", "DD": "%d", "D": "%d", "SS": "%S", "AM": "%p", "PM": "%p",
@@ -43,7 +47,7 @@ def converter(pattern: str) -> Converter | None:
 
 
 def _by_order(cell: str, *, day_first: bool) -> str | None:
-    found = LOCAL.fullmatch(cell)
+    found = _LOCAL(cell)
     if found is None:
         return None
     first, _, second, year, hour, minute, seconds, fraction, half = found.groups()
@@ -59,16 +63,27 @@ def _by_order(cell: str, *, day_first: bool) -> str | None:
 
 
 def _by_pattern(cell: str, *, form: str) -> str | None:
-    try:
-        time = datetime.strptime(cell, form)
-    except ValueError:
-        return None
-    return time.isoformat() if re.search("%[HI]", form) else time.date().isoformat()
+    for one in dict.fromkeys([form, form.replace("%b", "%B"), form.replace("%B", "%b")]):
+        with suppress(ValueError):
+            time = datetime.strptime(cell, one)
+            return time.isoformat() if re.search("%[HI]", form) else time.date().isoformat()
+    return None
+
+
+def orders(cell: str) -> tuple[bool, bool] | None:
+    """Return whether a date can begin with the day, and whether with the month. Return None for any other cell."""
+    found = _LOCAL(cell)
+    if found is None:
+        return (True, True) if _NAMED(cell) else None
+    first, second = int(found[1]), int(found[3])
+    return (second <= 12, first <= 12) if 0 < min(first, second) <= 12 and not _VERSION(cell) else None
 
 
 def suggestions(example: str, day_first: bool, month_first: bool) -> list[str]:
     """Return the values of ``date_format`` that fit a column. ``example`` is one of its dates."""
-    found = LOCAL.fullmatch(example)
-    assert found is not None
-    orders = [("DD", "MM")] * day_first + [("MM", "DD")] * month_first
-    return [found[2].join([*order, "Y" * len(found[4])]) for order in orders]
+    found = _LOCAL(example)
+    if found is None:
+        form = re.sub("[A-Za-z]+", lambda name: "MON" if len(name[0]) == 3 else "MONTH", example)
+        return [re.sub("[0-9]+", "DD", re.sub("[0-9]+$", lambda year: "Y" * len(year[0]), form))]
+    starts = [("DD", "MM")] * day_first + [("MM", "DD")] * month_first
+    return [found[2].join([*start, "Y" * len(found[4])]) for start in starts]

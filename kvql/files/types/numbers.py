@@ -32,6 +32,8 @@ class Spelling(Enum):
     """``1,200`` is 1200 or 1.2."""
     DOTS = auto()
     """``1.200.300`` is a number only beside decimal commas. Otherwise it is a version or an address."""
+    COMMAS = auto()
+    """``1,200,300`` needs a decimal point, but is a whole number."""
     POINT = auto()
     """Needs a decimal point: ``1.5``, ``.75``, ``1,200.50``."""
     COMMA = auto()
@@ -50,7 +52,8 @@ _PATTERNS: Final = {
     Spelling.DOT_THREE: rf"{_FIRST}\.[0-9]{{3}}",
     Spelling.COMMA_THREE: f"{_FIRST},[0-9]{{3}}",
     Spelling.DOTS: rf"{_FIRST}(?:\.[0-9]{{3}}){{2,}}",
-    Spelling.POINT: _with_mark(r"\.", ",") + f"|{_FIRST}(?:,[0-9]{{3}}){{2,}}",
+    Spelling.COMMAS: f"{_FIRST}(?:,[0-9]{{3}}){{2,}}",
+    Spelling.POINT: _with_mark(r"\.", ","),
     Spelling.COMMA: _with_mark(",", r"\."),
 }
 _NUMBER: Final = re.compile(
@@ -62,10 +65,9 @@ _WITHOUT_MARKS: Final = {
     mark: str.maketrans({**dict.fromkeys(f" '’\xa0\u202f\u2009{other}"), mark: ".", "−": "-"})
     for mark, other in (".,", ",.")
 }
-NEEDS: Final = {Spelling.POINT: ".", Spelling.COMMA: ",", Spelling.DOTS: ","}
+NEEDS: Final = {Spelling.POINT: ".", Spelling.COMMAS: ".", Spelling.COMMA: ",", Spelling.DOTS: ","}
 """The decimal mark that a file must have for a spelling."""
 
-are_integers: Final = re.compile(r"(?:(?:-?[1-9][0-9]{0,17}|0)?\n)*+").fullmatch
 are_plain: Final = re.compile(r"(?:(?:-?(?:[1-9][0-9]{0,17}|0)(?:\.[0-9]{1,30})?+)?+\n)*+").fullmatch
 """Matches cells, each followed by LF, that are empty or numbers as JSON writes them."""
 has_point: Final = re.compile(r"\.(?![0-9]{3}\n)|[0-9]{4}\.|(?<![0-9])0\.").search

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -67,12 +66,19 @@ class Survey:
     """The first reading of a table. ``columns`` says how to convert each column that is not left out."""
 
     def __init__(
-        self, table: Table, options: Options, findings: Findings, declared: Mapping[str, Type], delimiter: str
+        self,
+        table: Table,
+        options: Options,
+        findings: Findings,
+        declared: Mapping[str, Type],
+        delimiter: str,
+        key: str | None,
     ) -> None:
+        """``key`` names the column whose cells are the keys, if there is one. ``delimiter`` is empty for a sheet."""
         self._options, self._findings, self._delimiter = options, findings, delimiter
         self._convert = None if options.date_format is None else dates.converter(options.date_format)
         self._nulls = options.null or frozenset()
-        self._markers = MARKERS if options.null is None else frozenset[str]()
+        self._markers = MARKERS if options.null is None or any(options.null) else frozenset[str]()
         self._escaped = [table.escaped_names, 1] if table.escaped_names else []
         counts = [_Counts() for _ in table.names]
         for cells, _ in table:
@@ -83,11 +89,21 @@ class Survey:
         self._notes: dict[str, list[tuple[str, str | None]]] = {}
         given = _given(table.names, options.types, declared)
         self.columns: list[Column] = []
+        key = key if key is None or key in table.names else {n.lower(): n for n in table.names}.get(key.lower())
         for at, (name, seen) in enumerate(zip(table.names, counts, strict=True)):
             if at in table.unnamed and not seen.of:
                 continue
-            name, kind = given.get(name, (name, None))
-            reading = self._found(name, seen) if kind is None else self._forced(name, seen, kind)
+            is_key, (name, kind) = name == key, given.get(name, (name, None))
+            if kind is not None:
+                reading = self._forced(name, seen, kind)
+            elif is_key and _CONVERTED not in seen.of:  # a key stays as it is written, even NA or 1.200
+                sorts = set(+seen.of)
+                is_number = bool(sorts) and (seen.is_plain or sorts == {Spelling.WHOLE})
+                reading = Reading(
+                    Type.TEXT if not is_number else Type.INTEGER if sorts == {Spelling.WHOLE} else Type.DECIMAL
+                )
+            else:
+                reading = self._found(name, seen)
             self.columns.append(Column(at, name, reading, options))
             findings.types[name] = reading.kind.name.lower() if seen.of or seen.has_empty_text or kind else "NULL"
         self._tell([table.names[at] for at in table.unnamed if counts[at].of])
@@ -143,9 +159,9 @@ class Survey:
             except Error:
                 return _TEXT
             return _JSON
-        if (date := dates.LOCAL.fullmatch(cell)) and 0 < min(int(date[1]), int(date[3])) <= 12:
-            seen.day_first &= int(date[3]) <= 12
-            seen.month_first &= int(date[1]) <= 12
+        if orders := dates.orders(cell):
+            seen.day_first &= orders[0]
+            seen.month_first &= orders[1]
             return _DATE
         return _TEXT
 
@@ -155,18 +171,20 @@ class Survey:
         """Return the decimal marks that columns of numbers show without doubt."""
         if self._options.decimal is not None:
             return {self._options.decimal}
+        if not self._delimiter:
+            return {"."}  # the numbers of a sheet have no spelling of their own
         marks = set()
         for seen in counts:
-            sure = seen.spellings & {Spelling.POINT, Spelling.COMMA}
+            sure = {NEEDS[one] for one in seen.spellings & {Spelling.POINT, Spelling.COMMAS, Spelling.COMMA}}
             if len(sure) == 1 and 2 * seen.count(seen.spellings) > seen.of.total() - seen.of[_MISSING]:
-                marks.add(NEEDS[sure.pop()])
+                marks |= sure
         if self._delimiter == "," and len(marks) > 1:
             marks.remove(",")  # "1,2" is probably a list
         return marks
 
     def _mark(self, seen: _Counts) -> str | None:
         """Return the decimal mark of a column, or None if neither the column nor the file shows it."""
-        point, comma = seen.of[Spelling.POINT], seen.of[Spelling.COMMA]
+        point, comma = seen.count({Spelling.POINT, Spelling.COMMAS}), seen.of[Spelling.COMMA]
         if self._options.decimal is None and (point or comma):
             return "," if comma > point and "," in self._marks else "."
         return next(iter(self._marks)) if len(self._marks) == 1 else None
@@ -203,7 +221,7 @@ class Survey:
 
     def _of_numbers(self, name: str, seen: _Counts, mark: str | None) -> Reading:
         spellings = seen.spellings
-        if mark is None and Spelling.DOT_THREE in spellings and self._delimiter not in (",", ""):
+        if mark is None and Spelling.DOT_THREE in spellings and self._delimiter != ",":
             example = seen.example({Spelling.DOT_THREE})
             message = f"the point in column {short(name)} is read as a decimal point, as in {example}"
             self._note("mark", message, "if it separates thousands, add WITH (decimal = ',')")
@@ -213,7 +231,7 @@ class Survey:
             self._note("mark", message, f"if this is wrong, add {_types(name, 'text')}")
         if mark is not None and spellings - {Spelling.WHOLE}:
             self._findings.options.setdefault("decimal", mark)
-        thousands = {Spelling.DOT_THREE, Spelling.DOTS} if mark == "," else {Spelling.COMMA_THREE}
+        thousands = {Spelling.DOT_THREE, Spelling.DOTS} if mark == "," else {Spelling.COMMA_THREE, Spelling.COMMAS}
         kind = Type.INTEGER if spellings <= {Spelling.WHOLE, *thousands} else Type.DECIMAL
         return Reading(kind, self._missing(name, seen), mark or ".", is_plain=seen.is_plain and mark != ",")
 
@@ -254,11 +272,12 @@ class Survey:
             if total and 2 * seen.count(good) >= total and (odd := sorts - good):
                 count, example = seen.count(odd), seen.example(odd)
                 cells = f"{example} is not" if count == 1 else f"{count:,} cells such as {example} are not"
-                hint = f"if it means NULL, add WITH (null = {shorten(example.cell)})"
-                if re.fullmatch("[-+]?0[0-9.,]+|[+][0-9]+", example.cell.strip()):
-                    hint = f"if it is a number, add {_types(name, 'decimal' if '.' in example.cell else 'integer')}"
-                elif what == "number" and odd & {Spelling.COMMA, Spelling.POINT, Spelling.DOTS}:
+                nulls = Json.dump([*sorted(self._nulls), short(example.cell)]).text
+                hint = f"if it means NULL, add WITH (null = {nulls if self._nulls else shorten(example.cell)})"
+                if what == "number" and odd & set(NEEDS):
                     hint = _WHICH_MARK
+                elif what == "number" and numbers.as_json(example.cell, ".") is not None:
+                    hint = f"if it is a number, add {_types(name, 'decimal')}"
                 self._note("text", f"column {shown} stays text: {cells} {_OF_SORT[what]}", hint)
                 return
 
@@ -269,11 +288,11 @@ class Survey:
 
     def _tell(self, unnamed: list[str]) -> None:
         note = self._findings.note
-        for notes in self._notes.values():
+        for topic, notes in self._notes.items():
             for message, hint in notes[:_NOTICES_MAX]:
                 note(message, hint)
             if len(notes) > _NOTICES_MAX:
-                note(f"the same holds for {counted(len(notes) - _NOTICES_MAX, 'more column')}")
+                note(f"{_OF_TOPIC[topic]} in {counted(len(notes) - _NOTICES_MAX, 'more column')}")
         if unnamed:
             note(f"columns without a name in the header are called {listed(unnamed)}")
         if self._convert is not None and not any(column.reading.date for column in self.columns):
@@ -291,6 +310,12 @@ _MARKED: Final = {
 }
 """For each decimal mark, the spellings about which the user gets a notice."""
 _WHICH_MARK: Final = "say which mark stands before the decimals: WITH (decimal = ',') or WITH (decimal = '.')"
+_OF_TOPIC: Final = {
+    "mark": "points or commas are read in the same way",
+    "null": "cells are read as NULL",
+    "text": "cells stay text",
+    "date": "there are such dates",
+}
 _OF_SORT: Final = {"number": "a number", "boolean": "true or false", "date": "a date of this format", "JSON": "JSON"}
 
 
