@@ -144,10 +144,8 @@ class _Import:
             hints = [error.hint, *[n.message for n in self._findings.notices], f"the rows are in {rejected.path}"]
             hint = "; ".join(filter(None, hints))
             raise errors.error(error.sqlstate, f"{rows} line {origin.line}: {error.message}", hint=hint)
-        if not writer.accepted and self._form != formats.KVQL:
-            self._findings.note(
-                "the file has no rows" + " below its header" * bool(self._findings.options.get("header"))
-            )
+        if not writer.accepted and self._findings.options.get("header"):
+            self._findings.note("the file has no rows below its header")
         self._note_outcome(writer.generated)
         message = f"{counted(writer.count, 'pair')} imported in {time.monotonic() - self._start:.1f} s"
         if self._statement.on_conflict is not None and writer.accepted > writer.count:

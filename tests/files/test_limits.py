@@ -42,7 +42,7 @@ FILES = {
     "quote.csv": ('id,t\n1,"', "2,xxxxxxx\n" * (MB // 10), 400, "", "42601: not valid CSV: a quote in line 2"),
     "columns.csv": ("id", ",c" * 100_000, 1, "\n", "54001: the file has 100,001 columns; the limit is 4,096"),
     "commas.csv": ("id", "," * MB, 15, "\n", "54001"),
-    "cells.csv": ("id,t\n1,a\n2", ",xy" * MB, 5, "\n", "cells, but the header has 2"),
+    "cells.csv": ("id,t\n1,a\n2", ",xy" * MB, 5, "\n", "54001: line 3 has 5,000,001 cells"),
     "line.jsonl": ('{"id": "', "x" * MB, 400, '"}', "54001"),
     "row.json": ('[{"id": "', "x" * MB, 400, '"}]', "54001: the row in line 1 has more than"),
     "levels.json": ('[{"id": ', "[" * 100_000, 1, "", "nested more than 100 levels deep"),

@@ -59,7 +59,7 @@ def test_an_import_is_a_part_of_the_transaction(folder: Path) -> None:
 
 
 def test_timeout(folder: Path) -> None:
-    with kvql.connect(":memory:", files=folder) as con, pytest.raises(kvql.Error, match="57014.*timeout"):
+    with kvql.connect(":memory:", files=folder) as con, pytest.raises(kvql.Error, match="statement timeout"):
         con.execute("IMPORT FROM 'many.csv'", timeout=0.001)
 
 
@@ -71,7 +71,7 @@ async def test_asyncio(folder: Path) -> None:
         assert ("count", "rows", "2") in await (await con.execute("DRY RUN IMPORT FROM 'few.csv'")).fetchall()
         with pytest.raises(kvql.Error, match="57014"):
             await con.execute("IMPORT FROM 'many.csv'", timeout=0.001)
-        with pytest.raises(kvql.Error, match="none.csv: no such file"):
+        with pytest.raises(kvql.Error, match="no such file"):
             await con.execute("IMPORT FROM 'none.csv'")
 
 

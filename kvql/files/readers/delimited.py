@@ -20,7 +20,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.files import text as texts
 from kvql.files.options import Options
-from kvql.files.pages import ROW_LENGTH_MAX, Findings, too_long
+from kvql.files.pages import COLUMNS_MAX, ROW_LENGTH_MAX, Findings, too_long
 from kvql.files.readers.table import EMPTY_TEXT, SAMPLE_ROWS, Block, Row, RowBlock, as_columns, is_one_column
 from kvql.files.source import Source
 from kvql.values import quote
@@ -31,6 +31,9 @@ _BLOCK: Final = 1 << 17
 _START: Final = 1 << 17
 """So many characters decide the dialect."""
 _SEPARATOR_LINE: Final = re.compile(r'"?sep=([^\r\n])"?[,;\t]*(?:\r\n?|\n|\Z)', re.IGNORECASE)
+_QUOTED: Final = re.compile('"[^"]*"')
+_CELLS_MAX: Final = 1 << 18
+_LONG_LINE: Final = re.compile(rf"(?<![^\r\n])[^\r\n]{{{_CELLS_MAX},}}")
 _LINE: Final = re.compile(r"[^\r\n]*(?:\r\n?|\n)")
 
 
@@ -53,6 +56,7 @@ class Delimited:
         self._source, self._encoding = source, options.encoding
         self.first_line = 1 + (options.skip or 0)
         start = self._start()
+        _check_cells(start, self.first_line, options.delimiter or _DELIMITERS)
         named = _SEPARATOR_LINE.match(start)
         if named:
             self.first_line, start = self.first_line + 1, start[named.end() :]
@@ -66,8 +70,7 @@ class Delimited:
         """Read the file with this delimiter. ``start`` has its first lines."""
         self.delimiter = delimiter
         # the row that has all its cells is the header, or looks like it
-        lines = _lines(start[:_START])[:SAMPLE_ROWS]
-        bare = [re.sub('"[^"]*"', '"', line) for line in lines]
+        bare = _lines(_QUOTED.sub('"', start[:_START]))[:SAMPLE_ROWS]
         usual = Counter([line.count(delimiter) for line in bare if delimiter in line]).most_common(1)
         head = next((line for line in bare if usual and line.count(delimiter) == usual[0][0]), "")
         self._dialect = Dialect(delimiter, delimiter == " " or f"{delimiter} " in head)
@@ -101,12 +104,14 @@ class Delimited:
 
     def blocks(self, first_line: int, width: int) -> Iterator[Block]:
         """Yield the rows from a line on. Raise 42601 at a quote that is not closed."""
-        text, line, wanted = "", first_line, 0
+        text, line, wanted, is_open = "", first_line, 0, False
         for chunk in self._texts(first_line):
             text += chunk
-            if len(text) >= wanted and (cut := _row_end(text)):
+            is_open = is_open and '"' not in chunk
+            if len(text) >= wanted and not is_open and (cut := _row_end(text)):
                 block, used = self._block(text[:cut], line, width, is_last=False)
                 yield block
+                is_open = used < cut and text.find('"', cut) < 0
                 line, text = line + texts.line_ends(text[:used]), text[used:]
             if len(text) > ROW_LENGTH_MAX + _BLOCK:
                 raise _open_quote(line, text) if '"' in text and texts.line_ends(text) else too_long(line)
@@ -118,6 +123,7 @@ class Delimited:
 
     def _block(self, text: str, line: int, width: int, *, is_last: bool) -> tuple[Block, int]:
         """Return the rows of a text, and the length of their text. The rest belongs to a row that goes on later."""
+        _check_cells(text, line, self.delimiter)
         columns = _at_once(text, self._dialect, width)
         if columns is not None:
             return _TextBlock(columns, text, self._dialect, line), len(text)
@@ -151,6 +157,15 @@ class _TextBlock:
 
 def _lines(text: str) -> list[str]:
     return io.StringIO(text, newline="").readlines()
+
+
+def _check_cells(text: str, first_line: int, marks: str) -> None:
+    """Raise 54001 for a line with so many cells that they would fill the memory."""
+    for found in _LONG_LINE.finditer(text) if len(text) > _CELLS_MAX else ():
+        count = max(map(_QUOTED.sub("", found[0]).count, marks)) + 1
+        if count > _CELLS_MAX:
+            line = first_line + texts.line_ends(text[: found.start()])
+            raise errors.error(errors.TOO_COMPLEX, f"line {line} has {count:,} cells; the limit is {COLUMNS_MAX:,}")
 
 
 def _last_line_end(text: str, end: int | None = None) -> int:
