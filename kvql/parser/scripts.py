@@ -25,6 +25,11 @@ from kvql.span import Span
 
 STATEMENT_MAX: Final = 4 * 1024 * 1024
 """The maximum length of a statement, in bytes."""
+_SKIPPED_MAX: Final = 4 * STATEMENT_MAX
+"""The number of characters in which the end of a statement that is too long is searched."""
+_LONG: Final = 1 << 16
+"""From this number of characters on, a statement is not parsed again before its end has arrived."""
+_HEAD: Final = 200
 
 
 class Parsed(NamedTuple):
@@ -61,21 +66,24 @@ _EMPTY: Final = r"(?<!\w)[eE](?:'')++(?!')"
 
 @cache
 def _piece(unclosed: str) -> re.Pattern[str]:
-    """Return the regular expression for the next piece of text: a quoted text, a comment, or other characters.
+    """Return the regular expression for the next piece of text: all up to a ``;``, an open quote or a glued one.
 
     ``unclosed`` lists the kinds of quotes that are known to have no closing quote in the rest of the text. They are not
     searched again, because that would take quadratic time.
     """
     whole = [pattern for kind, pattern in _WHOLE.items() if kind not in unclosed]
     return re.compile(
-        rf"""[^;'"/\-eE\w]++
-        | {" | ".join([*whole, _EMPTY])}
-        | (?<!\w)'[^']*+'
-        | (?<!\w)[xX]'[^']*+'
-        | --[^\n]*+
+        rf"""(?:[^;'"/\-\w]++
+          | \w++(?!')
+          | {" | ".join([*whole, _EMPTY])}
+          | (?<!\w)'[^']*+'
+          | (?<!\w)[xX]'[^']*+'
+          | --[^\n]*+
+          | -
+          | /(?!\*)
+        )++
         | (?P<open>(?<!\w)[eExX]?'|"|/\*)
         | (?P<glued>\w++')
-        | \w++
         | [^;]""",
         re.VERBOSE,
     )
@@ -196,7 +204,8 @@ def read_statements(stream: Iterable[str]) -> Iterator[Parsed]:
     """Parse the statements of a stream. Only the longest statement must fit into memory.
 
     The stream consists of pieces of text of any size. A statement with a syntax error is returned with its error, and
-    the next one follows. But an error that ``stream`` itself raises ends the iteration.
+    the next one follows. But an error that ``stream`` itself raises ends the iteration, and so does 54001 for a
+    statement whose end cannot be found.
     """
     return _Reader(iter(stream)).read()  # type: ignore[return-value]  # without ``columnar`` all items are ``Parsed``
 
@@ -299,16 +308,20 @@ class _Reader:
 
         Return whether the whole stream has been parsed.
         """
-        start = self._start(self._at)
-        split = extent(self._text, start)
-        # the `;` may be inside a quote that is still open: read more text first
-        if (not split.closed or split.open_at >= 0) and not self._ended and len(self._text) - start <= STATEMENT_MAX:
+        while True:
+            start = self._start(self._at)
+            split = extent(self._text, start)
+            # the `;` may be inside a quote that is still open: read more text first
+            if self._ended or (split.closed and split.open_at < 0):
+                break
+            waiting = len(self._text) - start
+            if waiting > STATEMENT_MAX:
+                yield from self._skip_too_long(start, split)
+                return False
             self._at = start
             self._more()
-            return False
-        if not split.closed and not self._ended:
-            yield from self._skip_too_long(start)
-            return False
+            if waiting < _LONG:
+                return False
         if start >= len(self._text):
             return True
         self._at = min(split.end + 1, len(self._text))
@@ -317,24 +330,34 @@ class _Reader:
         yield _one(own, where)
         return self._ended and self._at >= len(self._text)
 
-    def _skip_too_long(self, start: int) -> Iterator[Parsed]:
-        """Yield one error for a statement that is too long, and skip its text up to the next ``;``."""
-        began = start + self._offset
-        head = self._text[start : start + 200]
-        while True:
-            split = _split(self._text, start)
-            if split.closed or self._ended:
-                self._at = min(split.end + 1, len(self._text))
-                break
-            self._at = max(start, len(self._text) - 2)
+    def _skip_too_long(self, start: int, split: _Split) -> Iterator[Parsed]:
+        """Yield one error for a statement that is too long, and skip its text up to the next ``;``. If that is too far
+        away, raise 54001."""
+        hint = "look for an open quote or comment, or a missing ;"
+        began, head, error = start + self._offset, self._text[start : start + _HEAD], too_long(0)
+        if 0 <= split.open_at < len(self._text) - STATEMENT_MAX // 2:
+            what = "comment" if self._text[split.open_at] == "/" else "quote"
+            error.message += f", and a {what} in this one is not closed within that length"
+            error.hint = f"close the {what}, or {error.hint}"
+            if split.open_at - start < _HEAD:
+                error.span = Span(split.open_at - start, split.open_at - start + 1)
+        yield Parsed(None, error.at(None, head), Span(began, began), head)
+        while not self._ended and (not split.closed or split.open_at >= 0):
+            end = len(self._text)
+            if self._offset + end - began > _SKIPPED_MAX:
+                message = f"a statement has no end within {_SKIPPED_MAX >> 20} MiB, so the rest is not read"
+                raise errors.error(errors.TOO_COMPLEX, message, hint=hint)
+            # keep an open quote, and the first half of -- or /*
+            self._at = split.open_at if split.open_at >= 0 else end - self._text.endswith(("-", "/"))
             self._more()
-            start = 0
-        span = Span(began, self._offset + self._at)
-        yield Parsed(None, too_long(0).at(None, head), span, head)
+            split = _split(self._text, 0)
+        self._at = min(split.end + 1, len(self._text))
 
 
 def _one(text: str, where: Span) -> Parsed:
     """Parse one statement of a script. ``text`` is the text of the statement, ``where`` its position in the script."""
+    if len(text) > STATEMENT_MAX:
+        return Parsed(None, too_long(0).at(None, text[:_HEAD]), where, text)
     try:
         node, start, end, following, tokens = shapes.run(text, 0, False, 0)
         _check(node, text, start, end, tokens)

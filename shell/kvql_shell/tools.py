@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -12,6 +13,7 @@ from kvql.errors import Error
 from kvql.files.positions import Positions
 from kvql.names import nearest
 from kvql.redaction import redact
+from kvql.span import Span
 from kvql.visible import safe_data
 from kvql_shell import exits, sources
 from kvql_shell.output import Output
@@ -20,27 +22,32 @@ from kvql_shell.session import Access
 if TYPE_CHECKING:
     from kvql.parser import Parsed
 
+_ERRORS_MAX: Final = 1000
+
 # ── check ─────────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
 def check(name: str, output: Output) -> int:
     """Report every syntax error of a file and every function that does not exist. Return the exit code."""
-    from kvql.parser import read_statements
+    from kvql.parser import Parsed, read_columns
 
-    code = exits.FINE
+    count = 0
     with sources.opener(name)() as text:
         positions = Positions(text.chunks)
         try:
-            for parsed in read_statements(positions):
-                mistakes = _unknown_functions(parsed) if parsed.error is None else [parsed.error]
-                for mistake in mistakes:
-                    code = exits.SYNTAX
-                    output.error(mistake, text.name, positions.at(parsed.span.start))
+            for parsed in read_columns(positions):
+                if count >= _ERRORS_MAX:
+                    output.info(f"NOTICE: after {count:,} errors, the rest of {text.name} is not checked")
+                    break
+                if isinstance(parsed, Parsed):
+                    for mistake in _unknown_functions(parsed) if parsed.error is None else [parsed.error]:
+                        count += 1
+                        output.error(mistake, text.name, positions.at(parsed.span.start))
                 positions.release(parsed.span.start)
         except Error as e:
-            code = exits.SYNTAX
+            count += 1
             output.error(e, text.name)
-    return code
+    return exits.SYNTAX if count else exits.FINE
 
 
 def _unknown_functions(parsed: Parsed) -> list[Error]:
@@ -71,15 +78,10 @@ def fmt(name: str, output: Output, *, write: bool, only_check: bool) -> int:
     """Print, check or rewrite a file, and return the exit code. A file with a syntax error is not changed."""
     with sources.opener(name)() as opened:
         try:
-            text = "".join(opened.chunks)
+            text, formatted = _formatted(opened.chunks)
         except Error as e:
-            output.error(e, opened.name)
+            output.error(e, opened.name if e.source is None else name)
             return exits.SYNTAX
-    try:
-        formatted = formatted_text(text)
-    except Error as e:
-        output.error(e, name)
-        return exits.SYNTAX
     if only_check:
         if formatted != text:
             output.info(f"{name} would change")
@@ -98,24 +100,38 @@ def formatted_text(text: str) -> str:
     Comments and single empty lines are kept. A statement that contains a comment is not changed, because the comment
     could lose its meaning elsewhere.
     """
+    return _formatted(iter((text,)))[1]
+
+
+def _formatted(chunks: Iterator[str]) -> tuple[str, str]:
+    """Return a text as it is, and in the standard format. Read no further than the first error."""
     from kvql.parser import read_statements, tokens
     from kvql.printer import unparse
     from kvql_shell.layout import broken
 
-    out: list[str] = []
-    at = 0
-    for parsed in read_statements(iter((text,))):
+    kept: list[str] = []
+    statements: list[tuple[Span, str]] = []
+    for parsed in read_statements(_keeping(chunks, kept)):
         if parsed.error is not None:
-            raise _moved(parsed.error, parsed.span.start, text)
-        out.append(_gap(text[at : parsed.span.start], first=at == 0))
-        source = text[parsed.span.start : parsed.span.end].strip().rstrip(";").rstrip()
-        if parsed.statement is not None:
-            commented = any(token.kind == "comment" for token in tokens(source))
-            out.append(f"{source};" if commented else broken(unparse(parsed.statement) + ";"))
-        at = parsed.span.end
+            raise _moved(parsed.error, parsed.span.start, "".join(kept))
+        assert parsed.statement is not None
+        source = parsed.text.strip().rstrip(";").rstrip()
+        commented = any(token.kind == "comment" for token in tokens(source))
+        statements.append((parsed.span, f"{source};" if commented else broken(unparse(parsed.statement) + ";")))
+    text, at = "".join(kept), 0
+    out: list[str] = []
+    for span, statement in statements:
+        out += (_gap(text[at : span.start], first=at == 0), statement)
+        at = span.end
     out.append(_gap(text[at:], first=at == 0))
     body = "".join(out).strip("\n")
-    return body + "\n" if body else ""
+    return text, body + "\n" if body else ""
+
+
+def _keeping(chunks: Iterator[str], kept: list[str]) -> Iterator[str]:
+    for chunk in chunks:
+        kept.append(chunk)
+        yield chunk
 
 
 def _moved(error: Error, start: int, text: str) -> Error:

@@ -16,7 +16,7 @@ from kvql.files.source import Source
 from kvql.files.target import Target
 from kvql.files.writes import Reject, Statement
 from kvql.names import KEY
-from kvql.parser import read_statements
+from kvql.parser import Parsed, read_statements
 
 _PAIRS: Final = (ast.Put, ast.Upsert, ast.Insert)
 
@@ -32,8 +32,7 @@ def statements(source: Source, options: Options, target: Target, reject: Reject)
         if not target.exists:
             target.options, target.fields = Definition.of_script(start).nodes()
         positions = Positions(chain([start], chunks))
-        for parsed in read_statements(positions):
-            origin = Origin(positions.at(parsed.span.start).line, parsed.text, {"statement": parsed.text})
+        for parsed, origin in _read(positions):
             statement = parsed.statement
             if parsed.error is not None:
                 reject(origin, parsed.error)
@@ -42,6 +41,18 @@ def statements(source: Source, options: Options, target: Target, reject: Reject)
                 reject(origin, errors.error(errors.NOT_SUPPORTED, message))
             else:
                 yield Statement(statement, origin, _keys(statement))
+
+
+def _read(positions: Positions) -> Iterator[tuple[Parsed, Origin]]:
+    line = 1
+    try:
+        for parsed in read_statements(positions):
+            line = positions.at(parsed.span.start).line
+            yield parsed, Origin(line, parsed.text, {"statement": parsed.text})
+    except errors.Error as e:
+        if e.sqlstate == errors.TOO_COMPLEX:  # the end of the last statement was not found
+            e.message = f"line {line}: {e.message}"
+        raise
 
 
 def _reads(statement: ast.Statement) -> bool:
