@@ -74,17 +74,43 @@ def line_ends(text: str) -> int:
 
 
 def script(file: BinaryIO, encoding: str | None = None) -> Iterator[str]:
-    """Yield the text of a script in chunks. If its lines end with CR alone, they get LF instead. In other scripts, a CR
-    stays, because it may be a part of a text in quotes."""
+    """Yield the text of a script in chunks. If its first line ends with CR alone, all lines get LF instead. In other
+    scripts, a CR stays, because it may be a part of a text in quotes."""
     has_cr_ends: bool | None = None
-    for text in decoded(file, encoding):
-        if has_cr_ends is None and ("\n" in text or "\r" in text[:-1] or text == "\r"):
-            has_cr_ends = "\n" not in text and not _ends_in_quotes(text[: text.index("\r")])
-        yield text.replace("\r", "\n") if has_cr_ends else text
+    start, held = "", ""
+    for chunk in decoded(file, encoding):
+        text, held = held + chunk, ""
+        if has_cr_ends is not False and text[-1] == "\r":  # an LF may follow in the next chunk
+            text, held = text[:-1], "\r"
+        if has_cr_ends is None:
+            start += text
+            found = re.match(_FIRST_LINE, start) if "\r" in text or "\n" in text else None
+            has_cr_ends = found[1] == "\r" if found else False if len(start) > 4 * CHUNK_BYTES else None
+        if text:
+            yield text.replace("\r\n", "\n").replace("\r", "\n") if has_cr_ends else text
+    if held:
+        yield "\n"
 
 
-def _ends_in_quotes(line: str) -> bool:
-    return line.partition("--")[0].count("'") % 2 == 1
+_FIRST_LINE: Final = r"""(?xs)
+    (?: (?<!\w)[eE]'(?:[^'\\]++|\\.)*+'? | '[^']*+'? | "(?:[^"\\]++|\\.)*+"? | --[^\r\n]*+ | /\*.*?(?:\*/|\Z)
+      | \w++ | [^\r\n] )*+
+    (\r\n?|\n)"""
+"""Matches a script up to its first line end outside of quotes and comments."""
+
+
+def first_line(file: BinaryIO) -> str:
+    """Return the first line of a file with a password. Raise ``ValueError`` for an invalid byte, without naming it."""
+    line = ""
+    try:
+        for text in decoded(file):
+            first, *rest = re.split("[\r\n]", text, maxsplit=1)
+            line += first
+            if rest:
+                break
+    except Error:
+        raise ValueError("not UTF-8") from None
+    return line
 
 
 def settings(data: bytes) -> str:

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
+from kvql.files.text import first_line
 from kvql_server import certs, passwords, private_file, users
 from kvql_server.catalog import ADMIN
 from kvql_server.engines.base import Engine
@@ -52,11 +53,14 @@ async def complete(engine: Engine, settings: Settings, *, tls: bool) -> tuple[li
 def _read(file: Path) -> str:
     """Return the password in the file. Raises UsersFileError if the file belongs to another user, or others can read
     it."""
-    with os.fdopen(os.open(file, os.O_RDONLY | os.O_NOFOLLOW), encoding="utf-8") as opened:
+    with os.fdopen(os.open(file, os.O_RDONLY | os.O_NOFOLLOW), "rb") as opened:
         status = os.fstat(opened.fileno())
         if private_file.is_foreign(status) or stat.S_IMODE(status.st_mode) & 0o077:
             raise users.UsersFileError(f"{file} can be read by others, or belongs to another user; remove it")
-        return opened.readline().rstrip("\n")
+        try:
+            return first_line(opened)
+        except ValueError as e:
+            raise users.UsersFileError(f"cannot read {file}: {e}") from None
 
 
 def commands_needed(settings: Settings) -> list[str]:

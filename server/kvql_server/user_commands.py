@@ -16,6 +16,7 @@ import click
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.files.text import first_line
 from kvql.names import quoted
 from kvql_server import config
 from kvql_server.exits import FAILED, FOLDER, USAGE, USERS, StartError, fail
@@ -139,15 +140,15 @@ def _ask_password(file: str | None) -> str:
 def _password_in(file: str) -> str:
     """Return the password in the first line of the file. If other users may read the file, exit with code 1."""
     try:
-        with open(file, encoding="utf-8") as opened:
+        with open(file, "rb") as opened:
             mode = os.fstat(opened.fileno()).st_mode
             if stat.S_ISREG(mode) and mode & 0o077:
                 fail(f"{file} may be read by others; run: chmod 600 {file}", FAILED)
-            return opened.readline().rstrip("\r\n")
+            return first_line(opened)
     except OSError as e:
         fail(f"cannot read {file}: {e.strerror}", FAILED)
-    except UnicodeDecodeError:
-        fail(f"cannot read {file}: not UTF-8", FAILED)
+    except ValueError as e:
+        fail(f"cannot read {file}: {e}", FAILED)
 
 
 # ── the commands ──────────────────────────────────────────────────────────────────────────────────────────────────

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from kvql import errors
+from kvql.files.text import settings as text_of
 from kvql.values import Json
 from kvql_server import passwords, private_file, rules
 from kvql_server.catalog import ADMIN, KNOWN, USER, Catalog, User, encode
@@ -53,10 +54,10 @@ def read(path: Path) -> list[Listed]:
     """Return the users in ``users.json``. The list is empty if there is no such file. Raises UsersFileError if the file
     is invalid."""
     try:
-        text = path.read_text(encoding="utf-8")
+        text = text_of(path.read_bytes())
     except FileNotFoundError:
         return []
-    except (OSError, UnicodeDecodeError) as e:
+    except (OSError, ValueError) as e:
         raise UsersFileError(f"cannot read {path}: {e}") from None
     try:
         rows = json.loads(text)

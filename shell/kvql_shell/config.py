@@ -182,16 +182,18 @@ def target(argument: str | None, environ: Mapping[str, str], config: Config) -> 
 
 def password_file(path: str) -> str:
     """Read a password from the first line of a file. Refuse a file that others can read."""
+    from kvql.files.text import first_line
+
     try:
-        with open(path, encoding="utf-8") as file:
+        with open(path, "rb") as file:
             mode = os.fstat(file.fileno()).st_mode
             if os.name == "posix" and stat.S_ISREG(mode) and mode & 0o077:
                 raise ConfigError(f"others can read {path}; run: chmod 600 {path}")
-            return file.readline().rstrip("\r\n")
+            return first_line(file)
     except OSError as e:
         raise ConfigError(f"{path}: {e.strerror}") from None
-    except UnicodeDecodeError:
-        raise ConfigError(f"{path}: not UTF-8") from None
+    except ValueError as e:
+        raise ConfigError(f"{path}: {e}") from None
 
 
 def password(file: str | None, argument: str | None, environ: Mapping[str, str], config: Config) -> str | None:

@@ -11,6 +11,8 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import parse_qsl, unquote, urlsplit
 
+from kvql.files.text import settings as text_of
+
 SCHEME: Final = "etcd"
 PASSWORD: Final = "KVQL_ETCD_PASSWORD"
 _FILES: Final = ("ca", "cert", "key", "password_file")
@@ -110,8 +112,8 @@ def _password(options: Mapping[str, str], environment: Mapping[str, str]) -> str
     if path is None:
         return environment.get(PASSWORD, "")
     try:
-        return Path(path).read_text().rstrip("\n")
-    except (OSError, UnicodeDecodeError) as e:
+        return text_of(Path(path).read_bytes()).rstrip("\n")
+    except (OSError, ValueError) as e:
         raise AddressError(f"cannot read the password in {path}: {e}") from None
 
 
