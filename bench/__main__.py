@@ -37,7 +37,11 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
     "load": (load.measure, LOADED),
     "load200k": (partial(load.integers, 200_000), LOADED),
     "load1m": (partial(load.integers, 1_000_000), LOADED),
-    "import": (imports.measure, "durable over TLS, process start included; redis AOF everysec, plain TCP."),
+    "import": (
+        imports.measure,
+        "six columns, whole processes, a durable store in a folder (EXPORT includes opening it); the last row is "
+        "durable over TLS, with redis AOF everysec and plain TCP.",
+    ),
     "gets": (network.gets, "over TLS with authorisation; etcd over TLS by a bare gRPC stub, without; redis plain TCP."),
     "put64": (network.put64, "durable over TLS; redis AOF everysec, plain TCP; both on uvloop."),
     "get64": (network.get64, "over TLS; redis plain TCP; both on uvloop."),
