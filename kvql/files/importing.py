@@ -36,8 +36,11 @@ _ROWS_SHOWN: Final = 5
 _SAVEPOINT: Final = ast.Name("strict import")
 
 
-def import_file(host: Host, statement: ast.Import, *, dry_run: bool = False) -> Report:
-    """Carry out an IMPORT whose parameters are bound. With ``dry_run``, read the file, but write nothing."""
+def import_file(host: Host, statement: ast.Import, *, dry_run: bool = False, is_opening: bool = False) -> Report:
+    """Carry out an IMPORT whose parameters are bound. With ``dry_run``, read the file, but write nothing.
+
+    ``is_opening`` means that the pairs will not be kept. Then rejected rows get no file, and generated keys no notice.
+    """
     chosen, session = options.read(statement.options), host.session
     before = session.namespace
     source = Source(host, statement.path)
@@ -45,7 +48,7 @@ def import_file(host: Host, statement: ast.Import, *, dry_run: bool = False) -> 
         if statement.namespace is not None:
             session.namespace = statement.namespace.text
         with source:
-            work = _Import(host, statement, chosen, source, dry_run=dry_run)
+            work = _Import(host, statement, chosen, source, dry_run=dry_run, is_opening=is_opening)
             return work.preview() if dry_run else work.run()
     except OSError as e:
         raise errors.error(errors.NO_SUCH_FILE, f"{e.filename or source.name}: {e.strerror}") from None
@@ -79,7 +82,14 @@ class _Import:
     """One IMPORT of one file."""
 
     def __init__(
-        self, host: Host, statement: ast.Import, chosen: options.Options, source: Source, *, dry_run: bool
+        self,
+        host: Host,
+        statement: ast.Import,
+        chosen: options.Options,
+        source: Source,
+        *,
+        dry_run: bool,
+        is_opening: bool,
     ) -> None:
         self._host, self._statement, self._options, self._source = host, statement, chosen, source
         self._start = time.monotonic()
@@ -96,7 +106,8 @@ class _Import:
         self._keys = Keys(statement.key, self._findings, list(self._target.declared))
         beside = os.path.join(host.folder.path if host.folder else "", "stdin") if source.is_pipe else source.name
         self._is_strict = chosen.strict and not dry_run
-        self._rejected = Rejected(None if dry_run or chosen.strict else f"{beside}.rejected.jsonl")
+        self._is_dry, self._is_opening = dry_run, is_opening
+        self._rejected = Rejected(None if dry_run or is_opening or chosen.strict else f"{beside}.rejected.jsonl")
 
     # ── the stages ────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -141,7 +152,8 @@ class _Import:
             rows = (
                 "the only row was rejected:" if rejected.count == 1 else f"all {rejected.count:,} rows were rejected:"
             )
-            hints = [error.hint, *[n.message for n in self._findings.notices], f"the rows are in {rejected.path}"]
+            kept = rejected.path and f"the rows are in {rejected.path}"
+            hints = [error.hint, *[n.message for n in self._findings.notices], kept]
             hint = "; ".join(filter(None, hints))
             raise errors.error(error.sqlstate, f"{rows} line {origin.line}: {error.message}", hint=hint)
         if not writer.accepted and self._findings.options.get("header"):
@@ -173,6 +185,8 @@ class _Import:
 
     def _state(self, writer: Writer, error: Error) -> str:
         """Say what an IMPORT that has failed leaves behind, and how to go on."""
+        if self._is_opening:
+            return ""
         if self._is_strict:
             is_large = error.sqlstate == errors.LIMIT
             advice = "; strict needs one transaction, so check with DRY RUN and import without it" if is_large else ""
@@ -190,13 +204,13 @@ class _Import:
             self._findings.note(
                 "ON CONFLICT has no effect, because generated keys are always new", "add KEY and a column"
             )
-        if generated:
+        if generated and not self._is_opening:
             columns, hint = self._keys.advice()
             keys = " to ".join(dict.fromkeys(generated))
             self._findings.note(f"the keys are generated in the order of the rows: {keys}{columns}", hint)
         if rejected.first is not None:
             origin, error = rejected.first
-            verb = "would be" if rejected.path is None else "was" if rejected.count == 1 else "were"
+            verb = "would be" if self._is_dry else "was" if rejected.count == 1 else "were"
             rows = f"{counted(rejected.count, 'row')} {verb} rejected{':' if rejected.count == 1 else ', such as'}"
             hints = [error.hint, rejected.path and f"all rejected rows are in {rejected.path}"]
             self._findings.note(f"{rows} line {origin.line}: {reason(error)}", "; ".join(filter(None, hints)) or None)

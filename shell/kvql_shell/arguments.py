@@ -34,6 +34,10 @@ The KVQL shell. TARGET is kvql://user@host:7443/namespace, a folder, :memory:,
 a Redis such as redis://localhost:6379/0, or a name from the configuration file,
 such as @prod.
 
+TARGET can also be a data file, such as orders.csv. Its rows are read into a
+namespace in memory, and the file is not changed:
+  kvql orders.csv -c 'SELECT city, count(*) GROUP BY city'
+
 Without -c and -f, kvql opens a prompt on a terminal. Otherwise it runs the
 statements of standard input."""
 _RUN: Final = """\

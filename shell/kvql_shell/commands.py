@@ -93,7 +93,8 @@ class Shell:
     def banner(self) -> None:
         target = self.session.access.target
         where = "store in" if target.parsed.kind in ("folder", "memory") else "connected to"
-        self.say(f"KVQL {kvql.__version__}, {where} {redact(target.text)}")
+        opened = f"{where} {redact(target.text)}" if self.session.file is None else self.session.file.banner
+        self.say(f"KVQL {kvql.__version__}, {opened}")
         if (process := self.session.client.process) is not None:
             self.say(f"it is open in another program, too (process {process})")
         self.say('type "help" for help, Ctrl-D to leave')
@@ -204,6 +205,8 @@ class Shell:
         elif outcome.ended and outcome.done:
             self.output.info(script.summary(outcome))
         elapsed = time.perf_counter() - start
+        if self.session.file is not None:
+            self.session.file.report_changes(self.output)
         if self._timing or self.took_long():
             self.say(f"time: {_duration(elapsed)}")
         if outcome.code == exits.CONNECTION:

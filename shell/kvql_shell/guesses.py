@@ -1,6 +1,6 @@
 """Guesses what the user meant by the name of a store that does not exist.
 
-It may be a subcommand, a statement, a server or a misspelt folder.
+It may be a subcommand, a statement, a server, or a misspelt file or folder.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import shlex
 from typing import Final
 
 from kvql.errors import Error
+from kvql.files.formats import KVQL, by_ending
 from kvql.names import nearest
 from kvql.redaction import redact
 from kvql.transport.target import SERVER_HINT
@@ -47,6 +48,10 @@ def refusal(text: str) -> str:
     """Return the error message for a store that does not exist. It says what to type instead."""
     if is_statement(text):
         return f"{redact(text)} is a statement, not a target; write: kvql -c {shlex.quote(redact(text))}"
+    if "@" not in text and by_ending(text) not in (None, KVQL):
+        near = nearest(text, [entry.name for entry in os.scandir() if entry.is_file()])
+        asked = f"; did you mean {near}?" if near else ""
+        return f"there is no file {text}{asked}\nto make a new store in a folder of this name, write ./{text}"
     if "@" in text:  # do not print the text, because it may contain a password
         return f"there is no such folder; {SERVER_HINT}"
     if text == "localhost" or ("." in text and not text.endswith(".kvql")):

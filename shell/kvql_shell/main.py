@@ -10,6 +10,7 @@ import os
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from kvql.errors import Error
@@ -91,12 +92,17 @@ def _shell(options: Arguments) -> int:
     interactive = not options.texts and sys.stdin.isatty() and sys.stdout.isatty()
     parameters = script.parameters_of(options.set)
     texts = _texts(options)
-    access = _access(options, settings, output)
+    file = _data_file(options, settings)
+    access = _access(options if file is None else replace(options, target=config.MEMORY), settings, output)
     access.share = interactive
     if interactive and access.target.is_new:
         output.info(f"NOTICE: {access.target.parsed.place} does not exist yet, a new store is made there")
     session = Session(access)
     try:
+        if file is not None:
+            from kvql_shell.opened import Opened
+
+            session.file = Opened(file, session.client, output)
         if interactive:
             from kvql_shell.commands import Shell
 
@@ -106,9 +112,18 @@ def _shell(options: Arguments) -> int:
             with open_text() as text:
                 if runner.run(text).ended:
                     break
+        if session.file is not None:
+            session.file.report_changes(output)
         return runner.end()
     finally:
         session.close()
+
+
+def _data_file(options: Arguments, settings: Config) -> str | None:
+    """Return the path of the regular file that the command line names instead of a store, or None."""
+    path = os.path.expanduser(options.target or "")
+    is_file = os.path.isfile(path) and config.target(options.target, {}, settings).text == options.target
+    return path if is_file and config.Target(path).parsed.kind == "folder" else None
 
 
 def _texts(options: Arguments) -> list[Callable[[], AbstractContextManager[Text]]]:

@@ -12,6 +12,7 @@ from kvql_shell.config import Target
 
 if TYPE_CHECKING:
     from kvql.client import Client
+    from kvql_shell.opened import Opened
 
 
 @dataclass(slots=True)
@@ -51,6 +52,8 @@ class Session:
     def __init__(self, access: Access) -> None:
         self.access = access
         self.client = access.connect()
+        self.file: Opened | None = None
+        """The data file whose rows are in the store, after ``kvql orders.csv``."""
 
     def reopen(self) -> None:
         """Replace the connection by a new one, which uses the same namespace. An open transaction is rolled back."""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
 from kvql import ast
@@ -13,35 +15,44 @@ from kvql_shell.progress import Progress
 from kvql_shell.sources import STANDARD_INPUT_NAME
 
 if TYPE_CHECKING:
+    from kvql.client import Client
     from kvql_shell.interrupt import Interrupt
+    from kvql_shell.output import Output
     from kvql_shell.script import Runner, Text
 
 _WHOLE: Final = 10_000
 
 
-def run(runner: Runner, statement: ast.Statement, source: str, text: Text, interrupt: Interrupt) -> None:
-    """Carry out an IMPORT or EXPORT, and print its outcome."""
-    err = runner.output.err
-    runner.progress.clear()
-    progress, done = Progress(err, shown=err.isatty(), bytes_total=_WHOLE), [0]
+@contextmanager
+def watched(client: Client, output: Output, interrupt: Interrupt) -> Iterator[Host]:
+    """Return a host that shows the progress on a terminal, and stops at Ctrl-C."""
+    progress, done = Progress(output.err, shown=output.err.isatty(), bytes_total=_WHOLE), [0]
     progress.position = lambda: done[0]
 
     def step(rows: int, share: float) -> None:
         done[0] = int(share * _WHOLE)
         progress.step(rows) if rows else progress.read()
 
+    try:
+        yield Host(client, check=interrupt.check, progress=step)
+    finally:
+        progress.clear()
+
+
+def run(runner: Runner, statement: ast.Statement, source: str, text: Text, interrupt: Interrupt) -> None:
+    """Carry out an IMPORT or EXPORT, and print its outcome."""
+    runner.progress.clear()
+
     def ask(question: str) -> bool:
         with interrupt.lifted():
             return runner.ask is None or runner.ask(question)
 
-    host = Host(runner.client, _folder(text.name), runner.parameters, check=interrupt.check, progress=step, ask=ask)
-    host.ends_at_closed_pipe = runner.ask is None
-    if not sys.stdin.isatty() and text.name != STANDARD_INPUT_NAME and runner.ask is None:
-        host.stdin = getattr(sys.stdin, "buffer", None)
-    try:
+    with watched(runner.client, runner.output, interrupt) as host:
+        host.folder, host.variables, host.ask = _folder(text.name), runner.parameters, ask
+        host.ends_at_closed_pipe = runner.ask is None
+        if not sys.stdin.isatty() and text.name != STANDARD_INPUT_NAME and runner.ask is None:
+            host.stdin = getattr(sys.stdin, "buffer", None)
         message, result = statements.run(host, statement, runner.parameters, source)
-    finally:
-        progress.clear()
     if isinstance(statement, ast.Export) and result.row_count < 0:  # the user keeps the old file
         runner.output.info(message)
         return
