@@ -18,6 +18,9 @@ from kvql_shell.script import Outcome, Runner, Text
 
 from kvql.client import connect
 from kvql.client.sync import Client
+from kvql.files import statements
+from kvql.files.host import Report
+from kvql.result import Result
 from kvql.span import Position
 from tests.servers import WAIT_S
 
@@ -128,12 +131,12 @@ def test_an_interrupted_file_goes_on_where_it_stopped(before: str) -> None:
 def test_a_file_that_another_one_reads_is_repeated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "inner.kvql").write_text("UPSERT a 1;\nIMPORT FROM 'rows.csv';\nUPSERT b 1;\n")
     (tmp_path / "rows.csv").write_text("key,value\nc,1\n")
-    from kvql_shell import transfer
 
-    def press(*_: object) -> None:
+    def press(*_: object) -> Report:
         os.kill(os.getpid(), signal.SIGINT)
+        return Report("", Result())
 
-    monkeypatch.setattr(transfer, "import_file", press)
+    monkeypatch.setattr(statements, "run", press)
     with connect(":memory:") as client:
         text = "UPSERT x 1;\nSOURCE 'inner.kvql';\nUPSERT y 1;"
         outcome = run(client, iter((text,)), name=str(tmp_path / "main.kvql"))
