@@ -17,6 +17,7 @@ from kvql.files.spool import Batch, Spool, batches
 from kvql.files.writers import delimited, objects
 from kvql.names import KEY, VALUE, listed, short
 from kvql.result import Notice, Result
+from kvql.values import Type
 
 _FORMATS: Final = tuple([form for form in formats.FORMATS if form != formats.XLSX])
 _DIALECTS: Final = {formats.CSV: delimited.CSV, formats.TSV: delimited.QUOTED_TSV}
@@ -64,6 +65,7 @@ class _Export:
         self.count = self._expiring = 0
         self.notices: list[Notice] = []
         self._definition = Definition()
+        self._types: dict[str, set[Type]] | None = None
         name = statement.namespace or ast.Name(host.session.namespace)
         if name.text and host.session.foreign is None:
             self._definition = Definition.of_namespace(host.session, name, source)
@@ -79,7 +81,9 @@ class _Export:
             spool = Spool(kept)
             with self._query() as rows:
                 is_told = self._write_pairs(spool.keep(self._batches(rows)), spool, path, destination)
-            self._note_losses([] if is_told else changes(self._host, path, self._form, self._options, spool))
+            self._note_losses(
+                [] if is_told else changes(self._host, path, self._form, self._options, spool, self._types)
+            )
 
     # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -146,13 +150,16 @@ class _Export:
             if self._form not in _DIALECTS:
                 objects.write((KEY, VALUE), rows, file.write, lines=self._form == formats.JSONL)
                 return False
-            from kvql.files.writers import fields
+            from kvql.files.writers.fields import TableWriter
 
             # the program behind a pipe relies on the columns key and value
             escapes, may_flatten = self._options.escape_formulas, not destination.is_pipe
-            formulas = fields.write(pairs, spool, file, _DIALECTS[self._form], escapes=escapes, may_flatten=may_flatten)
-        if formulas.count:
-            self.notices.append(formulas.notice("IMPORT removes it; to write none, add WITH (escape_formulas = false)"))
+            table = TableWriter(file, _DIALECTS[self._form], escapes=escapes, may_flatten=may_flatten)
+            table.write(pairs, spool)
+        self._types = table.types
+        if table.formulas.count:
+            hint = "IMPORT removes it; to write none, add WITH (escape_formulas = false)"
+            self.notices.append(table.formulas.notice(hint))
         return False
 
     def _note_losses(self, changes: list[str]) -> None:

@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from decimal import Decimal
+from itertools import chain, islice
 from typing import Any, Final
 
 import msgspec
@@ -16,25 +17,39 @@ from kvql.files.host import Host
 from kvql.files.importing import pages_of
 from kvql.files.keys import Keys
 from kvql.files.options import Options
-from kvql.files.pages import Findings
+from kvql.files.pages import Findings, Page
 from kvql.files.source import Source
 from kvql.files.spool import Batch, text_of
+from kvql.files.types.columns import TablePage
 from kvql.files.writers.fields import column_of, is_object
 from kvql.names import VALUE, listed, short
-from kvql.values import display, type_of
+from kvql.values import Type, display, type_of
 from kvql.values.texts import shorten
 
 _CHANGED_OBJECTS_MAX: Final = 10_000
 """The comparison ends after so many objects that differ. Each takes ten times as long as one that does not."""
+Types = dict[str, set[Type]]
 _decode_members: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
-def changes(host: Host, path: str, form: str, options: Options, pairs: Iterable[Batch]) -> list[str]:
-    """Say in a few phrases how the pairs that IMPORT makes of a file differ from ``pairs``."""
+def changes(
+    host: Host, path: str, form: str, options: Options, pairs: Iterable[Batch], types: Types | None
+) -> list[str]:
+    """Say in a few phrases how the pairs that IMPORT makes of a file differ from ``pairs``.
+
+    ``types`` are those of the columns of a regular table. If IMPORT finds the same ones in the whole file, and the
+    first rows are equal, the others need no comparison.
+    """
     found = _Changes()
     with Source(Host(host.session, check=host.check), ast.Literal(path)) as source:
         try:
-            found.compare(pairs, _imported(source, form, options))
+            findings = Findings()
+            pages = iter(pages_of(source, form, options, findings, None, {}))
+            first = list(islice(pages, 1))
+            if types is not None and first and isinstance(page := first[0], TablePage) and page.keeps(types):
+                found.compare(_first(pairs, len(page)), _imported(first, findings))
+            else:
+                found.compare(pairs, _imported(chain(first, pages), findings))
         except Error as e:
             if e.sqlstate == errors.CANCELLED:
                 raise
@@ -42,11 +57,18 @@ def changes(host: Host, path: str, form: str, options: Options, pairs: Iterable[
     return found.phrases()
 
 
-def _imported(source: Source, form: str, options: Options) -> Iterator[tuple[list[Any], list[Any]]]:
+def _first(pairs: Iterable[Batch], count: int) -> Iterator[Batch]:
+    for batch in pairs:
+        if count <= 0:
+            return
+        yield batch._replace(keys=batch.keys[:count], cells=batch.cells[:count])
+        count -= len(batch.keys)
+
+
+def _imported(pages: Iterable[Page], findings: Findings) -> Iterator[tuple[list[Any], list[Any]]]:
     """Yield the keys and the values of the rows that IMPORT accepts."""
-    findings = Findings()
     keys = Keys(None, findings, ())
-    for page in pages_of(source, form, options, findings, None, {}):
+    for page in pages:
         if len(page):
             pairs, _ = keys.pairs(page)
             yield pairs.keys or [None] * len(pairs.values), pairs.values

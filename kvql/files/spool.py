@@ -48,11 +48,12 @@ class Spool:
         for batch in some:
             pickler = pickle.Pickler(self._file, pickle.HIGHEST_PROTOCOL)
             pickler.fast = True  # no value occurs inside itself, so it need not remember them
-            pickler.dump(tuple(batch))
+            pickler.dump((batch.keys, "\n".join(batch.cells) if batch.is_json else batch.cells, batch.is_json))
             self._count += 1
             yield batch
 
     def __iter__(self) -> Iterator[Batch]:
         self._file.seek(0)
         for _ in range(self._count):
-            yield Batch(*pickle.load(self._file))  # noqa: S301 - only this object has written the file
+            keys, cells, is_json = pickle.load(self._file)  # noqa: S301 - only this object has written the file
+            yield Batch(keys, cells.split("\n") if is_json else cells, is_json)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from decimal import Decimal
 from json.encoder import encode_basestring
 from typing import Any, Final, NamedTuple
@@ -41,6 +41,14 @@ class Reading(NamedTuple):
     """Whether all cells are empty, or numbers as JSON writes them."""
     is_given: bool = False
     """Whether the user has chosen the type. Then there may be cells that do not have it."""
+
+
+def _keeps(reading: Reading, types: set[Type]) -> bool:
+    if reading.markers or reading.date:
+        return False
+    if types & {Type.INTEGER, Type.DECIMAL}:
+        return len(types) == 1 and reading.kind in _NUMBERS and reading.is_plain
+    return types <= {reading.kind}
 
 
 class Column:
@@ -153,6 +161,11 @@ class TablePage:
 
     def names(self) -> list[str]:
         return list(self._columns)
+
+    def keeps(self, types: Mapping[str, set[Type]]) -> bool:
+        """Return whether the table has these columns, and reads values of these types as EXPORT has written them."""
+        readings = {name: column.reading for name, column in self._columns.items()}
+        return list(readings) == list(types) and all(_keeps(readings[name], types[name]) for name in types)
 
     def keys(self, name: str) -> list[Any]:
         column = self._columns[name]

@@ -21,9 +21,8 @@ from kvql.values.texts import shorten
 
 _BATCH_CHARACTERS: Final = 1 << 16
 _ESCAPED: Final = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n", "\r": "\\r"})
-_may_have_formula: Final = re.compile(f"\0['\"{re.escape(SIGNS)}]").search
-_AT_ENDS: Final = re.compile("\0(?:[ \0]|(?<= \0))").search
-"""Finds an empty text, or a space at the end of one, among texts that stand between NUL characters."""
+_STARTS: Final = "'\"" + SIGNS
+"""The characters with which a text begins if it may need an apostrophe."""
 
 
 class Dialect(NamedTuple):
@@ -83,16 +82,18 @@ class Writer:
 
     def texts(self, texts: Sequence[str]) -> Sequence[str]:
         """Return the cells for values that are all texts."""
-        if self._formulas is not None and _may_have_formula("\0" + "\0".join(texts)):
-            texts = [self._formulas.guarded(text, self._dialect) for text in texts]
-        return self._encoded(texts)
-
-    def _encoded(self, texts: Sequence[str]) -> Sequence[str]:
         joined = "\0".join(texts)
+        if self._formulas is not None and any(sign in joined and f"\0{sign}" in f"\0{joined}" for sign in _STARTS):
+            return self._encoded([self._formulas.guarded(text, self._dialect) for text in texts])
+        return self._encoded(texts, joined)
+
+    def _encoded(self, texts: Sequence[str], joined: str = "") -> Sequence[str]:
+        joined = joined or "\0".join(texts)
         is_special = any(mark in joined for mark in self._special)
         if not self._dialect.has_quotes:
             return [text.translate(_ESCAPED) for text in texts] if is_special else texts
-        if not is_special and not _AT_ENDS(f"\0{joined}\0"):
+        has_outer_space = " " in joined and "\0\0" in f"\0{joined}\0".replace(" ", "\0")  # or two inner ones
+        if not is_special and not has_outer_space and all(texts):
             return texts
         needs_quotes = self._needs_quotes
         return ['"' + text.replace('"', '""') + '"' if needs_quotes(text) else text for text in texts]

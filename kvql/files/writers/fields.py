@@ -1,14 +1,16 @@
 """Write pairs as a table, with a column for each field if most values are JSON objects.
 
 The first pairs decide the columns. If later ones need others, the file is written a second time. Members are not
-decoded one by one: numbers keep their text, and the texts of a column are decoded together.
+converted one by one: numbers keep their text, and the texts of a column are decoded together.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from itertools import chain, repeat
+from operator import attrgetter
 from typing import Any, Final, NamedTuple, TextIO
 
 import msgspec
@@ -16,16 +18,20 @@ import msgspec
 from kvql.files.spool import Batch, Spool
 from kvql.files.writers.delimited import Dialect, Formulas, Writer
 from kvql.names import KEY, VALUE
-from kvql.values import Json
+from kvql.values import Json, Type, type_of
 
 _FIELDS_MAX: Final = 1000
-_CELLS_MAX: Final = 1 << 16
 _NULL: Final = msgspec.Raw(b"null")
 _decode_objects: Final = msgspec.json.Decoder(list[dict[str, msgspec.Raw]]).decode
 _decode_texts: Final = msgspec.json.Decoder(list[str | None]).decode
 _decode_text: Final = msgspec.json.Decoder(str).decode
 _encode: Final = msgspec.json.Encoder().encode
-Members = dict[str, Any]
+_BY_START: Final = {
+    '"': Type.TEXT, "[": Type.JSON, "{": Type.JSON, "t": Type.BOOLEAN, "f": Type.BOOLEAN, "n": Type.NULL,
+}  # fmt: skip
+
+Members = dict[str, list[Any]]
+"""For each field, its member in each row: a text, None, or JSON that is not decoded."""
 
 
 class _Layout(NamedTuple):
@@ -44,93 +50,123 @@ def is_object(value: Any) -> bool:
     return type(value) is Json and value.text[0] == "{"
 
 
-class _Survey:
-    """Finds the columns that the pairs so far need."""
+class TableWriter:
+    """Writes the pairs of one export. With ``escapes``, it counts in ``formulas`` the texts that it escapes."""
 
-    def __init__(self, *, may_flatten: bool) -> None:
-        self._fields: Members = {}
+    def __init__(self, file: TextIO, dialect: Dialect, *, escapes: bool, may_flatten: bool) -> None:
+        self.formulas = Formulas(escapes=True)
+        self._file, self._writer = file, Writer(dialect, self.formulas if escapes else None)
+        self._fields: dict[str, None] = {}
         self._objects = self._others = 0
-        self._is_possible = may_flatten
-
-    def look_at(self, batch: Batch) -> list[Members]:
-        """Return the members of each value, or an empty list if fields cannot become columns."""
-        if not self._is_possible:
-            return []
-        rows, others = _split(batch)
-        self._others += len(others)
-        self._objects += len(rows) - len(others)
-        if not set().union(*rows) <= self._fields.keys():
-            self._fields |= dict.fromkeys(chain.from_iterable(rows))
-        self._is_possible = (
-            len(set(map(column_of, self._fields))) == len(self._fields) <= _FIELDS_MAX
-            and not any(type(value) is str and value[:1] == "{" for value in others.values())  # a damaged object
-        )
-        return rows
+        self._may_flatten = may_flatten
+        self._decode_alike: Callable[[str], list[Any]] | None = None
+        self._is_regular = True
+        self._types: defaultdict[str, set[Type]] = defaultdict(set)
 
     @property
-    def layout(self) -> _Layout:
-        has_columns = self._is_possible and self._fields and self._objects > self._others
+    def types(self) -> dict[str, set[Type]] | None:
+        """The types of the values in each column; the numbers of JSON count as DECIMAL. It is None if more than the
+        types matters for a copy, such as a missing field."""
+        return {name: kinds - {Type.NULL} for name, kinds in self._types.items()} if self._is_regular else None
+
+    def write(self, pairs: Iterable[Batch], spool: Spool) -> None:
+        """Write the pairs. Afterwards, ``spool`` must contain them."""
+        layout, fits = None, True
+        for batch in pairs:
+            members = self._members(batch) if self._may_flatten else {}
+            layout = layout or self._begin()
+            if fits := fits and layout == self._layout():
+                self._write_rows(layout, batch, members)
+        if layout is None or not fits:
+            layout = self._begin()
+            for batch in spool:
+                self._write_rows(layout, batch, self._members(batch) if layout.fields else {})
+
+    # ── finding the columns ───────────────────────────────────────────────────────────────────────────────────────
+
+    def _layout(self) -> _Layout:
+        has_columns = self._may_flatten and self._fields and self._objects > self._others
         return _Layout(self._others > 0, tuple(self._fields)) if has_columns else _Layout()
 
-
-def _split(batch: Batch) -> tuple[list[Members], dict[int, Any]]:
-    """Return the members of each value, and the values that are not objects by their index."""
-    if batch.is_json:
-        with suppress(msgspec.ValidationError):
-            return _decode_objects(f"[{','.join(batch.cells)}]"), {}
-    values = batch.values
-    others = {at: value for at, value in enumerate(values) if not is_object(value)}
-    texts = ["{}" if at in others else value.text for at, value in enumerate(values)]
-    return _decode_objects(f"[{','.join(texts)}]"), others
-
-
-def write(
-    pairs: Iterable[Batch], spool: Spool, file: TextIO, dialect: Dialect, *, escapes: bool, may_flatten: bool
-) -> Formulas:
-    """Write the pairs, which ``spool`` must have afterwards. Return the count of the texts that were escaped."""
-    survey, formulas = _Survey(may_flatten=may_flatten), Formulas(escapes=True)
-    writer = Writer(dialect, formulas if escapes else None)
-    layout, fits = None, True
-    for batch in pairs:
-        rows = survey.look_at(batch)
-        if layout is None:
-            layout = survey.layout
-            file.write(_header(writer, layout))
-        if fits := fits and layout == survey.layout:
-            _write_rows(writer, layout, batch, rows, file)
-    if layout is None or not fits:
-        layout, formulas.count, formulas.first = survey.layout, 0, ""
-        file.seek(0)
-        file.truncate()
-        file.write(_header(writer, layout))
-        for batch in spool:
-            _write_rows(writer, layout, batch, _split(batch)[0] if layout.fields else [], file)
-    return formulas
-
-
-def _header(writer: Writer, layout: _Layout) -> str:
-    return writer.header([KEY, *[VALUE] * layout.has_value, *map(column_of, layout.fields)])
-
-
-def _write_rows(writer: Writer, layout: _Layout, batch: Batch, rows: list[Members], file: TextIO) -> None:
-    columns = [writer.texts(batch.keys)]
-    if layout.has_value:
+    def _members(self, batch: Batch) -> Members:
+        """Split the objects of a batch into columns, and note their fields."""
+        if batch.is_json and self._decode_alike is not None:
+            with suppress(msgspec.ValidationError):
+                rows = self._decode_alike(f"[{','.join(batch.cells)}]")
+                self._objects += len(rows)
+                return {name: list(map(attrgetter(f"f{at}"), rows)) for at, name in enumerate(self._fields)}
         values = batch.values
-        columns.append(writer.cells([None if is_object(v) else v for v in values] if layout.fields else values))
-    count = _CELLS_MAX // (1 + len(layout.fields))
-    for at in range(0, len(batch.keys), count):
-        some = rows[at : at + count]
-        fields = [_cells(writer, list(map(dict.get, some, repeat(name), repeat(_NULL)))) for name in layout.fields]
-        file.write(writer.lines([*[column[at : at + count] for column in columns], *fields]))
+        others = [value for value in values if not is_object(value)]
+        self._others += len(others)
+        self._objects += len(values) - len(others)
+        rows = _decode_objects(f"[{','.join([value.text if is_object(value) else '{}' for value in values])}]")
+        known = len(self._fields)
+        self._fields |= dict.fromkeys(chain.from_iterable(rows))
+        has_damaged_object = any(type(value) is str and value[:1] == "{" for value in others)
+        if has_damaged_object or not len(set(map(column_of, self._fields))) == len(self._fields) <= _FIELDS_MAX:
+            self._may_flatten = False
+            return {}
+        self._is_regular &= set(map(len, rows)) == {len(self._fields)}
+        members = {name: list(map(dict.get, rows, repeat(name), repeat(_NULL))) for name in self._fields}
+        if len(self._fields) > known:
+            self._decode_alike = _decoder_of_alike(members)
+        return members
+
+    # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _begin(self) -> _Layout:
+        """Empty the file, and write the header."""
+        layout = self._layout()
+        self.formulas.count, self.formulas.first = 0, ""
+        self._is_regular &= not self._file.tell() and not {KEY, VALUE} & {*layout.fields}
+        self._file.seek(0)
+        self._file.truncate()
+        self._file.write(self._writer.header([KEY, *[VALUE] * layout.has_value, *map(column_of, layout.fields)]))
+        return layout
+
+    def _write_rows(self, layout: _Layout, batch: Batch, members: Members) -> None:
+        columns = [self._writer.texts(batch.keys)]
+        # IMPORT leaves out a row that is blank or equals the header, and may trim a key that looks like a number
+        keys = "".join(batch.keys)
+        self._is_regular &= KEY not in batch.keys and keys.isprintable()
+        self._types[KEY] |= {Type.TEXT} if " " in keys else set()
+        if layout.has_value:
+            values = [None if is_object(value) else value for value in batch.values] if layout.fields else batch.values
+            columns.append(self._writer.cells(values))
+            self._types[VALUE] |= set(map(type_of, dict(zip(map(type, values), values, strict=True)).values()))
+            self._is_regular &= not layout.fields and Type.DECIMAL not in self._types[VALUE]
+        columns += [self._cells(members[name], self._types[name]) for name in layout.fields]
+        self._file.write(self._writer.lines(columns))
+
+    def _cells(self, members: list[Any], types: set[Type]) -> Sequence[str]:
+        """Return the cells for the members of one field, and add their types to ``types``."""
+        if type(members[0]) is msgspec.Raw:
+            joined = _encode(members)
+            if not joined.translate(None, b"0123456789.,-+eEnul")[1:-1]:  # numbers and null
+                types.add(Type.DECIMAL if joined.strip(b"[nul,]") else Type.NULL)
+                return joined[1:-1].decode().replace("null", "").split(",")
+            try:
+                members = _decode_texts(joined)
+            except msgspec.ValidationError:
+                texts = list(map(bytes.decode, map(bytes, members)))
+                types.update([_BY_START.get(start, Type.DECIMAL) for start in {text[0] for text in texts}])
+                # the writer takes the text of a Json as it is, so it can stand for a number, too
+                values = [None if t == "null" else _decode_text(t) if t[0] == '"' else Json(t) for t in texts]
+                return self._writer.cells(values)
+        types.add(Type.TEXT if members[0] is not None or members.count(None) < len(members) else Type.NULL)
+        return self._writer.cells(members)
 
 
-def _cells(writer: Writer, members: list[Any]) -> Sequence[str]:
-    """Return the cells for the JSON texts of one field."""
-    joined = _encode(members)
-    if b'"' not in joined and b"{" not in joined and joined.rfind(b"[") == 0:  # numbers, booleans and null
-        return joined[1:-1].decode().replace("null", "").split(",")
-    with suppress(msgspec.ValidationError):
-        return writer.cells(_decode_texts(joined))
-    # the writer takes the text of a Json as it is, so it can stand for a number, too
-    texts = [bytes(member).decode() for member in members]
-    return writer.cells([None if t == "null" else _decode_text(t) if t[0] == '"' else Json(t) for t in texts])
+def _decoder_of_alike(members: Members) -> Callable[[str], list[Any]] | None:
+    """Return a decoder for an array of objects that have exactly these fields, and texts in the same ones. It takes a
+    third of the time. Return None if msgspec does not accept the names."""
+    fields: list[tuple[str, Any]] = []
+    for at, column in enumerate(members.values()):
+        has_texts = {bytes(member)[:1] for member in column} - {b"n"} == {b'"'}
+        fields.append((f"f{at}", str | None if has_texts else msgspec.Raw))
+    names = {f"f{at}": name for at, name in enumerate(members)}
+    try:
+        row: Any = msgspec.defstruct("Row", fields, rename=names, forbid_unknown_fields=True, gc=False)
+    except ValueError:
+        return None
+    return msgspec.json.Decoder(list[row]).decode

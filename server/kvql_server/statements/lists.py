@@ -85,7 +85,9 @@ def _pairs(matches: Callable[[str], bool] | None) -> Callable[[Page], Rows]:
 
 def _expiring(matches: Callable[[str], bool] | None) -> Callable[[Page], Rows]:
     return lambda page: [
-        (key, entry.value, time_of(entry.expires_at)) for key, entry in page if matches is None or matches(key)
+        (key, entry.value, None if entry.expires_at is None else time_of(entry.expires_at))
+        for key, entry in page
+        if matches is None or matches(key)
     ]
 
 
