@@ -113,6 +113,8 @@ def test_times_to_live_of_fields_are_not_dropped(start: Callable[..., Redis], tm
     assert run(server.url(), "./new").returncode == exits.FAILED
     assert "times to live" in reasons()["expiring"] and copied(tmp_path / "new") == {"plain": {"a": 1}}
     assert "1 pair skipped (expiring)" in in_process([server.url(), "--format", "table"], "EXPORT TO 'all.kvql'")
+    said = in_process([server.url(), "--format", "table"], "EXPORT TO 'all.csv'")
+    assert "2 pairs written" in said and "1 pair converted (expiring): fields of the hash have times to live" in said
 
 
 def test_a_hash_with_many_fields(start: Callable[..., Redis], tmp_path: Path) -> None:

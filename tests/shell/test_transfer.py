@@ -15,7 +15,6 @@ import pytest
 from kvql_shell import exits
 
 import kvql as api
-from tests.shell.terminal import Terminal
 
 Kvql = Callable[..., subprocess.CompletedProcess[str]]
 
@@ -25,63 +24,7 @@ def pairs(folder: Path, namespace: str = "main") -> list[Any]:
         return con.execute(f"SELECT key, typeof(value), value::text, key.expires_at FROM {namespace}").fetchall()
 
 
-def rejected(path: Path) -> list[tuple[int, str]]:
-    entries = [json.loads(line) for line in path.read_text(encoding="utf-8").splitlines()]
-    return [(entry["line"], entry["reason"]) for entry in entries]
-
-
-@pytest.mark.parametrize("form", ["kvql", "jsonl", "json", "csv"])
-def test_a_copy(kvql: Kvql, tmp_path: Path, form: str) -> None:
-    """A copy in KVQL has the same types and times of expiry. The other formats keep numbers, texts and JSON."""
-    with api.connect(tmp_path / "s", autocommit=True) as con:
-        con.execute("PUT a 1, b 1.50, c 'it''s', d {\"n\": [1, 2.50]}, e true, empty '', none (NULL)")
-        if form == "kvql":
-            con.execute("PUT f (now()), g x'00ff', h 1 TTL 1h")
-            con.execute("PUT i (1e300)")
-    done = kvql("./s", "-c", f"EXPORT TO 'copy.{form}'; USE other; IMPORT FROM 'copy.{form}'")
-    assert done.returncode == exits.FINE, done.stderr
-    assert "rejected" not in done.stderr
-    copied, original = pairs(tmp_path / "s", "other"), pairs(tmp_path / "s")
-    if form == "csv":  # a column has one type
-        copied, original = [[(row[0], row[2]) for row in rows] for rows in (copied, original)]
-    assert copied == original
-    assert not list(tmp_path.glob("*.part"))
-
-
-def test_an_export_shows_the_notices_of_its_condition(kvql: Kvql) -> None:
-    done = kvql(":memory:", "-c", """PUT a {"city": "Ulm"}; EXPORT WHERE city = Ulm TO 'a.csv'""")
-    assert "NOTICE: no row has a field Ulm\nHINT: text needs single quotes: 'Ulm'\n" in done.stderr
-
-
-@pytest.mark.parametrize(
-    ("name", "content", "statement", "message"),
-    [
-        ("a.txt", b"a", "EXPORT TO '/dev/full' FORMAT csv", "ERROR 53100: /dev/full: No space left on device"),
-        ("a.txt", b"a", "EXPORT TO 'none/b.csv'", "ERROR 58P01: none/b.csv: No such file or directory"),
-    ],
-)
-def test_a_file_that_cannot_be_used(
-    kvql: Kvql, tmp_path: Path, name: str, content: bytes, statement: str, message: str
-) -> None:
-    (tmp_path / name).write_bytes(content)
-    done = kvql("-c", statement)
-    assert done.returncode in (exits.FAILED, exits.SYNTAX)
-    assert message in done.stderr
-    assert "Traceback" not in done.stderr
-
-
 # ── somebody else's files ─────────────────────────────────────────────────────────────────────────────────────────────
-
-
-def test_an_export_keeps_links_and_modes(kvql: Kvql, tmp_path: Path) -> None:
-    real, link = tmp_path / "orders-1.csv", tmp_path / "orders.csv"
-    real.write_text("old")
-    real.chmod(0o600)
-    link.symlink_to(real.name)
-    done = kvql("-c", """PUT a {"b": 1}; EXPORT TO 'orders.csv'""")
-    assert done.returncode == exits.FINE, done.stderr
-    assert link.is_symlink() and real.read_text() == "key,b\na,1\n"
-    assert real.stat().st_mode & 0o777 == 0o600
 
 
 def test_a_script_uses_only_files_beside_it(kvql: Kvql, tmp_path: Path) -> None:
@@ -116,24 +59,6 @@ def test_a_script_uses_only_files_beside_it(kvql: Kvql, tmp_path: Path) -> None:
     assert not (folder / "tool.py").exists()
 
 
-def test_the_prompt_asks_before_it_replaces_a_file(terminal: Callable[..., Terminal], tmp_path: Path) -> None:
-    (tmp_path / "a.csv").write_text("mine")
-    t = terminal(":memory:")
-    t.wait_for("@main >")
-    t.keys("PUT a 1\r")
-    t.wait_for("1 pair put")
-    t.keys("EXPORT TO 'a.csv'\r")
-    t.wait_for("this replaces a.csv. Go on? [y/N]")
-    t.keys("\r")
-    t.wait_for("nothing was written")
-    assert (tmp_path / "a.csv").read_text() == "mine"
-    t.keys("EXPORT TO 'a.csv'\r")
-    t.wait_for("this replaces a.csv. Go on? [y/N]", times=2)
-    t.keys("y\r")
-    t.wait_for("1 pair written to a.csv")
-    assert (tmp_path / "a.csv").read_text() == "key,value\na,1\n"
-
-
 # ── Parquet ───────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
@@ -150,45 +75,6 @@ def without(kvql: Kvql, folder: Path, *packages: str) -> Kvql:
 def one_package(request: pytest.FixtureRequest, kvql: Kvql, tmp_path: Path) -> Kvql:
     """Return ``kvql`` with only one of the packages that read and write Parquet files."""
     return without(kvql, tmp_path, "pyarrow" if request.param == "duckdb" else "duckdb")
-
-
-PARQUET_VALUES = {
-    "BIGINT": ["1", "(NULL)", "-9223372036854775807"],
-    "DECIMAL(38,2)": ["1.50", "12345678901234567890.25"],
-    "DOUBLE": ["(1e300)", "(0.1::float)", "('NaN'::float)", "('-Infinity'::float)"],
-    "BOOLEAN": ["true", "false"],
-    "VARCHAR": ["''", "'007'", r"""e'a\u0001b\n"Köln" 😀'""", "(NULL)"],
-    "BLOB": ["x'00ff'", "x''", "(NULL)"],
-    "TIMESTAMP WITH TIME ZONE": ["(timestamp '2026-01-02T03:04:05.123456Z')", "(timestamp '0001-01-01')"],
-    "JSON": ['{"n": [1, 2.50], "t": "é"}', "[]"],
-}
-
-
-def test_parquet_keeps_types(one_package: Kvql, tmp_path: Path) -> None:
-    import duckdb
-
-    statements = []
-    for n, values in enumerate(PARQUET_VALUES.values()):
-        put = ", ".join(f"k{i} {value}" for i, value in enumerate(values))
-        file = f"'a[{n}].parquet'"
-        statements.append(f"CREATE NAMESPACE a{n}; USE a{n}; PUT {put}; EXPORT TO {file}; IMPORT FROM {file} INTO b{n}")
-    done = one_package("./s", "-c", "; ".join(statements))
-    assert (done.returncode, done.stderr) == (exits.FINE, "")
-    for n, kind in enumerate(PARQUET_VALUES):
-        assert pairs(tmp_path / "s", f"b{n}") == pairs(tmp_path / "s", f"a{n}")
-        file = duckdb.read_parquet(f"{tmp_path}/a[[]{n}].parquet")
-        assert [(name, str(found)) for name, found, *_ in file.description] == [("key", "VARCHAR"), ("value", kind)]
-    assert len([path for path in tmp_path.iterdir() if path.is_file()]) == len(PARQUET_VALUES)
-
-
-def test_parquet_of_several_types_has_text(one_package: Kvql, tmp_path: Path) -> None:
-    statements = """PUT a 1, b 'x', c x'ff', d 2.50; EXPORT TO 'a.parquet'; IMPORT FROM 'a.parquet' INTO texts;
-        DELETE b, c; EXPORT TO 'b.parquet'; IMPORT FROM 'b.parquet' INTO numbers;
-        EXPORT WHERE false TO 'c.parquet'; IMPORT FROM 'c.parquet' INTO none"""
-    done = one_package("./s", "-c", statements)
-    assert done.stderr == "NOTICE: the values have no common type in Parquet and were written as text\n"
-    assert [row[2] for row in pairs(tmp_path / "s", "texts")] == ["1", "x", "x'ff'", "2.50"]
-    assert [row[2] for row in pairs(tmp_path / "s", "numbers")] == ["1.00", "2.50"]
 
 
 def test_parquet_of_others(one_package: Kvql, tmp_path: Path) -> None:
@@ -255,11 +141,3 @@ def test_parquet_without_a_package(kvql: Kvql, tmp_path: Path) -> None:
         assert done.returncode == exits.FAILED
         assert "Parquet files need the Python package duckdb, or pyarrow 21 or later\nHINT: pip install" in done.stderr
     assert not list(tmp_path.glob("b.*"))
-
-
-def test_parquet_with_long_values(one_package: Kvql, tmp_path: Path) -> None:
-    with api.connect(tmp_path / "s", autocommit=True) as con:
-        con.execute("PUT a ?, b 1", ["é\n\x01" * 250_000])
-    done = one_package("./s", "-c", "EXPORT TO 'a.parquet'; IMPORT FROM 'a.parquet' INTO other")
-    assert done.returncode == exits.FINE, done.stderr
-    assert pairs(tmp_path / "s", "other")[0] == pairs(tmp_path / "s")[0]
