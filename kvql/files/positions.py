@@ -23,8 +23,10 @@ class Positions:
         self._chunks = chunks
         self._kept: deque[tuple[int, str]] = deque()
         self._end = 0
-        self._line, self._column = first  # the position of the first character that is still in memory
+        self._first = first  # the position of the first character that is still in memory
         self._mark: int | Position | None = None
+        self._last = 0, first
+        """The last offset whose position was counted, so that the next count can go on there."""
 
     def __iter__(self) -> Iterator[str]:
         for chunk in self._chunks:
@@ -37,7 +39,7 @@ class Positions:
         while len(self._kept) > 1 and self._kept[1][0] <= offset:
             self._mark = self.marked
             _, chunk = self._kept.popleft()
-            self._line, self._column = self._after(chunk)
+            self._first = _after(self._first, chunk)
 
     def at(self, offset: int) -> Position:
         self.release(offset)
@@ -54,12 +56,14 @@ class Positions:
 
     def _in_first_chunk(self, offset: int) -> Position:
         start, chunk = self._kept[0] if self._kept else (0, "")
-        return Position(*self._after(chunk[: offset - start]))
+        offset = min(offset, start + len(chunk))
+        counted, position = self._last if start <= self._last[0] <= offset else (start, self._first)
+        position = _after(position, chunk[counted - start : offset - start])
+        self._last = offset, position
+        return position
 
-    def _after(self, text: str) -> tuple[int, int]:
-        """Return the line and column at which ``text`` ends.
 
-        ``text`` must begin with the first character that is still in memory.
-        """
-        lines = text.count("\n")
-        return self._line + lines, len(text) - text.rfind("\n") if lines else self._column + len(text)
+def _after(start: Position, text: str) -> Position:
+    """Return the position at which a text ends."""
+    lines = text.count("\n")
+    return Position(start.line + lines, len(text) - text.rfind("\n") if lines else start.column + len(text))
