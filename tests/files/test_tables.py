@@ -96,6 +96,7 @@ def test_a_guess_gets_a_notice(load: Importer, content: str, notice: str) -> Non
         ("name\nAnn\nLee, Bob\n", "", [{"name": "Ann"}, {"name": "Lee, Bob"}]),
         ("name\nLee, Bob\nMay, Cy\n", "WITH (skip = 0)", [{"name": "Lee, Bob"}, {"name": "May, Cy"}]),
         ("a;b, c, d\nx;y\n", "", [{"a": "x", "b, c, d": "y"}]),
+        ("id,a|b|c\nx,1|2|3\n", "KEY id", [{"a|b|c": "1|2|3"}]),
         ('a\tb\n"Hi" you\t5" disk\n', "", [{"a": '"Hi" you', "b": '5" disk'}]),
     ],
 )
@@ -134,6 +135,7 @@ def test_rejected_rows_have_their_text_and_line(load: Importer, end: str) -> Non
         ("a.csv", 'k,v,w\na,"open,1\nb,2,3\nc,4,5"\nd,6,7\n', "", "a quote in line 2 is not closed"),
         ("a.csv", 'id,"name\n1,2\n', "", "a quote in line 1 is not closed"),
         ("a.csv", 'id,"na"me\n1,2\n', "", "the names of the columns are not valid CSV"),
+        ("a.csv", '""a\n', "WITH (header = false)", "the only row was rejected"),
         ("a.csv", "", "", "the file is empty"),
         ("a.csv", CLEAN, "WITH (skip = 5)", "the file ends before line 6"),
         ("a.csv", CLEAN.encode("cp1252"), "", "byte 0xf6 in line 2"),

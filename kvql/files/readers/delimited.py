@@ -23,6 +23,7 @@ from kvql.files.options import Options
 from kvql.files.pages import COLUMNS_MAX, ROW_LENGTH_MAX, Findings, too_long
 from kvql.files.readers.table import EMPTY_TEXT, SAMPLE_ROWS, Block, Row, RowBlock, as_columns, is_one_column
 from kvql.files.source import Source
+from kvql.names import KEY
 from kvql.values import quote
 
 _DELIMITERS: Final = "\t;|,"
@@ -62,7 +63,7 @@ class Delimited:
             self.first_line, start = self.first_line + 1, start[named.end() :]
         findings.options["encoding"] = texts.encoding_of(source.head(), options.encoding)
         given = options.delimiter or (named and named[1])
-        self._use(given or _delimiter(start, prefers_tabs, findings), start)
+        self._use(given or _delimiter(start, {KEY, *key_names}, prefers_tabs, findings), start)
         if not given and options.header is not False and is_one_column(self.sample, key_names, options):
             self._use(next((mark for mark in _DELIMITERS[::-1] if mark not in start), self.delimiter), start)
 
@@ -271,12 +272,14 @@ def _open_quote(line: int, text: str) -> Error:
     return errors.error(errors.SYNTAX, f"not valid CSV: a quote in line {line} is not closed: {shown}", hint=hint)
 
 
-def _delimiter(start: str, prefers_tabs: bool, findings: Findings) -> str:
-    """Return the delimiter with which most of the first rows have the same number of cells."""
+def _delimiter(start: str, key_names: set[str], prefers_tabs: bool, findings: Findings) -> str:
+    """Return the delimiter with which the first line names the key, or most rows have the same number of cells."""
     fits: dict[str, tuple[float, bool, int]] = {}
     lines = [line for line in _lines(start) if line.strip()]
     for mark in _DELIMITERS:
         rows = list(islice(Dialect(mark, True).reader(lines, strict=False), SAMPLE_ROWS)) if mark in start else []
+        if rows and len(rows[0]) > 1 and not key_names.isdisjoint(map(str.strip, rows[0])):
+            return mark
         widths = Counter([len(row) for row in rows if len(row) > 1])
         if widths:
             width, count = max(widths.items(), key=lambda item: item[::-1])

@@ -123,7 +123,7 @@ class Table:
         has_header = options.header
         if has_header is None:
             has_header = _names_key(first, key_names) or _is_header(first, rows[titles + 1 :])
-        self.width = len(first.cells) if has_header else Counter([len(row.cells) for row in rows]).most_common(1)[0][0]
+        self.width = len(first.cells) if has_header else _usual_width(rows)
         if self.width > COLUMNS_MAX:
             message = f"the file has {self.width:,} columns; the limit is {COLUMNS_MAX:,}"
             raise errors.error(errors.TOO_COMPLEX, message)
@@ -279,10 +279,16 @@ def _has_only_names(rows: Sequence[Row], width: int) -> bool:
     return any(any(shapes := set(map(_shape, column))) and "text" not in shapes for column in below)
 
 
+def _usual_width(rows: Sequence[Row]) -> int:
+    """Return the most frequent number of cells, or the highest of several."""
+    counts = Counter([len(row.cells) for row in rows if row.cells])
+    return max(counts, key=lambda width: (counts[width], width), default=1)
+
+
 def _titles(rows: Sequence[Row], key_names: Collection[str]) -> int:
     """Return how many of these rows, none of which is empty, stand above the header."""
-    usual = max(Counter([len(row.cells) for row in rows]).items(), key=lambda item: item[::-1])[0]
-    width = max([_length(row.cells) for row in rows if len(row.cells) == usual])
+    usual = _usual_width(rows)
+    width = max([_length(row.cells) for row in rows if len(row.cells) == usual], default=1)
     for at, row in enumerate(rows[:_TITLE_ROWS_MAX]):
         filled = sum([not _is_blank(cell) for cell in row.cells])
         is_apart = at + 1 < len(rows) and rows[at + 1].line > row.line + 1 + row.text.count("\n")
