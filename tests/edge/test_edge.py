@@ -110,6 +110,7 @@ def _type(port: int, path: str) -> str:
     return get(port, path).headers["content-type"].partition(";")[0]
 
 
+@pytest.mark.long
 def test_all_nodes_are_used_and_corrected(edge: Edge) -> None:
     """nginx and the gateway must agree about the node of each key."""
     keys = [f"k{number}" for number in range(60)]
@@ -124,6 +125,7 @@ def test_all_nodes_are_used_and_corrected(edge: Edge) -> None:
         wait_for(edge.memcached, f"/shop/{key}", None)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGSTOP])
 def test_a_node_fails_and_returns(edge: Edge, how: int) -> None:
     keys = [f"k{number}" for number in range(20)]
@@ -246,6 +248,7 @@ def test_a_new_password_ends_the_gateway(edge: Edge) -> None:
     edge.start_gateway()
 
 
+@pytest.mark.long
 def test_hostile_requests(edge: Edge) -> None:
     write(edge, "a", "x")
     places = (edge.gateway, edge.memcached, edge.cache)

@@ -225,6 +225,7 @@ def test_values_as_for_redis_clients(store: Redis) -> None:
     assert found == {"n": 5, "d": "1.50", "j": '{"a": 1}', "hash": {"n": 5, "d": "1.50"}}
 
 
+@pytest.mark.long
 def test_a_cluster_is_refused() -> None:
     [port] = free_ports(1)
     cluster = Redis("--cluster-enabled", "yes", "--cluster-port", str(port))

@@ -35,6 +35,7 @@ from tests.soak import columns
 MANY = 12_000
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 def test_random_statements_answer_as_without_columns(seed: int) -> None:
     compared, answered = columns.run(seed, 150)

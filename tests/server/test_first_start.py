@@ -255,6 +255,7 @@ def test_a_password_file_of_another_user_is_refused(what: str, tmp_path: Path) -
     assert code in (exits.USERS, exits.FOLDER) and "admin-password" in said
 
 
+@pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can make a folder of another user")
 @pytest.mark.parametrize("name", ["data", "certs"])
 def test_a_folder_of_another_user_is_refused(name: str, tmp_path: Path) -> None:
@@ -267,6 +268,7 @@ def test_a_folder_of_another_user_is_refused(name: str, tmp_path: Path) -> None:
     assert list(folder.iterdir()) == []
 
 
+@pytest.mark.long
 @pytest.mark.skipif(shutil.which("setpriv") is None, reason="needs setpriv: root writes to every folder")
 def test_a_folder_that_cannot_be_written(tmp_path: Path) -> None:
     (tmp_path / "certs").mkdir(mode=0o500)

@@ -103,6 +103,7 @@ CHANGES = (
 )  # fmt: skip
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_random_statements_between_changes(seed: int, tmp_path: Path, still: None) -> None:
     chance = random.Random(seed)

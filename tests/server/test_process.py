@@ -15,6 +15,7 @@ import pytest
 from kvql_server import exits, passwords, private_file
 
 from kvql.v1 import kvql_pb2 as pb
+from tests import needs
 from tests.server.support import BEGIN, Wire, act, get, put, refused
 from tests.servers import BIN, PASSWORDS, WAIT_S, Server
 
@@ -99,6 +100,7 @@ def test_certificates_that_cannot_be_used(stopped: Server, tmp_path: Path) -> No
     refused_with("is not a private key")
 
 
+@pytest.mark.long
 def test_made_certificates(stopped: Server) -> None:
     folder = stopped.folder / "certs"
     assert {p.name: stat.S_IMODE(p.stat().st_mode) for p in folder.iterdir()} == {
@@ -109,7 +111,7 @@ def test_made_certificates(stopped: Server) -> None:
     }
     assert command(stopped, "certs", "--host=localhost").returncode == 1
     verify = [
-        "openssl",
+        needs.program("openssl", "on Debian: apt-get install openssl"),
         "verify",
         "-purpose",
         "sslserver",
@@ -140,6 +142,7 @@ def test_a_users_file_that_cannot_be_used(tmp_path: Path, stopped: Server, users
     assert (tmp_path / "users.json").read_text() == users
 
 
+@pytest.mark.long
 def test_known_passwords_are_for_loopback_only(tmp_path: Path, stopped: Server) -> None:
     seed = [{"username": "admin", "password": "password", "perms": ["ADMIN"]}]
     (tmp_path / "users.json").write_text(json.dumps(seed))
@@ -206,6 +209,7 @@ def test_users_of_a_stopped_store(tmp_path: Path) -> None:
         server.stop()
 
 
+@pytest.mark.long
 def test_a_password_file_that_others_can_read(tmp_path: Path) -> None:
     server, secret = Server(tmp_path), tmp_path / "secret"
     secret.write_text("ann-word-8\n")
@@ -234,6 +238,7 @@ def test_a_folder_that_others_can_enter_is_closed(tmp_path: Path, monkeypatch: p
     assert not private_file.close_folder(server.data), "the start warns"
 
 
+@pytest.mark.long
 def test_users_add_names_missing_arguments(tmp_path: Path) -> None:
     server = Server(tmp_path)
     ordinary = command(server, "users", "add", "admin", stdin="admin-word-6\n")
@@ -244,6 +249,7 @@ def test_users_add_names_missing_arguments(tmp_path: Path) -> None:
     assert command(server, "users", "add", "admin", "--admin", stdin="w\n").stdout == "added administrator admin\n"
 
 
+@pytest.mark.long
 def test_sigterm_ends_open_sessions_and_keeps_commits(tmp_path: Path) -> None:
     server = Server(tmp_path / "s").start()
     wire = Wire(server)

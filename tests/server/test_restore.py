@@ -84,6 +84,7 @@ def test_a_whole_namespace(store: TimedStore) -> None:
     assert pairs(store) == pairs(store, f"main AS OF REVISION {then}") == {"a": 1, "b": 2, "c": "x"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_many_pages(store: TimedStore, seed: int) -> None:
     """The pairs fill several pages, which begin at other keys than before."""

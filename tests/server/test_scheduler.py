@@ -233,6 +233,7 @@ def store(tmp_path: Path) -> Iterator[Store]:
     step(made.engine.close())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "text",
     [

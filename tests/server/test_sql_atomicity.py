@@ -142,6 +142,7 @@ def test_a_reader_never_sees_half_of_a_statement(running: Server) -> None:
 # ── together ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 def test_no_update_of_32_tasks_is_lost(running: Server) -> None:
     async def work() -> Any:
         async with open_async(running, "t") as connection, open_async(running, "t") as second:

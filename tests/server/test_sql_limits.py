@@ -32,6 +32,7 @@ def test_a_blocked_event_loop_is_noticed() -> None:
 # ── wide ──────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [1, 2, 15, 16, 17, 63, 64, 65, 255, 256, 257, 300, 5_000, 16_000])
 def test_chains_of_any_length(busy: BusyStore, count: int) -> None:
     where = "FROM t WHERE key = 'a'"

@@ -111,6 +111,7 @@ def test_a_running_server_needs_the_login_of_an_administrator(tmp_path: Path) ->
         server.stop()
 
 
+@pytest.mark.long
 def test_the_password_of_the_first_start_logs_in(tmp_path: Path) -> None:
     """A server without users.json writes the administrator's password into the data folder."""
     server = Server(tmp_path)
@@ -134,6 +135,7 @@ def test_the_password_of_the_first_start_logs_in(tmp_path: Path) -> None:
         server.stop()
 
 
+@pytest.mark.long
 def test_a_certificate_without_the_name_localhost(tmp_path: Path) -> None:
     """The command runs beside the server, and checks the name that the server's certificate has."""
     server = Server(tmp_path)

@@ -17,6 +17,7 @@ from tests.servers import PASSWORDS, Server
 from tests.shell.terminal import Terminal
 
 
+@pytest.mark.long
 def test_a_server_that_dies(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     """The prompt reports the lost connection once, and connects again by itself."""
     monkeypatch.setattr(repeats, "RETURN_S", 0.3)

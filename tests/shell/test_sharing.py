@@ -294,6 +294,7 @@ def test_a_program_that_sends_something_else(first: Terminal, store: Path) -> No
         assert connection.recv(100) == b""
 
 
+@pytest.mark.long
 @pytest.mark.skipif(os.getuid() != 0, reason="needs root: the test connects as another user of the machine")
 def test_another_user_is_refused(first: Terminal, store: Path) -> None:
     """The socket refuses other users even if the folder and the socket admit them."""
