@@ -100,7 +100,7 @@ def test_parquet_of_others(one_package: Kvql, tmp_path: Path) -> None:
         'a "big" one json, nan float, time timestamp, nothing integer, uuid text, json json, deep json, missing json, '
         "times json, zone json\n"
     )
-    assert [line for line, _ in rejected(tmp_path / "a.parquet.rejected.jsonl")] == [8]
+    assert json.loads((tmp_path / "a.parquet.rejected.jsonl").read_text(encoding="utf-8"))["line"] == 8
     (value,) = [row[2] for row in pairs(tmp_path / "s") if row[0] == "4999"]
     assert json.loads(value) == {
         "price": 1.5, "day": "2026-01-10", "list": [1, 2], "bytes": "6666", "clock": "03:04:05.5",
