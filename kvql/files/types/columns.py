@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from decimal import Decimal
+from itertools import repeat
 from json.encoder import encode_basestring
 from typing import Any, Final, NamedTuple
 
@@ -84,18 +85,18 @@ class Column:
         return "" if cell == EMPTY_TEXT else formulas.unescaped(cell) if self._unescapes else cell
 
     def json(self, cells: Sequence[str]) -> tuple[str, Sequence[Any]]:
-        """Return a pattern for ``%``, and for each cell the text that makes JSON of it, or an error."""
+        """Return what must stand around each cell, a quote or nothing, and for each cell its JSON text or an error."""
         if self.reading.is_plain:
-            return "%s", cells if all(cells) else [cell or _NULL for cell in cells]
+            return "", cells if all(cells) else [cell or _NULL for cell in cells]
         if self._is_text:
             joined = "".join(cells)
             if not self._is_simple(cells, joined):
-                return "%s", [_NULL if text is None else encode_basestring(text) for text in map(self._text, cells)]
+                return "", [_NULL if text is None else encode_basestring(text) for text in map(self._text, cells)]
             if len(encode_basestring(joined)) == len(joined) + 2:
-                return '"%s"', cells
-            return "%s", list(map(encode_basestring, cells))
+                return '"', cells
+            return "", list(map(encode_basestring, cells))
         converted = {cell: self._converted(cell) for cell in set(cells)}
-        return "%s", list(map(converted.__getitem__, cells))
+        return "", list(map(converted.__getitem__, cells))
 
     def _converted(self, cell: str) -> str | Error:
         text, kind = self._text(cell), self.reading.kind
@@ -181,12 +182,17 @@ class TablePage:
             return [None] * len(self)
         if len(columns) == 1 and columns[0].name == VALUE:
             return self.cells(VALUE)
-        patterns, texts = zip(*[column.json(self._cells.columns[column.at]) for column in columns], strict=True)
-        names = [encode_basestring(column.name).replace("%", "%%") for column in columns]
-        pattern = "{" + ", ".join([f"{name}: {one}" for name, one in zip(names, patterns, strict=True)]) + "}"
-        values: list[Any] = list(map(Json, map(pattern.__mod__, zip(*texts, strict=True))))
-        for column, some in zip(columns, texts, strict=True):
-            for at, text in enumerate(some) if column.reading.is_given else ():
-                if type(text) is not str:
-                    values[at] = text
+        parts: list[Iterable[str]] = []
+        wrong: dict[int, Error] = {}
+        before = "{"
+        for column in columns:
+            quote, texts = column.json(self._cells.columns[column.at])
+            if column.reading.is_given:
+                wrong |= {at: text for at, text in enumerate(texts) if type(text) is not str}
+                texts = [text if type(text) is str else _NULL for text in texts]
+            parts += [repeat(f"{before}{encode_basestring(column.name)}: {quote}"), texts]
+            before = f"{quote}, "
+        values: list[Any] = list(map(Json, map("".join, zip(*parts, repeat(quote + "}")))))
+        for at, error in wrong.items():
+            values[at] = error
         return values

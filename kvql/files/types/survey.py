@@ -277,7 +277,8 @@ class Survey:
                 if what == "number" and odd & set(NEEDS):
                     hint = _WHICH_MARK
                 elif what == "number" and numbers.as_json(example.cell, ".") is not None:
-                    hint = f"if it is a number, add {_types(name, 'decimal')}"
+                    kind = "integer" if example.cell.isdigit() and seen.spellings == {Spelling.WHOLE} else "decimal"
+                    hint = f"if it is a number, add {_types(name, kind)}"
                 self._note("text", f"column {shown} stays text: {cells} {_OF_SORT[what]}", hint)
                 return
 
