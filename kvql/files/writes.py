@@ -25,6 +25,8 @@ from kvql.values import KEY_BYTES_MAX, VALUE_BYTES_MAX, Json, encoded_size
 from kvql.values.limits import check_text
 
 _IN_FLIGHT_MAX: Final = 8
+_FOREIGN_ROWS_MAX: Final = 1000
+"""The number of pairs that one statement may change in a Redis."""
 _CHARACTERS_MAX: Final = 1 << 19
 _COLUMNS: Final = (ast.Column((KEY,)), ast.Column((VALUE,)))
 _OF_ROWS: Final = ("22", "23", "54", errors.TYPE_MISMATCH)
@@ -91,14 +93,15 @@ class Writer:
             return
         sizes = [len(v.text) if type(v) is Json else len(v) if type(v) in (str, bytes) else 8 for v in item.values]
         lengths = [len(key) if type(key) is str else 0 for key in item.keys or ()]
-        if len(sizes) <= 2 * ROWS_MAX and sum(sizes) + sum(lengths) <= _CHARACTERS_MAX:
+        most = 2 * ROWS_MAX if self._host.session.foreign is None else _FOREIGN_ROWS_MAX
+        if len(sizes) <= most and sum(sizes) + sum(lengths) <= _CHARACTERS_MAX:
             yield from [item] if sizes else []
             return
         start = size = 0
         for at, own in enumerate(sizes):
             length = lengths[at] if lengths else 0
             wrong = _too_large(item.values[at], length) if own + length > _CHARACTERS_MAX else None
-            if at > start and (wrong or size + own + length > _CHARACTERS_MAX or at - start >= ROWS_MAX):
+            if at > start and (wrong or size + own + length > _CHARACTERS_MAX or at - start >= min(most, ROWS_MAX)):
                 yield item.part(start, at)
                 start, size = at, 0
             size += own + length
