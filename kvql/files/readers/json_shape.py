@@ -40,7 +40,7 @@ class Shape(NamedTuple):
 
 @dataclass(slots=True)
 class _Survey:
-    """What the members of an object are."""
+    """The members of an object, sorted by the kind of their values."""
 
     names: list[str] = field(default_factory=list)
     plain: list[str] = field(default_factory=list)
