@@ -1,4 +1,4 @@
-"""Runs the blocks ``console`` of the documents in a shell, in their order, and compares the output.
+"""Runs the blocks ``console`` of README and docs/files.md in a shell, in their order, and compares the output.
 
 ``$ cat FILE`` shows a file. If it does not exist yet, it is created with the text that the block shows.
 """
@@ -12,7 +12,7 @@ import pytest
 from tests.docs.test_documents import BLOCKS, ROOT
 from tests.servers import BIN
 
-PAGES = sorted({block.page for block in BLOCKS if block.label == "console"})
+PAGES = [ROOT / "README.md", ROOT / "docs" / "files.md"]
 
 
 def timeless(text):
