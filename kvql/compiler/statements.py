@@ -130,11 +130,12 @@ def _compile(statement: ast.Statement, bound: Parameters) -> pb.Request:
 _ADMIN: Final = get_args(ast.Admin)
 
 
+_WITH_FILES: Final = "to allow it for the files of one folder, connect with files=FOLDER, and run it alone with execute"
 _SCRIPTED: Final = {
     ast.Let: ("LET", "pass the value as a parameter"),
     ast.SourceFile: ("SOURCE", "to run a file: kvql run FILE TARGET"),
-    ast.Import: ("IMPORT", "to allow it for the files of one folder, connect with files=FOLDER"),
-    ast.Export: ("EXPORT", "to allow it for the files of one folder, connect with files=FOLDER"),
+    ast.Import: ("IMPORT", _WITH_FILES),
+    ast.Export: ("EXPORT", _WITH_FILES),
 }
 """The statements that only the shell carries out, each with another way for programs."""
 

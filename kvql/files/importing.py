@@ -18,7 +18,7 @@ from kvql.files.rejected import Rejected, reason
 from kvql.files.source import Source
 from kvql.files.target import GENERATED_DIGITS, Target
 from kvql.files.writes import Statement, Writer
-from kvql.names import listed
+from kvql.names import listed, quoted
 from kvql.result import Result, ResultColumn
 from kvql.values import Json, Type, display, literal, type_of
 
@@ -163,7 +163,7 @@ class _Import:
         if self._statement.on_conflict is not None and writer.accepted > writer.count:
             message += f", {counted(writer.accepted - writer.count, 'row')} skipped by ON CONFLICT"
         if self._findings.types:
-            message += ": " + listed([f"{name} {kind}" for name, kind in self._findings.types.items()])
+            message += ": " + listed([f"{name or quoted(name)} {kind}" for name, kind in self._findings.types.items()])
         return Report(message, Result(row_count=writer.count, notices=self._findings.notices))
 
     @contextmanager

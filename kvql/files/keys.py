@@ -115,7 +115,7 @@ class Keys:
         elif self._key is None and KEY in names and not all(isinstance(key, Error) for key in page.keys(KEY)[:2]):
             self._column = _Place(KEY)
         elif self._key is None:
-            self._unique = {name: set() for name in names[:_CANDIDATES_MAX]}
+            self._unique = {name: set() for name in names[:_CANDIDATES_MAX] if name}
         if self._key is not None and self._findings.has_names:
             self._findings.note("the names of the members are left out", "without KEY, they are the keys")
 

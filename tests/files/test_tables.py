@@ -74,7 +74,8 @@ def test_options(load: Importer, content: str | bytes, clauses: str) -> None:
         (SAVED["title-of-sheet.csv"], "line 1 above the header left out: 'Cities'\nto begin with line 1, add WITH"),
         (SAVED["repeated.csv"], "1 row repeats the header and was left out, in line 3"),
         ("a,1\nb,2\n", "line 1 looks like data, so the columns are called column1, column2"),
-        (",n\n0,1\n", "columns without a name in the header are called column1"),
+        (",n\n0,1\n", "its field has the empty name: value['']\nto use it as the key, add KEY column1"),
+        (",n,\n0,1,2\n", "columns without a name in the header are called column1, column3"),
         ("a;b,c\nd;e,f\n", "the delimiter is taken to be ';', but ',' fits, too"),
         ("id,n\n", "the file has no rows below its header"),
     ],
@@ -88,6 +89,8 @@ def test_a_guess_gets_a_notice(load: Importer, content: str, notice: str) -> Non
     [
         ("a,1\nb,2\n", "", [{"column1": "a", "column2": 1}, {"column1": "b", "column2": 2}]),
         ("1,2\n", "", [{"column1": 1, "column2": 2}]),
+        (",id,n\n0,a,1\n", "KEY id", [{"": 0, "n": 1}]),
+        (",id,n\n0,a,1\n", "KEY column1", [{"id": "a", "n": 1}]),
         ("1950,1990\n1960,1999\n", "", [{"column1": 1950, "column2": 1990}, {"column1": 1960, "column2": 1999}]),
         ("land,2019,2020\nDE,5,6\n", "", [{"land": "DE", "2019": 5, "2020": 6}]),
         ("a,b\n", "WITH (header = false)", [{"column1": "a", "column2": "b"}]),

@@ -218,7 +218,9 @@ def _completed(names: list[str], line: int, key_names: Collection[str], findings
             message = f"line {line} has two columns {short(name)}, so the key is ambiguous"
             raise errors.error(errors.SYNTAX, message, hint=f"rename one of the columns {short(name)}; {hint}")
         made = f"{name}_{counts[name]}" if name else f"column{number}"
-        while made in taken:
+        if not name and len(names) > 1 and names.count("") == 1 and made not in key_names:
+            made = ""  # as in 0.1.0, whose programs read the field with the empty name
+        while made and made in taken:
             made += "_"
         taken.add(made)
         out.append(made)

@@ -106,7 +106,7 @@ class Survey:
                 reading = self._found(name, seen)
             self.columns.append(Column(at, name, reading, options))
             findings.types[name] = reading.kind.name.lower() if seen.of or seen.has_empty_text or kind else "NULL"
-        self._tell([table.names[at] for at in table.unnamed if counts[at].of])
+        self._tell({table.names[at]: at + 1 for at in table.unnamed if counts[at].of})
 
     # ── counting ──────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -287,15 +287,18 @@ class Survey:
     def _note(self, topic: str, message: str, hint: str | None) -> None:
         self._notes.setdefault(topic, []).append((message, hint))
 
-    def _tell(self, unnamed: list[str]) -> None:
+    def _tell(self, unnamed: dict[str, int]) -> None:
         note = self._findings.note
         for topic, notes in self._notes.items():
             for message, hint in notes[:_NOTICES_MAX]:
                 note(message, hint)
             if len(notes) > _NOTICES_MAX:
                 note(f"{_OF_TOPIC[topic]} in {counted(len(notes) - _NOTICES_MAX, 'more column')}")
-        if unnamed:
-            note(f"columns without a name in the header are called {listed(unnamed)}")
+        if "" in unnamed:
+            message = f"column {unnamed['']} has no name in the header, so its field has the empty name: value['']"
+            note(message, f"to use it as the key, add KEY column{unnamed['']}")
+        elif unnamed:
+            note(f"columns without a name in the header are called {listed(list(unnamed))}")
         if self._convert is not None and not any(column.reading.date for column in self.columns):
             note(f"no column has only dates of the format {quote(self._options.date_format or '')}")
         if self._escaped:
