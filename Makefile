@@ -11,7 +11,7 @@ RUN_LOCK := requirements/run.txt
 STAMP := $(VENV)/.installed-dev
 LOCK := requirements/dev.txt
 
-# how many pytest workers: one more than the two cores that the time budget was made on, because tests often wait
+# how many pytest workers: for two cores, and one more because tests often wait
 WORKERS ?= 3
 ROW ?= all
 N ?= 20000
@@ -115,7 +115,7 @@ golden: $(STAMP) ## rewrite the transcripts in tests/golden and tests/shell/sess
 	@$(RUN) -m pytest -q tests/golden tests/shell/test_sessions.py --golden-rewrite -p no:xdist
 	@git --no-pager diff --stat -- tests/golden tests/shell/sessions || true
 
-bench: $(STAMP) ## measure: ROW=load|load200k|load1m|import|gets|put64|get64|executemany|redis|foreign|parse|shape|inprocess|reopen|memory|history|checkpoint|snapshots|count|queries|indexes|prefix|where|stream|watch|turns|edge|start|all
+bench: $(STAMP) ## measure, and rewrite the figures in docs/benchmarks.md: ROW=load|load200k|load1m|import|gets|put64|get64|executemany|cluster|repeats|redis|foreign|parse|shape|inprocess|reopen|memory|history|checkpoint|snapshots|count|queries|indexes|prefix|where|stream|watch|turns|edge|start|all
 	@$(RUN) -m bench $(ROW)
 
 fuzz: $(STAMP) ## N=20000 statements and wire messages from the grammar, mutated; SEED= repeats a run

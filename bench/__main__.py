@@ -1,4 +1,4 @@
-"""Run benchmarks, print the results and append them to HISTORY.md: ``python -m bench ROW…``."""
+"""Run benchmarks, print the results and write them into ``docs/benchmarks.md``: ``python -m bench ROW…``."""
 
 from __future__ import annotations
 
@@ -76,6 +76,18 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
     "edge": (edge.measure, "values of 1 KiB, one nginx worker; wrk, nginx and the servers share the machine."),
     "start": (start.measure, "median of 15; ratio below 1 means that the peer starts faster."),
 }
+GOALS = {
+    "load200k": "0.75× against `redis-cli --pipe`, and 1.5× against sqlite3.",
+    "load1m": "1× against `redis-cli --pipe`, and 3× against sqlite3.",
+    "gets": "at most 0.9 of the time of etcd (1.11×).",
+    "put64": "2× against redis.asyncio.",
+    "get64": "2.7× against redis.asyncio.",
+    "parse": "5× against sqlglot.",
+    "shape": "3 µs for PUT, and 13 µs for SELECT.",
+    "reopen": "at most 1.5 times the time of Redis (0.67×).",
+    "memory": "at most 3 times the memory of Redis for integers (0.33×), and twice for texts (0.5×).",
+    "count": "0.5× against sqlite3, and 20× against Redis.",
+}
 
 
 def main(names: list[str]) -> int:
@@ -96,11 +108,11 @@ def main(names: list[str]) -> int:
     _compile()
     for name in chosen:
         measure, note = ROWS[name]
-        before = record.cpu_ticks()
+        run, before = record.this_run(), record.cpu_ticks()
         figures = measure()
-        note += record.steal(before)
-        print(record.table(figures), note, sep="\n", flush=True)
-        record.append(name, figures, note)
+        text = record.section(name, figures, run, note + record.steal(before), GOALS.get(name))
+        print(text, flush=True)
+        record.rewrite(name, text)
     return 0
 
 

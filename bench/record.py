@@ -1,4 +1,4 @@
-"""Print results, and append them to HISTORY.md."""
+"""Write the result of a benchmark into its section of ``docs/benchmarks.md``."""
 
 from __future__ import annotations
 
@@ -8,17 +8,23 @@ import platform
 import re
 import shutil
 import subprocess
+from dataclasses import dataclass
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 
 from bench.measure import Figure
 
-HISTORY = Path(__file__).parent / "HISTORY.md"
-HEAD = """# What was measured
+PAGE = Path(__file__).parent.parent / "docs" / "benchmarks.md"
 
-Written by `make bench`; newest last. A ratio above 1 means that KVQL is faster (or smaller) than the peer. Figures of
-different entries were taken at different times and machines; only the ratios of one entry belong together.
-"""
+
+@dataclass(frozen=True)
+class Run:
+    """When and where a benchmark was measured."""
+
+    date: str
+    commit: str
+    machine: str
+    versions: str
 
 
 def machine() -> str:
@@ -66,31 +72,62 @@ def versions() -> str:
     return ", ".join(parts)
 
 
-def revision() -> str:
-    """Return the commit that is measured."""
+def revision(page: Path = PAGE) -> str:
+    """Return the commit that is measured, with ``-dirty`` if a tracked file other than the page differs from it."""
+
+    def git(*arguments: str) -> str:
+        done = subprocess.run(["git", *arguments], capture_output=True, text=True, cwd=page.parent, check=True)
+        return done.stdout.strip()
+
     try:
-        done = subprocess.run(
-            ["git", "describe", "--always", "--dirty"], capture_output=True, text=True, cwd=HISTORY.parent, check=False
-        )
-    except FileNotFoundError:
-        return ""
-    return done.stdout.strip()
+        changed = git("status", "--porcelain", "--untracked-files=no", "--", ":/", f":!{page.name}")
+        return git("rev-parse", "--short", "HEAD") + ("-dirty" if changed else "")
+    except (FileNotFoundError, subprocess.CalledProcessError):  # no git, or no checkout
+        return "unknown"
+
+
+def this_run() -> Run:
+    return Run(datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%d"), revision(), machine(), versions())
+
+
+def number(value: float) -> str:
+    """Round to three significant digits, and write them without an exponent."""
+    return f"{float(f'{value:.3g}'):,.9f}".rstrip("0").rstrip(".")
+
+
+def ratio(value: float) -> str:
+    """Write a ratio, in bold if KVQL is behind."""
+    if value < 0.01:
+        return "**below 0.01×**"
+    text = f"{value:.2f}×" if value < 10 else f"{number(value)}×"
+    return f"**{text}**" if round(value, 2) < 1 else text
 
 
 def table(figures: list[Figure]) -> str:
-    lines = ["| work | kvql | peers | ratio |", "|---|---|---|---|"]
-    for f in figures:
-        peers = " · ".join(f"{name} {value:,.4g}" for name, value in f.peers.items())
-        ratios = " · ".join(f"{name} {value:.2f}×" for name, value in f.ratios.items())
-        lines.append(f"| {f.name} | {f.value:,.4g} {f.unit} | {peers} | {ratios} |")
+    lines = ["| work | KVQL | compared with (ratio) |", "|---|---|---|"]
+    for figure in figures:
+        peers = " · ".join(
+            f"{name} {number(value)}" + (f" ({ratio(figure.ratios[name])})" if name in figure.ratios else "")
+            for name, value in figure.peers.items()
+        )
+        lines.append(f"| {figure.name} | {number(figure.value)} {figure.unit} | {peers} |")
     return "\n".join(lines)
 
 
-def append(row: str, figures: list[Figure], note: str) -> None:
-    """Append a result to HISTORY.md."""
-    if not HISTORY.exists():
-        HISTORY.write_text(HEAD, encoding="utf-8")
-    today = datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%d")
-    entry = f"\n## {today} · {row} · {revision()}\n\n{machine()}. {versions()}.\n{note}\n\n{table(figures)}\n"
-    with HISTORY.open("a", encoding="utf-8") as out:
-        out.write(entry)
+def section(row: str, figures: list[Figure], run: Run, method: str, goal: str | None) -> str:
+    """Return the section of the page for one benchmark."""
+    facts = [
+        f"`make bench ROW={row}` on {run.date}, at commit {run.commit}.",
+        f"Machine: {run.machine}. {run.versions}.",
+        f"Method: {method}",
+        *([f"Goal: {goal}"] if goal else []),
+    ]
+    return f"### {row}\n\n{table(figures)}\n\n" + "".join(f"- {fact}\n" for fact in facts)
+
+
+def rewrite(row: str, text: str, page: Path = PAGE) -> None:
+    """Replace the section of a benchmark by ``text``. The section of a new benchmark is added at the end."""
+    old = page.read_text(encoding="utf-8")
+    found = re.search(rf"^### {re.escape(row)}\n.*?(?=\n#+ |\Z)", old, re.MULTILINE | re.DOTALL)
+    new = old[: found.start()] + text + old[found.end() :] if found else f"{old}\n{text}"
+    page.write_text(new, encoding="utf-8")

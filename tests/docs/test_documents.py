@@ -148,7 +148,7 @@ def test_commands_and_links_exist(page: Path) -> None:
     for line, quoted in re.findall(r"^make ([a-z-]+)|`make ([a-z-]+)[^`]*`", text, re.MULTILINE):
         assert (line or quoted) in TARGETS, f"{page.name} names make {line or quoted}"
     for link in re.findall(r"\]\((?!https?:)([^)#]+)", text):
-        assert (page.parent / link).exists() or link == "bench/HISTORY.md", f"{page.name} links to {link}"
+        assert (page.parent / link).exists(), f"{page.name} links to {link}"
 
 
 def test_ci_runs_the_commands_of_the_readme() -> None:

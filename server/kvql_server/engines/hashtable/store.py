@@ -251,7 +251,7 @@ class Store:
             new = self._successor(table, key, old, value, expires_at, meta, revision)
             live = None if type(old) is Tombstone else old
             # Move the key to the end of the dict. A scan then reads the pairs in about the order in which they are in
-            # memory, and is three to five times as fast (bench/HISTORY.md).
+            # memory, and is three to five times as fast. This costs an update up to 100 ns, and can double the dict.
             del entries[key]
         entries[key] = new
         if type(value) not in table.kinds or (type(value) is Json and len(value.text) > table.longest):
