@@ -89,6 +89,7 @@ check-others: $(STAMP)
 	@$(RUN) tools/make_grammar.py --check
 	@$(RUN) tools/make_sync.py --check
 	@$(RUN) tools/make_reference.py --check
+	@$(RUN) tools/make_settings.py --check
 	@$(RUN) tools/golden_coverage.py
 	@$(RUN) tools/golden_rules.py
 
@@ -105,8 +106,9 @@ grammar: $(STAMP) ## generate kvql/_gen from grammar/kvql.lark
 sync: $(STAMP) ## generate kvql/_sync from kvql/_async
 	@$(RUN) tools/make_sync.py
 
-reference: $(STAMP) ## write docs/reference from the grammar and by running its examples
+reference: $(STAMP) ## write docs/reference from the grammar and by running its examples, and docs/settings.md
 	@$(RUN) tools/make_reference.py
+	@$(RUN) tools/make_settings.py
 
 pictures: $(STAMP) ## draw the pictures in docs from a real shell; look at them
 	@$(RUN) tools/make_pictures.py

@@ -35,6 +35,7 @@ class Settings:
     """When commits are written to the disk: ``always`` (before the answer), ``interval`` (every second) or
     ``checkpoint`` (with the next checkpoint)."""
     checkpoint_interval_s: float = 300.0
+    """The time, in seconds, between two checkpoints."""
     max_bytes: int = 0
     """The approximate limit, in bytes, of the memory for all data, including history and dropped namespaces. 0 means no
     limit."""
@@ -48,16 +49,20 @@ class Settings:
     """The users who may make a namespace public, so that everybody can read it by HTTP: ``administrators``, or
     ``owners`` (each for their own namespaces)."""
     statement_timeout_s: float = 60.0
+    """The time limit, in seconds, of one statement."""
     transaction_idle_s: float = 300.0
     """The time, in seconds, after which a transaction without new statements is rolled back."""
     transaction_writes_max: int = 200_000
+    """The maximum number of writes in one transaction."""
     transaction_bytes_max: int = 64 * MEBIBYTE
+    """The maximum size, in bytes, of all writes of one transaction."""
     savepoints_max: int = 1_000
     """The maximum number of savepoints in one transaction."""
     conflict_retries_max: int = 64
     """The maximum number of times that a statement outside a transaction is repeated after conflicts with other
     requests."""
     message_bytes_max: int = 4 * MEBIBYTE
+    """The maximum size, in bytes, of one message from or to a client."""
     expression_steps_max: int = 50_000
     """The maximum number of operators, operands and function calls in one statement. It is enough for a condition of
     16,000 comparisons."""
@@ -74,8 +79,11 @@ class Settings:
     """The maximum size, in bytes, of the rows that are stored with an idempotency key, to answer a repeated request. If
     a result is larger, the repeated request gets an error instead."""
     rows_chunk_bytes: int = MEBIBYTE // 4
+    """The approximate size, in bytes, of the pieces in which the server sends the rows of a result."""
     sessions_max: int = 1_000
+    """The maximum number of sessions of all users together."""
     sessions_per_user_max: int = 200
+    """The maximum number of sessions of one user."""
     requests_in_flight_max: int = 4_096
     """The maximum number of unfinished requests in one session. Further requests fail with error 53400."""
     lanes_max: int = 4_096
@@ -84,6 +92,7 @@ class Settings:
     watches_max: int = 2_000
     """The maximum number of running WATCH statements of all clients together."""
     watches_per_user_max: int = 1_000
+    """The maximum number of running WATCH statements of one user."""
     watches_per_session_max: int = 64
     """The maximum number of running WATCH statements in one session. A call of the gRPC method Watch counts as a
     session."""
@@ -93,16 +102,22 @@ class Settings:
     """The maximum number of open gRPC calls, including sessions, of all clients together. One user may have half of
     them."""
     login_threads: int = 2
+    """The number of threads that verify passwords."""
     login_queue_max: int = 64
+    """The maximum number of logins that wait for these threads. Further logins fail with error 53400."""
     token_lifetime_s: int = 900
+    """The time, in seconds, for which an access token is valid."""
     refresh_lifetime_s: int = 30 * 86_400
+    """The time, in seconds, for which a refresh token is valid."""
     shutdown_grace_s: float = 10.0
+    """The time, in seconds, that a stopping server waits for running requests."""
     handshake_timeout_s: float = 10.0
     """The time limit, in seconds, for the TLS handshake, and for receiving a login or another call without an access
     token."""
     connection_idle_s: float = 60.0
     """The time, in seconds, after which an unused connection is closed. Clients reconnect automatically."""
     reflection: bool = False
+    """Whether the server offers gRPC server reflection."""
     log_format: str = "text"
     """The format of the server's log: ``text`` or ``json``."""
     log_level: str = ""
