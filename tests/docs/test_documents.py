@@ -3,8 +3,8 @@
 - ``kvql``: run the statements in memory; ``kvql parse`` only parses them.
 - ``kvql-session``: run the statements and compare the output. ``setup=put`` first runs the hidden part of the example
   ``put`` in ``docs/reference``.
-- ``kvql-server user=ann``: run the statements as this user of a server, and compare the output. All blocks of the
-  page use one server, in their order.
+- ``kvql-server user=ann``: run the statements as this user of a server, and compare the output. All blocks of
+  ``docs/operations`` use one server, in their order.
 - ``python``: run the program in an empty folder.
 - Targets of ``make`` must exist everywhere.
 """
@@ -22,6 +22,7 @@ from typing import Any, NamedTuple
 import pytest
 
 import kvql
+from tests.docs import operations
 from tests.golden import harness
 from tests.servers import PASSWORDS, Server
 from tests.shell.terminal import Terminal
@@ -77,10 +78,13 @@ def logged_in(server: Server, user: str, password: str) -> Callable[[str], Any]:
     return lambda _: server.connect(user=user, password=password)
 
 
+def test_the_index_of_operations_lists_every_page() -> None:
+    assert sorted(operations.PAGES) == sorted((ROOT / "docs" / "operations").glob("*.md"))
+
+
 def test_the_tasks_of_operations_work_on_a_server(server: Server, tmp_path: Path) -> None:
-    page = (ROOT / "docs" / "operations.md").read_text(encoding="utf-8")
     passwords = dict(PASSWORDS)
-    found = re.findall(r"^```kvql-server user=(\w+)\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
+    found = re.findall(r"^```kvql-server user=(\w+)\n(.*?)^```", operations.TEXT, re.MULTILINE | re.DOTALL)
     assert {user for user, _ in found} == {"admin", "ann", "bob"}
     for user, text in found:
         assert transcript(text, logged_in(server, user, passwords[user]), tmp_path) == text.strip()
@@ -149,6 +153,29 @@ def test_commands_and_links_exist(page: Path) -> None:
         assert (line or quoted) in TARGETS, f"{page.name} names make {line or quoted}"
     for link in re.findall(r"\]\((?!https?:)([^)#]+)", text):
         assert (page.parent / link).exists(), f"{page.name} links to {link}"
+
+
+def anchors(page: Path) -> set[str]:
+    """Return the names that GitHub gives to the headings of a page, and those of its ``<a id>``."""
+    text = _FENCE.sub("", page.read_text(encoding="utf-8"))
+    headings = re.findall(r"^#+ (.*)", text, re.MULTILINE)
+    names = {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    return names | set(re.findall(r'<a id="([^"]+)"', text))
+
+
+def test_links_name_headings_that_exist() -> None:
+    links = [
+        (page, *found)
+        for page in PAGES
+        for found in re.findall(r"\]\((?!https?:)([^)#]*\.md|)#([^)]+)\)", page.read_text(encoding="utf-8"))
+    ]
+    assert links
+    known = {page.resolve(): anchors(page) for page in PAGES}
+    assert not [
+        f"{page.name}: {target}#{anchor}"
+        for page, target, anchor in links
+        if anchor not in known[(page.parent / target if target else page).resolve()]
+    ]
 
 
 def test_ci_runs_the_commands_of_the_readme() -> None:

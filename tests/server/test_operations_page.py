@@ -1,4 +1,4 @@
-"""docs/operations.md: run its console examples, and check that it explains every message of a damaged store."""
+"""docs/operations: run its console examples, and check that it explains every message of a damaged store."""
 
 from __future__ import annotations
 
@@ -17,12 +17,13 @@ from kvql_server.engines.base import Put
 from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.engines.hashtable.files import SEE
 
+from tests.docs import operations
 from tests.hash_tables import commit, ends, log_of
 from tests.servers import BIN
 from tools.processes import free_ports
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "operations.md").read_text(encoding="utf-8")
+PAGE = operations.TEXT
 SERVER = ROOT / "server" / "kvql_server"
 RAISED = {
     "Corrupted", "NewerFormat", "Locked", "EngineError", "StoreFull", "Unusable", "DiskFailed",
@@ -75,7 +76,7 @@ def test_every_message_is_on_the_page() -> None:
     prose = re.sub(r"^```.*?^```", "", PAGE, flags=re.MULTILINE | re.DOTALL)
     spans = {re.sub(r"\s+", " ", span) for span in re.findall(r"`([^`]+)`", prose)}
     missing = sorted({text for _, text in sentences() if text not in spans})
-    assert not missing, "not in docs/operations.md:\n" + "\n".join(missing)
+    assert not missing, "not in docs/operations:\n" + "\n".join(missing)
 
 
 def test_every_exit_code_is_on_the_page() -> None:
