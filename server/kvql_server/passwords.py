@@ -28,8 +28,7 @@ _NOBODY: Final = "$argon2id$v=19$m=19456,t=2,p=1$y4stqYd/P0KZ7dUb+Tzwog$aKchV/Pe
 """A hash with the same parameters, which is verified if the user does not exist."""
 PREFIX: Final = "$argon2id$"
 DEFAULTS: Final = {"admin": "password", "user": "userpassword"}
-"""The users and passwords that the first version of the system had by default. They are publicly known, so a server
-that other machines can reach refuses to start with them."""
+"""Well-known users and passwords. A server that other machines can reach refuses to start with them."""
 
 
 def hash_password(password: str) -> str:

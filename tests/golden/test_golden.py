@@ -16,7 +16,9 @@ from tests.golden import harness
 from tests.servers import ADMIN, Server
 
 LOCAL = [p for p in harness.scripts() if not harness.read(p).server and not harness.read(p).sessions]
-REMOTE = [p for p in harness.scripts() if harness.read(p).server or harness.read(p).sessions or p.parent.name == "seed"]
+REMOTE = [
+    p for p in harness.scripts() if harness.read(p).server or harness.read(p).sessions or p.parent.name == "scenarios"
+]
 SESSIONS = [p for p in harness.scripts() if harness.read(p).sessions and not harness.read(p).server]
 ENGINES = ["hashtable", "memory"]
 OPEN_AND_SHARE = """
@@ -60,7 +62,7 @@ def test_in_process(path: Path, engine: str, target: str, tmp_path: Path, reques
         return
     assert harness.transcript(blocks) == script.expected()
 
-    real = path.parent.name == "seed"
+    real = path.parent.name == "scenarios"
     run = harness.as_process if real else harness.in_process
     # the scripts create pairs, so each run needs an empty store
     targets = [":memory:"] * 2 if engine == "memory" else [str(tmp_path / "shell"), str(tmp_path / "script")]

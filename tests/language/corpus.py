@@ -1,6 +1,6 @@
 """The corpus: one statement on each line, with the syntax tree that the parser must give for it on the next.
 
-People have checked ``corpus/readings.txt``. After a deliberate change, ``KVQL_REWRITE=1 pytest
+The expected trees are in ``corpus/readings.txt``. After a deliberate change, ``KVQL_REWRITE=1 pytest
 tests/language/test_corpus.py`` rewrites it; read the diff.
 """
 

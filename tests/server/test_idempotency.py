@@ -292,7 +292,7 @@ def test_a_run_of_another_content() -> None:
 
 @pytest.mark.long
 def test_others_are_served_during_a_long_run(server: Server, key: bytes) -> None:
-    """Splitting a long run with a key used to block the server, because each statement copied all of it."""
+    """Splitting a long run with a key would block the server if each statement copied all of it."""
     busy, other = Wire(server), Wire(server)
     busy.execute(put([("first", 0)], "crowd"))
     pairs = [(f"k{i}", i) for i in range(10_000)]

@@ -95,7 +95,7 @@ def test_a_lost_answer_after_a_restart(tmp_path: Path) -> None:
     "BEGIN; UPSERT a 2; COMMIT; BEGIN", "UPSERT a 2; COMMIT", "BEGIN; BEGIN; UPSERT a 2", "UPSERT a 2; SAVEPOINT s",
 ])  # fmt: skip
 def test_execute_refuses_a_part_of_a_transaction(one: Wire, session: Session, statements: str) -> None:
-    """Execute used to report success, and to keep nothing."""
+    """Otherwise Execute would report success, and keep nothing."""
     error = one.refusal(text(statements))
     assert error.sqlstate == "0A000" and "transaction" in error.message and error.span is not None
     answer = session.ask(text(statements, id=1, standalone=True))

@@ -356,7 +356,7 @@ def test_closing_releases_everything(store: Watched) -> None:
 
 
 def test_a_commit_without_changes(server_of: Callable[[str], Server]) -> None:
-    """A watch once took all time of the server after the TRUNCATE of an empty namespace."""
+    """A watch must not take all time of the server after the TRUNCATE of an empty namespace."""
     with server_of("hashtable").connect("blank") as connection:
         connection.execute("CREATE NAMESPACE blank")
         watch = connection.watch("WATCH")

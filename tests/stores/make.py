@@ -1,9 +1,10 @@
 """Make a store, a backup of it and a list of what they hold, with the code of this checkout.
 
-    python -m tests.stores.make 11
+    python -m tests.stores.make format-5
 
-writes ``tests/stores/11``. Run it before you change anything that stores depend on: ``test_stores.py`` opens each of
-these stores, compares every pair with the list, and logs in with the users of that time.
+writes ``tests/stores/format-5``. Name it after the format in its MANIFEST, and add a letter if several stores have one
+format. Run it before you change anything that stores depend on: ``test_stores.py`` opens each of these stores, compares
+every pair with the list, and logs in with the users of that time.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Offer the store to clients as a gRPC service. No other package of the server uses gRPC.
+"""Offer the store to clients as a gRPC service.
 
 ``serving`` starts the server. ``entrance`` receives each call, checks its token, and parses its message. ``calls``
 handles logins and single requests, ``session`` handles streams of requests, and ``watches`` the stream of events of a

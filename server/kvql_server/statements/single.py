@@ -1,5 +1,4 @@
-"""Write a single pair with PUT or UPSERT in a faster way, because this is the most common write. Without a network it
-takes 34 µs instead of 53 µs."""
+"""Write a single pair with PUT or UPSERT in a faster way, because this is the most common write."""
 
 from __future__ import annotations
 

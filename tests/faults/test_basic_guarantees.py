@@ -1,6 +1,6 @@
-"""One test for each fault of the first version of KVQL, over TLS.
+"""Check the most basic guarantees of a server, over TLS.
 
-Some rules were checked only by the client. Those tests build requests by hand instead of using our client.
+The server must enforce its rules without help from the client. So some tests build requests without the client library.
 """
 
 from __future__ import annotations
@@ -133,7 +133,7 @@ def test_digits_alone_are_a_namespace(shared: Server) -> None:
 
 
 def test_dots_in_names_give_no_access_to_other_keys(shared: Server, by_hand: ByHand) -> None:
-    """User ``a`` with namespace ``b.c`` and user ``a.b`` with namespace ``c`` shared keys, because names were joined by
+    """User ``a`` with namespace ``b.c`` and user ``a.b`` with namespace ``c`` would share keys if names were joined by
     dots."""
     assert by_hand.refused(namespace="b.c", write=write(pb.WRITE_MODE_PUT, "k", "v")) == errors.INVALID
     assert by_hand.refused(namespace="b", write=write(pb.WRITE_MODE_PUT, "c.k", "v")) == errors.INVALID
@@ -161,7 +161,7 @@ def test_show_namespaces_has_no_blank_names(shared: Server) -> None:
 
 @pytest.mark.long
 def test_updates_are_not_lost(shared: Server) -> None:
-    """UPDATE used to check first and write later. Four sessions compete to delete a key and put it back; each time one
+    """UPDATE checks and writes in one step. Four sessions compete to delete a key and put it back; each time one
     must win."""
     with shared.connect("shop") as connection:
         connection.execute("PUT counter 0")
@@ -252,7 +252,7 @@ def test_tokens_expire(shared: Server) -> None:
 
 @pytest.mark.long
 def test_a_crash_loses_no_confirmed_write(server: Server) -> None:
-    """The store used to be written to disk only every five minutes, so a crash lost the writes since then."""
+    """A confirmed write is on the disk before the next checkpoint."""
     with server.connect("shop") as connection:
         for i in range(50):
             connection.execute("PUT ? ?", [f"k{i}", i])
@@ -292,7 +292,7 @@ def test_a_checkpoint_is_never_written_in_place(tmp_path: Path) -> None:
 
 
 def test_count_reads_one_namespace() -> None:
-    """COUNT used to read the keys of every user. The engine records which namespaces are read."""
+    """COUNT must not read the keys of other users. The engine records which namespaces are read."""
     asked: list[str] = []
 
     class Noting(MemorySnapshot):
