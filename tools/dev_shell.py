@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from kvql_server import exits, first_start, users
-from kvql_server.engines.hashtable.files import lock_holder
+from kvql_server.engines.hashtable.os_files import lock_holder
 
 PORT: Final = 7443
 STOP_TIMEOUT_S: Final = 20.0

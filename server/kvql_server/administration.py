@@ -35,7 +35,7 @@ _SYSTEM: Final = Principal("kvql-server", local=True)
 def opened(settings: Settings, login: Callable[[], Login]) -> Iterator[Run]:
     """Return a context manager with the function that carries out statements. ``login`` is called if a server uses the
     store. Raises ``StartError`` if the store cannot be used."""
-    from kvql_server.engines.hashtable.files import lock_holder
+    from kvql_server.engines.hashtable.os_files import lock_holder
     from kvql_server.service import remote, serving
 
     clock, engine, url = SystemClock(), None, None

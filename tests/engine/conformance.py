@@ -194,7 +194,7 @@ class Conformance:
         assert await self.keys(engine) == ["k"]
 
     async def test_a_value_that_cannot_be_written_changes_nothing(self, engine: Any) -> None:
-        if type(engine).__name__ == "MemoryEngine":
+        if type(engine).__name__ == "Oracle":
             pytest.skip("it writes nothing")
         with pytest.raises((TypeError, ValueError, OverflowError)):
             await engine.commit_many([Transaction((), [Put("a", "k", 1)]), Transaction((), [Put("a", "j", object())])])

@@ -21,7 +21,7 @@ from kvql_server.clock import ManualClock
 from kvql_server.engines import base
 from kvql_server.engines.base import Put
 from kvql_server.engines.hashtable import checkpoint, manifest, record
-from kvql_server.engines.hashtable.files import OsReader
+from kvql_server.engines.hashtable.os_files import OsReader
 from kvql_server.tools.contents import contents
 from kvql_server.tools.examine import NoStore, examine
 from kvql_server.tools.findings import Effect

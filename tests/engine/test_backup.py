@@ -17,7 +17,7 @@ from kvql_server.engines import base
 from kvql_server.engines.base import Put, Transaction
 from kvql_server.engines.hashtable import HashTableEngine, manifest, record, recovery
 from kvql_server.engines.hashtable.checkpointer import Job
-from kvql_server.engines.hashtable.files import OsFiles, OsReader
+from kvql_server.engines.hashtable.os_files import OsFiles, OsReader
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.tools import backup as module
 from kvql_server.tools.examine import NoStore, examine

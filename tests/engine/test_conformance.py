@@ -13,13 +13,19 @@ from kvql_server.engines.etcd.cluster import Cluster
 from kvql_server.engines.etcd.files import EtcdFiles
 from kvql_server.engines.etcd.members import EtcdMember, Member
 from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.engines.memory import MemoryEngine
+from kvql_server.engines.hashtable.memory import MemoryEngine
 
 from tests.cluster.members import EtcdCluster
 from tests.engine.conformance import Conformance
 from tests.engine.fake_etcd import FakeEtcd, Faults
 from tests.engine.history_conformance import HistoryConformance
 from tests.engine.index_conformance import IndexConformance
+from tests.engine.oracle import Oracle
+
+
+class TestOracle(IndexConformance, HistoryConformance):
+    async def make(self, clock: ManualClock, tmp_path: Any) -> Oracle:
+        return Oracle(clock)
 
 
 class TestMemory(IndexConformance, HistoryConformance):

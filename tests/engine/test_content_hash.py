@@ -13,12 +13,12 @@ import pytest
 from kvql_server.clock import ManualClock
 from kvql_server.engines.base import Clear, Delete, Put, Transaction, WholeEntry
 from kvql_server.engines.hashtable import HashTableEngine, manifest
-from kvql_server.engines.hashtable.files import OsReader
-from kvql_server.engines.memory import MemoryEngine
+from kvql_server.engines.hashtable.os_files import OsReader
 from kvql_server.tools.content import content_hash
 from kvql_server.tools.contents import Contents, contents
 
 from kvql.values import Json
+from tests.engine.oracle import Oracle
 from tests.hash_tables import abandon, back_up, step
 
 VALUES: list[Any] = [
@@ -53,7 +53,7 @@ def carry_out(engine: Any, clock: ManualClock) -> None:
     engine.tick()
 
 
-def of_memory(engine: MemoryEngine) -> str:
+def of_memory(engine: Oracle) -> str:
     snapshot = engine.snapshot()
     spaces: list[tuple[str, list[tuple[str, Any]]]] = []
     for name in sorted(engine.namespaces):
@@ -88,7 +88,7 @@ def test_equal_content_has_equal_hashes(tmp_path: Path) -> None:
     abandon(again)
     assert in_log == in_checkpoint == closed == reopened
     memory_clock = ManualClock(start)
-    memory = MemoryEngine(clock=memory_clock)
+    memory = Oracle(clock=memory_clock)
     carry_out(memory, memory_clock)
     assert of_memory(memory) == in_log.hash
 

@@ -20,7 +20,7 @@ from kvql_server.clock import ManualClock
 from kvql_server.engines import base
 from kvql_server.engines.base import Delete, Put, Transaction
 from kvql_server.engines.hashtable import HashTableEngine, record
-from kvql_server.engines.hashtable.files import OsFiles
+from kvql_server.engines.hashtable.os_files import OsFiles
 from kvql_server.tools.examine import examine
 from kvql_server.tools.repair import carry_out, plan
 

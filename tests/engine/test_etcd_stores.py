@@ -20,8 +20,8 @@ from kvql_server.engines.etcd import address, advice, open_store
 from kvql_server.engines.etcd import etcd_pb2 as pb
 from kvql_server.engines.etcd.leadership import Leadership
 from kvql_server.engines.hashtable import HashTableEngine, checkpoint, manifest
-from kvql_server.engines.hashtable.files import OsFiles
 from kvql_server.engines.hashtable.follower import Follower
+from kvql_server.engines.hashtable.os_files import OsFiles
 
 from bench.columns import document
 from kvql.values import Json

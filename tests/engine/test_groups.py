@@ -10,7 +10,7 @@ import pytest
 from kvql_server.engines import base
 from kvql_server.engines.base import Put, Transaction
 from kvql_server.engines.hashtable import HashTableEngine, record
-from kvql_server.engines.hashtable.files import OsFiles
+from kvql_server.engines.hashtable.os_files import OsFiles
 from kvql_server.tools.examine import examine
 
 from tests.hash_tables import abandon, commit, log_of, refused, state_of, step

@@ -14,7 +14,7 @@ from kvql_server.clock import ManualClock
 from kvql_server.engines import base
 from kvql_server.engines.base import Clear, Delete, Put, PutRun, Transaction
 from kvql_server.engines.hashtable import HashTableEngine, checkpoint
-from kvql_server.engines.hashtable.files import OsFiles
+from kvql_server.engines.hashtable.os_files import OsFiles
 from kvql_server.engines.hashtable.store import SWEEP_PAIRS
 from kvql_server.tools.check_checkpoint import CheckpointCheck
 

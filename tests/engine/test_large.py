@@ -28,9 +28,9 @@ from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.engines.hashtable import engine as hash_tables
 from kvql_server.engines.hashtable import store as tables
 from kvql_server.engines.index import Definition, Search, entries_of
-from kvql_server.engines.memory import MemoryEngine
 
 from tests.engine.disk import Disk
+from tests.engine.oracle import Oracle
 from tests.servers import WAIT_S
 
 KEYS = [f"k{n:02}" for n in range(40)]
@@ -69,7 +69,7 @@ class Both:
         self.clock = ManualClock()
         self.disk = Disk()
         self.engine = HashTableEngine.open("/store", files=self.disk, clock=self.clock)
-        self.model = MemoryEngine(self.clock)
+        self.model = Oracle(self.clock)
         self.snapshots: list[tuple[Any, Any]] = []
         self.seen: tuple[list[Any], list[Any]] = ([], [])
         """For each engine, the changes that a watch of the first namespace delivered."""

@@ -14,8 +14,8 @@ from kvql_server.clock import ManualClock
 from kvql_server.engines import base
 from kvql_server.engines.base import Put, Transaction
 from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.engines.hashtable.files import OsFiles
 from kvql_server.engines.hashtable.log import ALLOCATE_MIN
+from kvql_server.engines.hashtable.os_files import OsFiles
 
 from tests.engine.conformance import Conformance
 

@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 from kvql_server.engines.base import Absent, Clear, Conflict, Delete, Put, RangeUnchanged, Transaction, Unchanged
 from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.engines.memory import MemoryEngine
 from kvql_server.engines.sizes import pair_bytes
 
+from tests.engine.oracle import Oracle
 from tests.hash_tables import abandon, step
 from tests.machine import DAY_S, SECOND, YEAR_S, Machine
 
@@ -45,7 +45,7 @@ class StoreAgainstModel(RuleBasedStateMachine):
 
     def make(self) -> Any:
         self.clock = self.machine.clock()
-        return HashTableEngine.open(self.folder, clock=self.clock) if self.durable else MemoryEngine(self.clock)
+        return HashTableEngine.open(self.folder, clock=self.clock) if self.durable else Oracle(self.clock)
 
     def teardown(self) -> None:
         if hasattr(self, "engine"):

@@ -14,7 +14,7 @@ import pytest
 from kvql_server.clock import ManualClock
 from kvql_server.engines.base import Put
 from kvql_server.engines.hashtable import HashTableEngine, manifest
-from kvql_server.engines.hashtable.files import OsFiles, OsReader
+from kvql_server.engines.hashtable.os_files import OsFiles, OsReader
 from kvql_server.tools import repair
 from kvql_server.tools.contents import contents
 from kvql_server.tools.examine import NoStore, examine

@@ -13,7 +13,7 @@ from kvql_server.clock import ManualClock
 from kvql_server.engines import base
 from kvql_server.engines.base import Delete, Put, Transaction
 from kvql_server.engines.hashtable import HashTableEngine, checkpoint, manifest, record, recovery
-from kvql_server.engines.hashtable.files import OsReader
+from kvql_server.engines.hashtable.os_files import OsReader
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.tools.examine import Examination, NoStore, examine
 from kvql_server.tools.findings import Effect
@@ -269,7 +269,7 @@ def test_invalid_records_with_valid_checksums(store: Path, fields: dict[str, Any
 def test_invalid_blocks_with_valid_checksums(tmp_path: Path) -> None:
     path = tmp_path / checkpoint.checkpoint_name(5)
     from kvql_server.engines.hashtable.entries import Entry, Meta
-    from kvql_server.engines.hashtable.files import OsFiles
+    from kvql_server.engines.hashtable.os_files import OsFiles
     from kvql_server.tools.check_checkpoint import CheckpointCheck
 
     def check(*blocks: tuple[str, list[tuple[str, Any, int]]]) -> str:

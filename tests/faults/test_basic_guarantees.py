@@ -16,13 +16,13 @@ from typing import Any
 import grpc
 import pytest
 from kvql_server.clock import SystemClock
-from kvql_server.engines.memory import MemoryEngine, MemorySnapshot
 from kvql_server.local import LocalStore, Shared
 
 import kvql
 from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql.v1 import kvql_pb2_grpc as rpc
+from tests.engine.oracle import Oracle, OracleSnapshot
 from tests.servers import PASSWORDS, WAIT_S, Server
 
 
@@ -295,7 +295,7 @@ def test_count_reads_one_namespace() -> None:
     """COUNT must not read the keys of other users. The engine records which namespaces are read."""
     asked: list[str] = []
 
-    class Noting(MemorySnapshot):
+    class Noting(OracleSnapshot):
         def scan(self, namespace: str, *arguments: Any, **named: Any) -> Any:
             asked.append(namespace)
             return super().scan(namespace, *arguments, **named)
@@ -304,8 +304,8 @@ def test_count_reads_one_namespace() -> None:
             asked.append(namespace)
             return await super().count(namespace, *arguments)
 
-    class Engine(MemoryEngine):
-        def snapshot(self, revision: int | None = None) -> MemorySnapshot:
+    class Engine(Oracle):
+        def snapshot(self, revision: int | None = None) -> OracleSnapshot:
             plain = super().snapshot(revision)
             plain.__class__ = Noting
             return plain

@@ -9,13 +9,13 @@ from typing import Any, Final
 
 from kvql_server import local
 from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.engines.memory import MemoryEngine
 
 import kvql
 from kvql.client.drive import step
 from kvql.client.sync import Client
 from kvql.transport.local import LocalTransport
 from tests.cluster.members import EtcdCluster
+from tests.engine.oracle import Oracle
 from tests.servers import Server
 
 ENGINES: Final = ("memory", "hashtable")
@@ -58,5 +58,5 @@ def open_store(engine: str, folder: Any) -> Store:
 
     clock = SystemClock()
     if engine == "memory":
-        return Store(MemoryEngine(clock), clock)
+        return Store(Oracle(clock), clock)
     return Store(HashTableEngine.open(folder, clock=clock, sync="checkpoint"), clock)

@@ -9,13 +9,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.engines import memory_states
 from kvql_server.engines.hashtable import snapshots, table
 from kvql_server.engines.hashtable.entries import visible
 from kvql_server.engines.hashtable.guards import Guards
-from kvql_server.engines.memory import MemoryEngine
 
 import kvql
+from tests.engine import oracle_states
+from tests.engine.oracle import Oracle
 from tests.isolation.append_clients import History, IndexedClient, Lane, in_turns, over_killed_server, over_network
 from tests.isolation.appends import check
 from tests.isolation.stores import ENGINES, killed_often, open_store
@@ -99,8 +99,8 @@ def test_across_kills(engine: str, tmp_path: Path) -> None:
 
 # ── a store that does not validate ────────────────────────────────────────────────────────────────────────────────
 
-NO_GUARDS = {"memory": (MemoryEngine, "_holds", True), "hashtable": (Guards, "broken", None)}
-NO_RANGES = {"memory": (MemoryEngine, "_range_holds", True), "hashtable": (Guards, "_range_holds", True)}
+NO_GUARDS = {"memory": (Oracle, "_holds", True), "hashtable": (Guards, "broken", None)}
+NO_RANGES = {"memory": (Oracle, "_range_holds", True), "hashtable": (Guards, "_range_holds", True)}
 
 
 @pytest.mark.long
@@ -124,8 +124,8 @@ def test_without_ranges_there_are_phantoms(engine: str, tmp_path: Path, monkeypa
 def test_a_changing_snapshot_is_noticed(engine: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Read always the newest state, as in READ COMMITTED. Transactions that write are still validated."""
     if engine == "memory":
-        at = memory_states.Namespace.at
-        monkeypatch.setattr(memory_states.Namespace, "at", lambda self, key, _, time: at(self, key, 2**62, time))
+        at = oracle_states.Namespace.at
+        monkeypatch.setattr(oracle_states.Namespace, "at", lambda self, key, _, time: at(self, key, 2**62, time))
     else:
         for module in (snapshots, table):
             monkeypatch.setattr(module, "visible", lambda entry, _, time: visible(entry, 2**62, time))

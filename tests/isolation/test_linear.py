@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 from kvql_server.engines.hashtable.guards import Guards
-from kvql_server.engines.memory import MemoryEngine
 
 from kvql.errors import Error
 from kvql.transport import repeats
+from tests.engine.oracle import Oracle
 from tests.isolation.linear import Operation, explain
 from tests.isolation.linear_clients import Clients, carry_out, with_kills
 from tests.isolation.stores import ENGINES, killed_often, open_store
@@ -50,7 +50,7 @@ def test_concurrent_clients(engine: str, server_of: Callable[[str], Server]) -> 
     assert not faults, "\n".join(faults)
 
 
-GUARDS = {"memory": (MemoryEngine, "_holds", True), "hashtable": (Guards, "broken", None)}
+GUARDS = {"memory": (Oracle, "_holds", True), "hashtable": (Guards, "broken", None)}
 
 
 @pytest.mark.parametrize("engine", ENGINES)

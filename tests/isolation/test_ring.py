@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 from kvql_server.engines.hashtable.guards import Guards
-from kvql_server.engines.memory import MemoryEngine
 
 from kvql.errors import Error
+from tests.engine.oracle import Oracle
 from tests.isolation import ring
 from tests.isolation.stores import ENGINES, Store, killed_often, open_store
 from tests.servers import Server
@@ -76,7 +76,7 @@ def test_concurrent_transactions(engine: str, server_of: Callable[[str], Server]
     assert not movers.faults, movers.faults
 
 
-GUARDS = {"memory": (MemoryEngine, "_holds", True), "hashtable": (Guards, "broken", None)}
+GUARDS = {"memory": (Oracle, "_holds", True), "hashtable": (Guards, "broken", None)}
 
 
 @pytest.mark.long

@@ -7,15 +7,15 @@ from collections.abc import Sequence
 from kvql_server.auth import LOCAL
 from kvql_server.clock import ManualClock
 from kvql_server.engines import base
-from kvql_server.engines.memory import MemoryEngine
 from kvql_server.executor import Executor, Lane, step
 
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
+from tests.engine.oracle import Oracle
 from tests.server.support import command
 
 
-class Breaking(MemoryEngine):
+class Breaking(Oracle):
     """An engine that is full at the commits whose numbers are in ``full_at``."""
 
     full_at: Sequence[int] = ()

@@ -10,7 +10,6 @@ import pytest
 from kvql_server.auth import LOCAL
 from kvql_server.engines.base import Engine
 from kvql_server.engines.hashtable.heap import without_collector
-from kvql_server.engines.memory import MemoryEngine
 from kvql_server.executor import Executor, Lane, Pages, Work
 from kvql_server.request.scheduler import Scheduler
 from kvql_server.settings import Settings
@@ -21,6 +20,7 @@ from kvql.errors import Error
 from kvql.parser import parse
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
+from tests.engine.oracle import Oracle
 
 GAP_MAX_S = 1.0
 """For how long a request may block the event loop, in seconds of processor time.
@@ -33,7 +33,7 @@ class BusyStore:
     """An executor in an event loop. ``gap_s`` is the longest time for which the last request blocked it."""
 
     def __init__(self, settings: Settings | None = None, engine: Engine | None = None) -> None:
-        self.executor = Executor(engine or MemoryEngine(), settings=settings, start_namespace="t")
+        self.executor = Executor(engine or Oracle(), settings=settings, start_namespace="t")
         self.lane = Lane("t")
         self.gap_s = self._before = 0.0
 

@@ -8,7 +8,6 @@ from typing import Any, NamedTuple
 
 import grpc
 from kvql_server import users
-from kvql_server.engines.memory import MemoryEngine
 from kvql_server.executor import Executor
 from kvql_server.passwords import hash_password
 from kvql_server.service import Service
@@ -18,13 +17,14 @@ from kvql_server.tokens import Tokens
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql.v1 import kvql_pb2_grpc
+from tests.engine.oracle import Oracle
 
 
 class Here(NamedTuple):
     """A service that does its upkeep only when the test calls for it."""
 
     service: Service
-    engine: MemoryEngine
+    engine: Oracle
     server: grpc.aio.Server
     stub: Any
     port: int
@@ -33,7 +33,7 @@ class Here(NamedTuple):
 @contextlib.asynccontextmanager
 async def serving(*names: str) -> AsyncIterator[Here]:
     """Run a service with these users. Each has the password ``word``. The user ``admin`` is an administrator."""
-    engine, settings = MemoryEngine(), Settings()
+    engine, settings = Oracle(), Settings()
     executor = Executor(engine, settings=settings)
     listed = [users.Listed(name, hash_password("word"), ("ADMIN",) if name == "admin" else ()) for name in names]
     await users.apply(engine, listed)

@@ -11,13 +11,13 @@ from typing import Any
 import pytest
 from kvql_server.auth import Principal
 from kvql_server.engines.base import Pause, at_once
-from kvql_server.engines.memory import MemoryEngine, MemorySnapshot
 from kvql_server.transaction import Transaction
 
 from kvql.codec import encode_values
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import from_micros
+from tests.engine.oracle import Oracle, OracleSnapshot
 from tests.server.busy import BusyStore
 from tests.server.timed import ENGINES, TimedStore
 
@@ -338,15 +338,15 @@ def test_the_engine_is_used_only_in_its_own_thread() -> None:
     """Long statements are compiled in another thread. That thread must not read the engine, which may be changing."""
     asked: set[int] = set()
 
-    class Telling(MemorySnapshot):
+    class Telling(OracleSnapshot):
         def kinds(self, namespace: str) -> frozenset[type] | None:
             asked.add(threading.get_ident())
             return super().kinds(namespace)
 
-    class Engine(MemoryEngine):
+    class Engine(Oracle):
         def snapshot(
             self, revision: int | None = None, time: int | None = None, pause: Pause = at_once
-        ) -> MemorySnapshot:
+        ) -> OracleSnapshot:
             made = super().snapshot(revision, time, pause)
             made.__class__ = Telling
             return made

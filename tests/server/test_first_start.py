@@ -15,10 +15,10 @@ from typing import Any
 import pexpect
 import pytest
 from kvql_server import certs, exits, first_start, private_file
-from kvql_server.engines.memory import MemoryEngine
 from kvql_server.settings import Settings
 
 import kvql
+from tests.engine.oracle import Oracle
 from tests.servers import BIN, WAIT_S
 
 START = (str(BIN / "kvql-server"), "start")
@@ -165,9 +165,9 @@ async def test_an_interrupted_first_start_is_completed(
     with monkeypatch.context() as interrupted:
         interrupted.setattr(private_file, "write", killed)
         with pytest.raises(KeyboardInterrupt):
-            await first_start.complete(MemoryEngine(), settings, tls=True)
+            await first_start.complete(Oracle(), settings, tls=True)
     word = (tmp_path / "data" / "admin-password").read_text()
-    engine: Any = MemoryEngine()
+    engine: Any = Oracle()
     made, _ = await first_start.complete(engine, settings, tls=True)
     assert made == ["admin"] and (tmp_path / "data" / "admin-password").read_text() == word
     certs.load(tmp_path / "certs")

@@ -7,7 +7,6 @@ import logging
 
 import grpc
 import pytest
-from kvql_server.engines.memory import MemoryEngine
 from kvql_server.executor import Executor
 from kvql_server.passwords import hash_password
 from kvql_server.service import Service
@@ -20,12 +19,13 @@ from kvql.codec import decode_error
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.v1 import kvql_pb2_grpc
+from tests.engine.oracle import Oracle
 from tests.server.support import error_of, get, put
 
 SECRET = "/home/secret/path"
 
 
-class BrokenEngine(MemoryEngine):
+class BrokenEngine(Oracle):
     """An engine that raises an unexpected exception once ``broken`` is set."""
 
     broken = False

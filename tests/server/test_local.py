@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.engines.hashtable.files import OsFile
+from kvql_server.engines.hashtable.os_files import OsFile
 from kvql_server.local import open_folder
 from kvql_server.local.session import LocalSession
 

@@ -16,7 +16,6 @@ import grpc
 import pytest
 from kvql_server.clock import ManualClock
 from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.engines.memory import MemoryEngine
 from kvql_server.executor import Executor
 from kvql_server.local import LocalStore, Shared
 from kvql_server.passwords import hash_password
@@ -31,12 +30,13 @@ from kvql.client.drive import step
 from kvql.client.sync import Client
 from kvql.transport.local import LocalTransport
 from kvql.v1 import kvql_pb2_grpc
+from tests.engine.oracle import Oracle
 from tests.servers import WAIT_S, Server
 
 
 @pytest.fixture(params=["memory", "hashtable"])
 def engine(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Any]:
-    made: Any = MemoryEngine() if request.param == "memory" else HashTableEngine.open(tmp_path, sync="checkpoint")
+    made: Any = Oracle() if request.param == "memory" else HashTableEngine.open(tmp_path, sync="checkpoint")
     yield made
     step(made.close())
 
@@ -194,7 +194,7 @@ def test_pairs_that_expired_before_begin_are_no_conflict(kind: str, tmp_path: Pa
     """The store may delete expired pairs late. A transaction that began after their expiry must not conflict with
     that."""
     clock = ManualClock()
-    engine: Any = MemoryEngine(clock) if kind == "memory" else HashTableEngine.open(tmp_path, clock=clock)
+    engine: Any = Oracle(clock) if kind == "memory" else HashTableEngine.open(tmp_path, clock=clock)
     (connection,) = connections(engine, 1, clock=clock)
     connection.execute("CREATE NAMESPACE t")
     connection.execute("PUT a 1, b 2")

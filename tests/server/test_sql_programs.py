@@ -10,7 +10,6 @@ from typing import Any, Final
 
 import pytest
 from kvql_server.auth import LOCAL
-from kvql_server.engines.memory import MemoryEngine
 from kvql_server.executor import Executor, Lane, step
 from kvql_server.expressions.builder import operands
 
@@ -20,6 +19,7 @@ from kvql.errors import Error
 from kvql.parser import parse
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
+from tests.engine.oracle import Oracle
 
 COLUMNS: Final = (
     "key", "value", "a", "b", "key", "version", "old", "key", "ttl", "key", "comment", "KEY", "SIZE", "x", "key",
@@ -162,7 +162,7 @@ class Maker:
 
 @pytest.mark.parametrize("seed", range(4))
 def test_random_commands(seed: int) -> None:
-    executor, lane, maker = Executor(MemoryEngine(), start_namespace="t"), Lane("t"), Maker(seed)
+    executor, lane, maker = Executor(Oracle(), start_namespace="t"), Lane("t"), Maker(seed)
     codes: Counter[str] = Counter()
 
     def run(request: pb.Request) -> None:

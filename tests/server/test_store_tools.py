@@ -22,7 +22,7 @@ import pytest
 from click.testing import CliRunner, Result
 from kvql_server import exits
 from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.engines.hashtable.files import lock_holder
+from kvql_server.engines.hashtable.os_files import lock_holder
 from kvql_server.executor import Executor, step
 from kvql_server.main import main
 from kvql_server.service import urls

@@ -17,13 +17,13 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from kvql_server import users
 from kvql_server.catalog import Catalog, User
 from kvql_server.engines.base import SYSTEM_NAMESPACE
-from kvql_server.engines.memory import MemoryEngine
 from kvql_server.passwords import hash_password
 from kvql_server.tokens import Revocations, Tokens
 from kvql_server.transaction import Transaction
 
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
+from tests.engine.oracle import Oracle
 from tests.machine import DAY_S, Machine
 from tests.server.support import Wire, get, put, refused
 from tests.servers import PASSWORDS, Server
@@ -75,7 +75,7 @@ def test_a_changed_token_is_refused(wires: dict[str, Wire], name: str) -> None:
 
 @pytest.fixture
 def tokens() -> Iterator[Tokens]:
-    engine = MemoryEngine()
+    engine = Oracle()
     made = Tokens(engine, Catalog(), 900, 3600)
     asyncio.run(made.load())
     yield made
@@ -153,7 +153,7 @@ def test_strange_headers(tokens: Tokens, headers: dict[str, Any]) -> None:
 def test_a_verified_token_still_expires() -> None:
     """A token that was verified before must still expire, even if the system clock is set back a day."""
     machine = Machine(time.time_ns() // 1000)
-    tokens = Tokens(MemoryEngine(), Catalog(), 900, 3600, machine.clock())
+    tokens = Tokens(Oracle(), Catalog(), 900, 3600, machine.clock())
     asyncio.run(tokens.load())
     token = signed(tokens, claims())
     tokens.verify(token)
@@ -166,7 +166,7 @@ def test_a_verified_token_still_expires() -> None:
 
 def test_a_wrong_system_clock_does_not_revive_an_ended_login() -> None:
     machine = Machine(time.time_ns() // 1000)
-    tokens = Tokens(MemoryEngine(), Catalog(), 900, 3600, machine.clock())
+    tokens = Tokens(Oracle(), Catalog(), 900, 3600, machine.clock())
 
     async def ended() -> str:
         login, _ = await tokens.log_in("ann", User("x"))
@@ -184,7 +184,7 @@ def test_a_wrong_system_clock_does_not_revive_an_ended_login() -> None:
 
 
 def test_keys_outlive_a_restart() -> None:
-    engine = MemoryEngine()
+    engine = Oracle()
     first, second = Tokens(engine, Catalog(), 900, 3600), Tokens(engine, Catalog(), 900, 3600)
     asyncio.run(first.load())
     asyncio.run(second.load())
@@ -234,7 +234,7 @@ def test_a_logout_after_300_000_others_checks_only_few(tokens: Tokens, left_s: f
 
 
 async def test_a_logout_stores_one_pair_until_access_tokens_expire() -> None:
-    engine, catalog = MemoryEngine(), Catalog()
+    engine, catalog = Oracle(), Catalog()
     tokens = Tokens(engine, catalog, 900, 3600)
     await tokens.load()
     await users.apply(engine, [users.Listed("ann", hash_password("word"), ())])

@@ -8,12 +8,12 @@ from collections.abc import Iterator
 import grpc
 import pytest
 from kvql_server.auth import Principal
-from kvql_server.engines.memory import MemoryEngine
 from kvql_server.executor import Executor, Lane
 from kvql_server.request.idempotency import count_stored
 from kvql_server.request.sessions import Sessions
 
 from kvql.v1 import kvql_pb2 as pb
+from tests.engine.oracle import Oracle
 from tests.server.attacks import EXECUTE
 from tests.server.support import (
     BEGIN,
@@ -189,7 +189,7 @@ async def test_answers_that_nobody_reads(
 
 
 async def test_stored_results_count_after_a_restart() -> None:
-    engine, before, after, users = MemoryEngine(), Sessions(LIMIT), Sessions(LIMIT), ("ann", "bob")
+    engine, before, after, users = Oracle(), Sessions(LIMIT), Sessions(LIMIT), ("ann", "bob")
     executor = Executor(engine)
     for name in users:
         stored = command("UPSERT a 1")

@@ -13,7 +13,6 @@ import pytest
 from kvql_server.auth import LOCAL
 from kvql_server.catalog import Namespace
 from kvql_server.clock import ManualClock
-from kvql_server.engines.memory import MemoryEngine
 from kvql_server.executor import Executor, Lane, Watching, step
 from kvql_server.request.scheduler import Scheduler
 from kvql_server.settings import Settings
@@ -23,6 +22,7 @@ import kvql
 from kvql.client.events import Event
 from kvql.compiler import compile_statement
 from kvql.parser import parse
+from tests.engine.oracle import Oracle
 from tests.server.watching import Watched, content, events
 from tests.servers import WAIT_S, Server
 
@@ -368,7 +368,7 @@ def test_a_commit_without_changes(server_of: Callable[[str], Server]) -> None:
 
 def test_watches_that_begin_at_once_are_counted() -> None:
     """A long condition is compiled in a thread. Other watches can begin in the meantime, and must be counted."""
-    executor = Executor(MemoryEngine(), settings=Settings(watches_per_user_max=1), start_namespace="main")
+    executor = Executor(Oracle(), settings=Settings(watches_per_user_max=1), start_namespace="main")
     (statement,) = parse("WATCH main WHERE " + " OR ".join(f"value = {n}" for n in range(300)))
 
     async def begin() -> Any:

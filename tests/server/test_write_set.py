@@ -15,12 +15,12 @@ from kvql_server.engines import base, garbage
 from kvql_server.engines.base import Clear, Delete, Put, Write, at_once
 from kvql_server.engines.hashtable.large import LargeCommit
 from kvql_server.engines.hashtable.store import Store
-from kvql_server.engines.memory import MemoryEngine
 from kvql_server.executor import step
 from kvql_server.transaction import Transaction
 from kvql_server.write_set import WriteSet
 
 from kvql.errors import Error
+from tests.engine.oracle import Oracle
 
 NAMESPACES = st.sampled_from(["a", "b"])
 KEYS = st.sampled_from(["k1", "k2", "k3"])
@@ -150,7 +150,7 @@ def test_the_order_of_committed_writes() -> None:
 
 
 def test_a_transaction_ended_by_the_server_keeps_nothing() -> None:
-    transaction = Transaction(MemoryEngine(), "ann")
+    transaction = Transaction(Oracle(), "ann")
     transaction.put("a", "k", 1, None)
     transaction.writes.savepoint("s")
     transaction.put("a", "k", 2, None)
@@ -159,7 +159,7 @@ def test_a_transaction_ended_by_the_server_keeps_nothing() -> None:
 
 
 def test_a_read_only_transaction_remembers_no_reads() -> None:
-    engine = MemoryEngine()
+    engine = Oracle()
     transaction = Transaction(engine, "ann", tracked=False, read_only=True)
     step(transaction.get("a", "k"))
     step(transaction.count("a"))

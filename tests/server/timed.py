@@ -10,7 +10,6 @@ from kvql_server import text
 from kvql_server.auth import LOCAL, Principal
 from kvql_server.clock import ManualClock
 from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.engines.memory import MemoryEngine
 from kvql_server.executor import Executor, Lane, Pages, step
 from kvql_server.transaction import Transaction
 
@@ -18,6 +17,7 @@ from kvql.codec import encode_values
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
+from tests.engine.oracle import Oracle
 
 ENGINES = ("memory", "hashtable")
 
@@ -45,7 +45,7 @@ class TimedStore:
 
     def open(self) -> None:
         self.engine = (
-            MemoryEngine(clock=self.clock)
+            Oracle(clock=self.clock)
             if self.kind == "memory"
             else HashTableEngine.open(self.folder / "store", clock=self.clock)
         )

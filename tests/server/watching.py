@@ -6,7 +6,6 @@ import asyncio
 from typing import Any
 
 from kvql_server.clock import ManualClock
-from kvql_server.engines.memory import MemoryEngine
 from kvql_server.local import LocalStore, Shared, open_folder
 from kvql_server.watching import positions
 
@@ -18,6 +17,7 @@ from kvql.client.events import Event
 from kvql.transport.local import LocalTransport
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import from_python
+from tests.engine.oracle import Oracle
 
 EVER = -(2**63)
 """A time before all others. A snapshot with it shows expired pairs until a commit deletes them."""
@@ -33,7 +33,7 @@ class Watched:
             self.store: LocalStore = open_folder(target)
         else:
             assert target == ":memory:"
-            shared = Shared(MemoryEngine(clock=clock), clock)
+            shared = Shared(Oracle(clock=clock), clock)
             shared.users = 1
             self.store = LocalStore(shared, None)
         self.engine: Any = self.store._shared.engine

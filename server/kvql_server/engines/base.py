@@ -1,7 +1,7 @@
 """The contract between the executor and a storage engine. To write a new engine, start here.
 
 An engine stores pairs under (namespace, key), gives out snapshots, and commits transactions. It does not check rights,
-rules for keys or types, and does not know the language. ``memory.py`` is the simplest engine; a new one must pass the
+rules for keys or types, and does not know the language. ``tests/engine/oracle.py`` is the simplest engine; a new one must pass the
 tests in ``tests/engine/conformance.py``.
 
 **Commits.** A transaction is a list of guards and a list of writes. The engine checks the guards and applies all writes

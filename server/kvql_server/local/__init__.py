@@ -78,7 +78,7 @@ class Shared:
 
         A server leaves this to its next checkpoint. A program may end before that, or run no further statement.
         """
-        if getattr(self.engine, "has_purged", False):  # other engines have no files
+        if self.engine.has_purged:
             self._remove_due()
             self.engine.shorten_log()
 
@@ -130,7 +130,7 @@ def open_folder(target: str, *, share: bool = False) -> LocalStore:
     folder, too."""
     clock = SystemClock()
     if target == MEMORY:
-        from kvql_server.engines.memory import MemoryEngine
+        from kvql_server.engines.hashtable.memory import MemoryEngine
 
         shared = Shared(MemoryEngine(clock=clock), clock)
         shared.users = 1
@@ -165,7 +165,7 @@ def _open_shared(place: str, clock: SystemClock) -> Shared:
 
 def _open_engine(place: str, clock: SystemClock, files: Any = None) -> Any:
     try:
-        from kvql_server.engines.hashtable import HashTableEngine
+        from kvql_server.engines.hashtable import HashTableEngine, os_files
     except ModuleNotFoundError as e:
         if e.name != "fcntl":
             raise
@@ -175,7 +175,7 @@ def _open_engine(place: str, clock: SystemClock, files: Any = None) -> Any:
             hint="use :memory:, or connect to a server: kvql://USER@HOST/NAMESPACE",
         ) from None
     try:
-        engine = HashTableEngine.open(place, clock=clock, files=files)
+        engine = HashTableEngine.open(place, clock=clock, files=files or os_files.OsFiles())
         engine.shortens_log = True
         return engine
     except base.Locked as e:

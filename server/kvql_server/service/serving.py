@@ -83,7 +83,7 @@ def open_engine(
     and with whether it lives. ``own_url`` returns the URL of this server, as soon as it is known.
     """
     if settings.engine == "memory":
-        from kvql_server.engines.memory import MemoryEngine
+        from kvql_server.engines.hashtable.memory import MemoryEngine
 
         return MemoryEngine(clock=clock)
     if settings.in_etcd:

@@ -77,7 +77,7 @@ def verify(target: str, repair: bool, hashed: bool, yes: bool) -> None:
 
     A store in a folder must be stopped. One in etcd (etcd://HOST:PORT/PREFIX) may be in use.
     """
-    from kvql_server.engines.hashtable.files import OsSharedLock
+    from kvql_server.engines.hashtable.os_files import OsSharedLock
     from kvql_server.tools.examine import examine
 
     with _reported(target) as place:

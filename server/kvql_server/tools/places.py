@@ -9,16 +9,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
 from kvql_server import gateways
-from kvql_server.engines.hashtable.files import (
-    GATEWAYS,
-    Files,
-    Lock,
-    OsFiles,
-    OsReader,
-    OsSharedLock,
-    Reader,
-    lock_holder,
-)
+from kvql_server.engines.hashtable.files import Files, Lock, Reader
+from kvql_server.engines.hashtable.os_files import GATEWAYS, OsFiles, OsReader, OsSharedLock, lock_holder
 from kvql_server.tools.examine import NoStore
 from kvql_server.tools.targets import EtcdTarget, FolderTarget, Target
 

@@ -11,6 +11,8 @@ from collections.abc import AsyncIterator, Collection, Sequence
 from itertools import chain
 from typing import Any, Final
 
+import msgspec
+
 from kvql import errors
 from kvql.errors import Error
 from kvql.result import Notice
@@ -18,7 +20,8 @@ from kvql_server.clock import Clock
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Clear, Conflict, Entry, Order, Page, Unchanged
 from kvql_server.engines.foreign import EXPIRES_AT, PARTS, VALUE, ForeignStore
-from kvql_server.engines.memory import MemoryEngine, MemorySnapshot
+from kvql_server.engines.hashtable.memory import MemoryEngine
+from kvql_server.engines.index import Found, Search
 from kvql_server.reach import prefix_end
 
 WRITES_MAX: Final = 1_000
@@ -27,14 +30,15 @@ answers nobody else meanwhile."""
 _DEFAULT: Final = frozenset((VALUE, EXPIRES_AT))
 
 
-class ForeignSnapshot(MemorySnapshot):
+class ForeignSnapshot:
     """Reads the pairs of a foreign store for one statement."""
 
     is_foreign = True
 
-    def __init__(self, engine: ForeignEngine, revision: int, time: int) -> None:
-        super().__init__(engine, revision, time, time)
-        self._store = engine.store
+    def __init__(self, store: ForeignStore, own: base.Snapshot) -> None:
+        """``own`` reads the system namespace."""
+        self._store, self._own = store, own
+        self.revision, self.time, self.close = own.revision, own.time, own.close
         self._columns: list[Collection[str]] = []
         self._notes: list[Notice] | None = None
         self._known: dict[tuple[str, str], Entry | None] = {}
@@ -60,14 +64,14 @@ class ForeignSnapshot(MemorySnapshot):
 
     async def get(self, namespace: str, key: str) -> Any:
         if namespace == SYSTEM_NAMESPACE:
-            return await super().get(namespace, key)
+            return await self._own.get(namespace, key)
         if (namespace, key) not in self._known:
             self._known[namespace, key] = (await self.get_many(namespace, (key,)))[0]
         return self._known[namespace, key]
 
     async def get_many(self, namespace: str, keys: Sequence[str]) -> list[Entry | None]:
         if namespace == SYSTEM_NAMESPACE:
-            return await super().get_many(namespace, keys)
+            return await self._own.get_many(namespace, keys)
         unknown = [key for key in keys if (namespace, key) not in self._known] if self._known else keys
         found = dict(zip(unknown, self._store.get_many(namespace, unknown, self._parts, self._notes), strict=True))
         return [found[key] if key in found else self._known[namespace, key] for key in keys]
@@ -77,7 +81,7 @@ class ForeignSnapshot(MemorySnapshot):
     ) -> AsyncIterator[Page]:
         """Yield pairs in the order of the store, whatever ``order`` says. The planner sorts them if it must."""
         if namespace == SYSTEM_NAMESPACE:
-            async for page in super().scan(namespace, start, end, order):
+            async for page in self._own.scan(namespace, start, end, order):
                 yield page
             return
         prefix = start if end == prefix_end(start) else ""
@@ -90,8 +94,20 @@ class ForeignSnapshot(MemorySnapshot):
 
     async def count(self, namespace: str, pause: base.Pause = base.at_once) -> int:
         if namespace == SYSTEM_NAMESPACE:
-            return await super().count(namespace, pause)
+            return await self._own.count(namespace, pause)
         return self._store.count(namespace)
+
+    def changed(self, namespace: str) -> int | None:
+        return self._own.changed(namespace) if namespace == SYSTEM_NAMESPACE else None
+
+    def kinds(self, namespace: str) -> frozenset[type] | None:
+        return None
+
+    async def find(self, namespace: str, search: Search) -> Found | None:
+        return None
+
+    def history(self, namespace: str, start: str = "", end: str | None = None) -> AsyncIterator[Page]:
+        return self._own.history(namespace, start, end)
 
 
 class ForeignEngine(MemoryEngine):
@@ -104,8 +120,7 @@ class ForeignEngine(MemoryEngine):
     def snapshot(
         self, revision: int | None = None, time: int | None = None, pause: base.Pause = base.at_once
     ) -> ForeignSnapshot:
-        own = super().snapshot(revision, time)
-        return ForeignSnapshot(self, own.revision, own.time)
+        return ForeignSnapshot(self.store, super().snapshot(revision, time))
 
     def size(self, namespace: str) -> tuple[int, int]:
         return self.store.count(namespace), 0
@@ -116,10 +131,19 @@ class ForeignEngine(MemoryEngine):
             if all(write.namespace == SYSTEM_NAMESPACE for write in transaction.writes):
                 outcomes += await super().commit_many((transaction,))
             else:
-                outcomes.append(self._commit(transaction))
+                outcomes.append(self._commit_there(transaction))
         return outcomes
 
-    def _commit(self, transaction: base.Transaction) -> base.CommitOutcome:
+    async def commit_large(
+        self, transaction: base.Transaction, pages: AsyncIterator[Sequence[base.Write]], pause: base.Pause
+    ) -> base.CommitOutcome:
+        writes = [write async for page in pages for write in page]
+        return (await self.commit_many([msgspec.structs.replace(transaction, writes=writes)]))[0]
+
+    async def commit_puts(self, run: base.PutRun) -> int | None:
+        return None
+
+    def _commit_there(self, transaction: base.Transaction) -> base.CommitOutcome:
         namespace = transaction.writes[0].namespace
         writes = [
             write for write in transaction.writes if write.namespace == namespace and not isinstance(write, Clear)
@@ -136,7 +160,7 @@ class ForeignEngine(MemoryEngine):
         if len(writes) + compared > 2 * WRITES_MAX:
             raise _too_many(self.store)
         failed = self.store.commit(namespace, [guard for guard, _ in guards], writes)
-        return self.revision if failed is None else Conflict(*guards[failed])
+        return self._store.revision if failed is None else Conflict(*guards[failed])
 
     async def close(self) -> None:
         self.store.close()

@@ -20,15 +20,14 @@ from kvql_server.engines.hashtable.checkpointer import Folder, Job
 from kvql_server.engines.hashtable.checkpoints import Checkpoints
 from kvql_server.engines.hashtable.entries import Meta
 from kvql_server.engines.hashtable.expiry import touched
-from kvql_server.engines.hashtable.files import Files, Lock, OsFiles, cannot_open
+from kvql_server.engines.hashtable.files import Files, Lock, cannot_open
 from kvql_server.engines.hashtable.follower import Follower
 from kvql_server.engines.hashtable.group import Group
 from kvql_server.engines.hashtable.large import LargeCommit
 from kvql_server.engines.hashtable.log import Log, SyncMode
 from kvql_server.engines.hashtable.manifest import refuse_nested
-from kvql_server.engines.hashtable.past import PastSnapshot
 from kvql_server.engines.hashtable.recovery import Recovered, remove_leftovers
-from kvql_server.engines.hashtable.snapshots import TRIM_STEP, Snapshot
+from kvql_server.engines.hashtable.snapshots import TRIM_STEP
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.hashtable.whole import Whole
 
@@ -90,6 +89,8 @@ class HashTableEngine:
 
         Raises :class:`base.Locked`, :class:`base.Corrupted`, :class:`base.StoreFull` or another ``EngineError``.
         """
+        from kvql_server.engines.hashtable.os_files import OsFiles  # Windows has stores in memory, but no fcntl
+
         path, files = os.fspath(folder), files if follower is None else follower.files
         if files is None or isinstance(files, OsFiles):
             path, files = os.path.abspath(path), files or OsFiles()
@@ -131,7 +132,7 @@ class HashTableEngine:
 
     def snapshot(
         self, revision: int | None = None, time: int | None = None, pause: base.Pause = base.at_once
-    ) -> Snapshot | PastSnapshot:
+    ) -> base.Snapshot:
         if self._closed:
             self._check()
         return self._store.snapshot(revision, self._clock.now(), time, pause)
@@ -375,6 +376,9 @@ class HashTableEngine:
             return
         if self._mode == "always" and self._log.has_queued:
             self._log.poke()
+        self._drive_checkpoints()
+
+    def _drive_checkpoints(self) -> None:
         self._checkpoints.drive()
 
     def tick(self) -> None:

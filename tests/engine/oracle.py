@@ -1,6 +1,6 @@
-"""An engine that keeps all pairs in memory and has no files. It is used if the store is called ``:memory:``.
+"""A simple engine that keeps all pairs in memory. Tests compare the hash tables with it, and break it on purpose.
 
-Tests compare it with the hash table engine, so it is simple rather than fast. Each key has a list of its entries (value
+Each key has a list of its entries (value
 and metadata) with their revisions, oldest first. A snapshot reads the last entry that is not newer than the snapshot.
 When a key is written, its old entries are removed, except those that a snapshot or the history needs.
 """
@@ -14,7 +14,6 @@ from contextlib import nullcontext
 from typing import Any, Final
 
 import msgspec
-
 from kvql_server.clock import Clock, SystemClock
 from kvql_server.engines import base
 from kvql_server.engines.base import (
@@ -36,8 +35,9 @@ from kvql_server.engines.index import Found, Search
 from kvql_server.engines.indexes import Indexes
 from kvql_server.engines.journal import Journal
 from kvql_server.engines.journal_records import Step
-from kvql_server.engines.memory_states import Namespace
 from kvql_server.engines.watchers import Watchers
+
+from tests.engine.oracle_states import Namespace
 
 PAGE_PAIRS: Final = 4096
 
@@ -48,12 +48,12 @@ class _Meta(msgspec.Struct, frozen=True, gc=False):
     comment: str
 
 
-class MemorySnapshot:
-    """The pairs of a :class:`MemoryEngine` as they were at one revision."""
+class OracleSnapshot:
+    """The pairs of a :class:`Oracle` as they were at one revision."""
 
     is_foreign = False
 
-    def __init__(self, engine: MemoryEngine, revision: int, time: int, now: int) -> None:
+    def __init__(self, engine: Oracle, revision: int, time: int, now: int) -> None:
         self._engine = engine
         self._now = now
         self._open = True
@@ -131,7 +131,7 @@ class MemorySnapshot:
             self._engine.release(self.revision)
 
 
-class MemoryEngine:
+class Oracle:
     """A storage engine that keeps all pairs in memory only. They are lost when the process ends."""
 
     def __init__(self, clock: Clock | None = None) -> None:
@@ -147,6 +147,7 @@ class MemoryEngine:
         self._watchers = Watchers(0)
         self.store_id = os.urandom(8).hex()
         self.secret = ""
+        self.has_purged = False  # no file has to forget anything
         self.together = nullcontext()  # a crash loses everything
         self._closed = False
 
@@ -159,7 +160,7 @@ class MemoryEngine:
 
     def snapshot(
         self, revision: int | None = None, time: int | None = None, pause: base.Pause = base.at_once
-    ) -> MemorySnapshot:
+    ) -> OracleSnapshot:
         self._check()
         now = self._clock.now()
         past = revision is not None and revision < self._revision
@@ -168,7 +169,7 @@ class MemoryEngine:
             raise base.Compacted(f"revision {revision} is in the future; the newest one is {self._revision}")
         self._open[revision] = self._open.get(revision, 0) + 1
         time = time if time is not None else -(2**63) if past else now
-        return MemorySnapshot(self, revision, time, now)
+        return OracleSnapshot(self, revision, time, now)
 
     def _journal(self, namespace: str) -> Journal:
         journal = self._journals.get(namespace)

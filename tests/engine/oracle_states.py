@@ -1,4 +1,4 @@
-"""The pairs of one namespace in a :class:`kvql_server.engines.memory.MemoryEngine`, with the old entries that snapshots
+"""The pairs of one namespace in a :class:`tests.engine.oracle.Oracle`, with the old entries that snapshots
 and the history need."""
 
 from __future__ import annotations

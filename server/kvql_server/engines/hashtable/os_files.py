@@ -1,0 +1,350 @@
+"""The files of a store in a folder of the operating system, and its lock. This module needs Linux or macOS.
+
+Each read and write names its offset in the file. Python keeps no data in a buffer of its own.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import math
+import os
+import stat
+import time
+from typing import Final, NamedTuple
+from weakref import WeakSet
+
+from kvql_server.engines import base
+
+_ZEROS_MAX: Final = 1 << 20
+_NO_FULL_SYNC: Final = (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY)
+
+
+def _sync(fd: int) -> None:
+    """Wait until the content of an open file or folder is on the disk.
+
+    On macOS, ``fsync`` writes only to the drive's cache, and F_FULLFSYNC to the disk; see the manual page fsync(2).
+    Some file systems, such as network shares, do not support F_FULLFSYNC. Then use ``fsync``.
+    """
+    command = getattr(fcntl, "F_FULLFSYNC", None)
+    if command is not None:
+        try:
+            fcntl.fcntl(fd, command)
+            return
+        except OSError as e:
+            if e.errno not in _NO_FULL_SYNC:
+                raise
+    os.fsync(fd)
+
+
+class OsFile:
+    """An open file of the operating system. If an operation fails, the OSError contains the path of the file."""
+
+    __slots__ = ("_fd", "_path")
+
+    def __init__(self, fd: int, path: str) -> None:
+        self._fd = fd
+        self._path = path
+
+    def write_at(self, data: bytes, offset: int) -> int:
+        try:
+            return os.pwrite(self._fd, data, offset)
+        except OSError as e:
+            raise self._named(e) from None
+
+    def read_at(self, length: int, offset: int) -> bytes:
+        parts: list[bytes] = []
+        try:
+            while length > 0:
+                part = os.pread(self._fd, length, offset)
+                if not part:
+                    break
+                parts.append(part)
+                offset += len(part)
+                length -= len(part)
+        except OSError as e:
+            raise self._named(e) from None
+        return parts[0] if len(parts) == 1 else b"".join(parts)
+
+    def size(self) -> int:
+        return os.fstat(self._fd).st_size
+
+    def allocate(self, offset: int, length: int) -> None:
+        try:
+            if hasattr(os, "posix_fallocate"):
+                os.posix_fallocate(self._fd, offset, length)
+            else:
+                self._append_zeros(offset + length)
+        except OSError as e:
+            raise self._named(e) from None
+
+    def truncate(self, length: int) -> None:
+        try:
+            os.ftruncate(self._fd, length)
+        except OSError as e:
+            raise self._named(e) from None
+
+    def sync(self) -> None:
+        try:
+            if hasattr(os, "fdatasync"):
+                os.fdatasync(self._fd)
+            else:
+                _sync(self._fd)
+        except OSError as e:
+            raise self._named(e) from None
+
+    def close(self) -> None:
+        if self._fd >= 0:
+            os.close(self._fd)
+            self._fd = -1
+
+    def _append_zeros(self, end: int) -> None:
+        """Reserve disk space up to the offset ``end`` by writing zeros. On macOS, ``ftruncate`` does not reserve any.
+
+        Write only after the present end of the file, because another thread may be writing before it.
+        """
+        size = at = self.size()
+        try:
+            while at < end:
+                at += os.pwrite(self._fd, bytes(min(end - at, _ZEROS_MAX)), at)
+        except OSError:
+            os.ftruncate(self._fd, size)
+            raise
+
+    def _named(self, error: OSError) -> OSError:
+        return OSError(error.errno, error.strerror, self._path)
+
+
+LOCK: Final = "LOCK"
+_LOCK_BYTES_MAX: Final = 4096
+GATEWAYS: Final = "gateways.json"
+LOCK_AGAIN_S: Final = 0.05
+"""The number of seconds after which a failed attempt to lock a folder is repeated. ``kvql-server status`` may have
+locked the folder for a moment."""
+
+
+class OsLock:
+    """The lock that a process needs to write to a store: a ``flock`` on the file LOCK. Only one process can have it.
+
+    A lock by ``lockf`` would not be safe: it ends as soon as the process closes any other descriptor of the file.
+    """
+
+    held_until = math.inf
+    secret = ""
+
+    def __init__(self, folder: str) -> None:
+        self._path = os.path.join(folder, LOCK)
+        self._fd = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        _locks.add(self)
+        if not _flock(self._fd, fcntl.LOCK_EX):
+            time.sleep(LOCK_AGAIN_S)
+            if not _flock(self._fd, fcntl.LOCK_EX):
+                content = _content(self._fd)
+                self._close()
+                raise _locked(folder, *content)
+        os.ftruncate(self._fd, 0)
+        os.pwrite(self._fd, f"{os.getpid()}\n".encode(), 0)
+        self._held = os.fstat(self._fd)
+
+    def check(self) -> None:
+        try:
+            if os.path.samestat(os.stat(self._path), self._held):
+                return
+        except FileNotFoundError:
+            pass
+        reason = f"{self._path} was removed or replaced, and another process may have opened the store"
+        raise OSError(errno.ESTALE, reason)
+
+    def announce(self, url: str, command: str = "") -> None:
+        os.pwrite(self._fd, f"{os.getpid()}\n{url}\n{command}\n".encode(), 0)
+
+    def show_gateways(self, reports: bytes) -> None:
+        path = os.path.join(os.path.dirname(self._path), GATEWAYS)
+        with open(path + ".tmp", "wb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
+            file.write(reports)
+        os.replace(path + ".tmp", path)
+
+    def hurry(self) -> None:
+        """Do nothing: the operating system ends each write."""
+
+    def release(self) -> None:
+        if self._fd >= 0:
+            os.ftruncate(self._fd, 0)
+            # Unlock the file explicitly. Closing it is not enough: a child that is being forked may have it open.
+            fcntl.flock(self._fd, fcntl.LOCK_UN)
+            self._close()
+
+    def _close(self) -> None:
+        fd, self._fd = self._fd, -1
+        os.close(fd)
+
+    def after_fork(self) -> None:
+        """Close the file in a forked child. The parent still has it open, and so keeps the lock.
+
+        Otherwise the child would keep the folder locked after its parent was killed.
+        """
+        if self._fd >= 0:
+            self._close()
+
+
+_locks: Final[WeakSet[OsLock]] = WeakSet()
+"""The locks of this process, also some that were released."""
+
+
+def _after_fork() -> None:
+    for lock in list(_locks):
+        lock.after_fork()
+
+
+os.register_at_fork(after_in_child=_after_fork)
+
+
+class OsSharedLock:
+    """The lock that a process needs to read the files of a store. Several can have it. It writes nothing to the folder.
+
+    If the file LOCK does not exist, there is nothing to lock. Check ``came`` after reading: it tells whether another
+    process has opened the store in the meantime.
+    """
+
+    def __init__(self, folder: str) -> None:
+        self._path = os.path.join(folder, LOCK)
+        self._fd = -1
+        self._absent = False
+        try:
+            self._fd = os.open(self._path, os.O_RDONLY | os.O_CLOEXEC)
+        except FileNotFoundError:
+            self._absent = True
+            return
+        if not _flock(self._fd, fcntl.LOCK_SH):
+            content = _content(self._fd)
+            os.close(self._fd)
+            raise _locked(folder, *content)
+
+    @property
+    def came(self) -> bool:
+        return self._absent and os.path.exists(self._path)
+
+    def release(self) -> None:
+        if self._fd >= 0:
+            os.close(self._fd)
+            self._fd = -1
+
+
+class Holder(NamedTuple):
+    """Tells whether a process has opened a store (``held``), and which process it is."""
+
+    held: bool
+    process: int | None
+    """The id of the process, or None if it only reads the store or runs on another machine."""
+    url: str | None
+    """The address of the server, or None if the process does not accept connections."""
+
+
+def lock_holder(folder: str) -> Holder:
+    """Find out which process has opened the store in ``folder``."""
+    try:
+        fd = os.open(os.path.join(folder, LOCK), os.O_RDONLY | os.O_CLOEXEC)
+    except FileNotFoundError:
+        return Holder(False, None, None)
+    try:
+        process, url, _ = _content(fd)
+        return Holder(not _flock(fd, fcntl.LOCK_SH), process, url)
+    finally:
+        os.close(fd)
+
+
+def _flock(fd: int, how: int) -> bool:
+    try:
+        fcntl.flock(fd, how | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
+
+
+def _content(fd: int) -> tuple[int | None, str | None, str]:
+    """Return the content of the file LOCK: the process id, the server's address, and the command that connects to it.
+
+    The first two are None, and the last one is empty, if the file does not have them or the process has ended.
+    """
+    text = os.pread(fd, _LOCK_BYTES_MAX, 0).decode("utf-8", "replace")
+    process, url, command = [*text.split("\n"), "", ""][:3]
+    if not (process.isascii() and process.isdigit() and is_alive(int(process))):
+        return None, None, ""
+    is_server = url.startswith("kvql") and url.isprintable()
+    return int(process), url if is_server else None, command if is_server and command.isprintable() else ""
+
+
+def _locked(folder: str, process: int | None, url: str | None, command: str) -> base.Locked:
+    who = "another process" if process is None else f"process {process}"
+    if url is not None:
+        return base.Served(
+            f"the store in {folder} is in use by {who}, a server; connect to it at {url} instead of opening the "
+            "folder, or stop it",
+            command,
+        )
+    return base.Locked(f"the store in {folder} is in use by {who}; end it first")
+
+
+def is_alive(process: int) -> bool:
+    """Return whether a process with this id exists. The file LOCK may name one that was killed."""
+    try:
+        os.kill(process, 0)
+    except (ProcessLookupError, OverflowError):
+        return False
+    except PermissionError:
+        return True
+    return True
+
+
+class OsFiles:
+    """The operations on real files and folders. Tests use other classes, which simulate a disk."""
+
+    compresses = False
+
+    def make_folder(self, folder: str) -> None:
+        made = not os.path.isdir(folder)
+        os.makedirs(folder, mode=0o700, exist_ok=True)
+        if made:
+            self.sync_folder(os.path.dirname(os.path.abspath(folder)))
+
+    def names(self, folder: str) -> list[str]:
+        return sorted(os.listdir(folder))
+
+    def lock(self, folder: str) -> OsLock:
+        return OsLock(folder)
+
+    def create(self, path: str) -> OsFile:
+        return OsFile(os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600), path)
+
+    def open(self, path: str) -> OsFile:
+        return OsFile(os.open(path, os.O_RDWR | os.O_CLOEXEC), path)
+
+    def rename(self, path: str, new_path: str) -> None:
+        os.rename(path, new_path)
+
+    def remove(self, path: str) -> None:
+        os.unlink(path)
+
+    def sync_folder(self, folder: str) -> None:
+        fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        try:
+            _sync(fd)
+        except OSError as e:
+            raise OSError(e.errno, e.strerror, folder) from None
+        finally:
+            os.close(fd)
+
+
+class OsReader:
+    """The operations for reading the files of a store that must not be changed. Files are opened only for reading."""
+
+    def names(self, folder: str) -> list[str]:
+        return sorted(os.listdir(folder))
+
+    def open(self, path: str) -> OsFile:
+        # open the file with O_NONBLOCK: if it is a named pipe, ``open`` would otherwise wait for another process
+        fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+        if not stat.S_ISREG(os.fstat(fd).st_mode):
+            os.close(fd)
+            raise OSError(errno.EINVAL, "not a regular file", path)
+        return OsFile(fd, path)
