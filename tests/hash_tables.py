@@ -60,7 +60,7 @@ def refused(engine: HashTableEngine, kind: int, payload: bytes, size: int, why: 
     log.append(data, first + size - 1)
     log.flush()
     abandon(engine)
-    engine._lock.release()
+    engine.lock.release()
     with pytest.raises(base.Corrupted, match=why):
         HashTableEngine.open(folder)
     return any(why in finding.reason for finding in examine(OsFiles(), folder).findings)
@@ -81,7 +81,7 @@ def killed_store(folder: Path) -> Path:
         commit(engine, Put("a", "k", n), Put("a", f"k{n}", "x" * 50))
     abandon(engine)
     engine._log.segment.file.truncate(engine._log.segment.end)
-    engine._lock.release()
+    engine.lock.release()
     return folder
 
 

@@ -15,6 +15,7 @@ from kvql_server import audit, audited, rules
 from kvql_server.catalog import User
 from kvql_server.engines import base
 from kvql_server.engines.base import Engine
+from kvql_server.engines.hashtable.files import Lock
 from kvql_server.executor import Executor, Lane, engine_error
 from kvql_server.passwords import Verifier
 from kvql_server.request.scheduler import Scheduler
@@ -29,8 +30,10 @@ _LOG: Final = logging.getLogger("kvql.server")
 class Backend:
     """The store of a server, as the code of each protocol uses it. It needs a running event loop."""
 
-    def __init__(self, engine: Engine, executor: Executor, settings: Settings) -> None:
+    def __init__(self, engine: Engine, executor: Executor, settings: Settings, lock: Lock) -> None:
         self.engine = engine
+        self.lock = lock
+        """The lock on the store, through which the server publishes its address and shares a secret with others."""
         self.executor = executor
         self.settings = settings
         self.scheduler = Scheduler()

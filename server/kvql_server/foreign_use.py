@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Any
 
 from kvql.result import Notice
-from kvql_server.engines.base import Engine, Entry
+from kvql_server.engines.base import Abilities, Engine, Entry, Snapshot
 
 
 class ForeignUse:
@@ -15,39 +15,32 @@ class ForeignUse:
     __slots__ = ()
 
     _engine: Engine
-    _snapshot: Any
+    _snapshot: Snapshot
     _tracked: bool
     _reads: dict[tuple[str, str], int]
     storage: Callable[[str], str]
 
     @property
-    def is_foreign(self) -> bool:
-        """Whether another database keeps the pairs, such as Redis. It returns them in an order of its own, and has no
-        columns and indexes."""
-        is_foreign: bool = self._snapshot.is_foreign
-        return is_foreign
+    def abilities(self) -> Abilities:
+        return self._engine.abilities
 
     def will_read(self, columns: Collection[str], notes: list[Notice] | None = None) -> None:
-        """Say which columns of pairs the statement reads, so that a foreign store returns no others. Without a call,
-        these are the value and the time of expiry. ``notes`` gets notices about pairs that could not be read."""
-        if self.is_foreign:
-            self._snapshot.will_read(columns, notes)
+        """Say which columns of pairs the statement reads: see ``Snapshot.will_read``."""
+        self._snapshot.will_read(columns, notes)
 
     async def fetch(self, namespace: str, keys: Sequence[str]) -> list[Entry | None]:
         """Return pairs that the transaction has not written. If they change later, it can still commit."""
-        found: list[Entry | None] = await self._snapshot.get_many(self.storage(namespace), keys)
-        return found
+        return await self._snapshot.get_many(self.storage(namespace), keys)
 
     def choose(self, namespace: str, pairs: Sequence[tuple[str, Entry, Any]]) -> None:
         """Let the commit fail if one of these pairs, which the statement changes, is not as it was read. The third part
         of each tuple is ignored."""
         storage = self.storage(namespace)
         self._reads.update([((storage, key), entry.revision) for key, entry, _ in pairs])
-        if self.is_foreign:
-            self._snapshot.choose(storage, pairs, commits=self._tracked)
+        self._snapshot.choose(storage, pairs, commits=self._tracked)
 
     def scan_size(self, namespace: str) -> str:
         """Describe for EXPLAIN how many keys a foreign store has to look at. For KVQL's own engines, return ""."""
-        if not self.is_foreign:
+        if self.abilities.is_near:
             return ""
         return f", by a scan of about {self._engine.size(self.storage(namespace))[0]:,} keys"

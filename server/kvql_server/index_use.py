@@ -65,9 +65,8 @@ class IndexUse:
         namespace = self.storage(namespace)
         if self.writes.of(namespace) or namespace in self.writes.cleared or namespace in self._reaches:
             return None
-        frame_of = getattr(self._snapshot, "frame", None)  # only the engine ``hashtable`` has columns
         try:
-            return None if frame_of is None else frame_of(namespace)
+            return self._snapshot.frame(namespace)
         except NotLoaded:
             self.missed_columns = True
             return None

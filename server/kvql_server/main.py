@@ -77,7 +77,7 @@ def start(file: str | None, print_port: bool, **flags: Any) -> None:
     hangup.listen()
     settings = _settings(flags, file)
     audit.start_logging(settings.log_format, settings.log_level)
-    from kvql_server.engines.hashtable import frames
+    from kvql_server.engines import opening
     from kvql_server.service import serving
 
     sys.setswitchinterval(SWITCH_S)
@@ -85,7 +85,7 @@ def start(file: str | None, print_port: bool, **flags: Any) -> None:
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
     # the first write to each page of 2 MB would block all requests, in a virtual machine for up to 10 ms
     os.environ.setdefault("NUMPY_MADVISE_HUGEPAGE", "0")
-    frames.import_in_thread("kvql_server.query.columnar")
+    opening.import_columns_in_thread("kvql_server.query.columnar")
     try:
         code = event_loop.runner()(serving.serve(settings, print_port=print_port))
     except StartError as e:

@@ -48,10 +48,8 @@ class _Meta(msgspec.Struct, frozen=True, gc=False):
     comment: str
 
 
-class OracleSnapshot:
+class OracleSnapshot(base.WholeSnapshot):
     """The pairs of a :class:`Oracle` as they were at one revision."""
-
-    is_foreign = False
 
     def __init__(self, engine: Oracle, revision: int, time: int, now: int) -> None:
         self._engine = engine
@@ -146,7 +144,7 @@ class Oracle:
         self.indexes = Indexes(self)
         self._watchers = Watchers(0)
         self.store_id = os.urandom(8).hex()
-        self.secret = ""
+        self.abilities = base.Abilities()
         self.has_purged = False  # no file has to forget anything
         self.together = nullcontext()  # a crash loses everything
         self._closed = False
@@ -421,12 +419,6 @@ class Oracle:
     def failed(self) -> str | None:
         """Always None, because this engine writes no files that could fail."""
         return None
-
-    def announce(self, url: str, command: str = "") -> None:
-        """Do nothing: only this process can reach its memory."""
-
-    def show_gateways(self, reports: bytes) -> None:
-        """Do nothing, as above."""
 
     async def close(self) -> None:
         self._closed = True

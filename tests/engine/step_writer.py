@@ -32,8 +32,8 @@ class Writer(Workload):
     def kill(self) -> None:
         abandon(self.engine)
         # a killed process would release the lock
-        os.close(self.engine._lock._fd)
-        self.engine._lock._fd = -1
+        os.close(self.engine.lock._fd)
+        self.engine.lock._fd = -1
 
     def start(self) -> None:
         super().start()

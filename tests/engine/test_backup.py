@@ -384,7 +384,7 @@ def test_a_torn_beginning_of_a_segment_is_left_out(
     step(engine.commit_many([Transaction((), [Put("a", f"n{n}", "x" * 300)]) for n in range(10)]))
     engine._log.flush(sync=False)
     abandon(engine)
-    engine._lock.release()
+    engine.lock.release()
     data = bytearray(log_of(store).read_bytes())
     # restore the first sector; where space was reserved, it was synced with that
     start = record.SEGMENT_HEADER_BYTES if sync == "always" else ends(bytes(data))[0]

@@ -175,7 +175,7 @@ def test_an_older_copy_over_a_newer_checkpoint_is_refused(tmp_path: Path) -> Non
         commit(engine, Put("a", f"k{n}", n))
     engine.checkpoint()
     abandon(engine)
-    engine._lock.release()
+    engine.lock.release()
     shutil.copytree(copy, folder, dirs_exist_ok=True)
     before = {path.name: path.read_bytes() for path in folder.iterdir()}
     why = r"0100.kvc is not in MANIFEST: it is newer than the rest of the store, which ends at revision 1; MANIFEST may"
@@ -355,7 +355,7 @@ def test_a_checkpoint_keeps_expired_pairs_until_a_commit_deletes_them(tmp_path: 
     clock.advance(1)
     engine.checkpoint()
     abandon(engine)
-    engine._lock.release()
+    engine.lock.release()
     again = HashTableEngine.open(tmp_path / "store", clock=clock)
     assert again.snapshot().revision == revision + 1
     assert state_of(again) == {}

@@ -69,7 +69,7 @@ def forget_leader(etcd: FakeEtcd) -> None:
 async def test_a_second_server_is_refused_with_the_address_of_the_first() -> None:
     etcd = FakeEtcd()
     engine = opened(etcd)
-    engine.announce("kvql://db1:7443")
+    engine.lock.announce("kvql://db1:7443")
     with pytest.raises(base.Locked, match="kvql://db1:7443"):
         opened(etcd)
     await engine.close()
@@ -83,7 +83,7 @@ async def test_a_replaced_leader_can_neither_write_nor_answer() -> None:
     forget_leader(etcd)
     new = opened(etcd)
     await write(new, "k", 2)
-    old._lock.held_until = 0.0  # the lease has ended by the clock of the old leader, too
+    old.lock.held_until = 0.0  # the lease has ended by the clock of the old leader, too
     with pytest.raises(base.OutcomeUnknown):
         await write(old, "k", 3)
     with pytest.raises(base.OutcomeUnknown):
@@ -102,7 +102,7 @@ async def test_no_answer_leaves_while_the_lease_is_uncertain() -> None:
     await write(engine, "k", 1)
     etcd.down = True
     waited = asyncio.ensure_future(read(engine, "k"))
-    wait_until(lambda: engine._lock.held_until < cluster.time.monotonic())
+    wait_until(lambda: engine.lock.held_until < cluster.time.monotonic())
     await asyncio.sleep(0.05)
     answers = asyncio.ensure_future(read(engine, "k"))
     await asyncio.sleep(0.05)
@@ -138,7 +138,7 @@ async def test_nobody_takes_over_while_the_leader_may_still_answer() -> None:
     assert other.is_locked()
     forget_leader(etcd)
     assert b"store/leader" not in etcd.keys
-    assert engine._lock.held_until > cluster.time.monotonic()
+    assert engine.lock.held_until > cluster.time.monotonic()
     assert other.is_locked()
     other._beat_s -= 61  # as if the leader had hung for longer than its lease
     assert not other.is_locked()
@@ -218,7 +218,7 @@ async def test_a_server_takes_over_a_log_that_ends_in_half_a_commit() -> None:
         assert await read(new, "large") is None
         await write(new, f"k{again}", 1)
         await new.close()
-    old._lock.lost = "the test has ended it"  # type: ignore[attr-defined]  # the lock of a folder has no such field
+    old.lock.lost = "the test has ended it"  # type: ignore[attr-defined]  # the lock of a folder has no such field
     await old.close()
 
 
@@ -285,7 +285,7 @@ async def test_a_leader_whose_lease_has_ended_goes_on_if_nobody_took_over() -> N
     engine = opened(etcd, lease_s=1)
     await write(engine, "k", 1)
     forget_leader(etcd)
-    engine._lock.held_until = 0.0  # as if this server had hung for long
+    engine.lock.held_until = 0.0  # as if this server had hung for long
     engine.tick()
     await write(engine, "k", 2)
     wait_until(lambda: b"store/leader" in etcd.keys)
@@ -306,7 +306,7 @@ async def test_the_lease_is_renewed_even_if_the_size_of_etcd_is_unknown(
 
     monkeypatch.setattr(etcd, "status", lost)
     until = cluster.time.monotonic() + 4
-    wait_until(lambda: engine._lock.held_until > until)
+    wait_until(lambda: engine.lock.held_until > until)
     assert "cannot find out" in caplog.text and "had ended" not in caplog.text
     await engine.close()
 
@@ -339,8 +339,8 @@ async def test_a_full_etcd_refuses_writes_and_the_store_opens_again() -> None:
             await write(engine, f"k{written}", "x" * 500_000)
             written += 1
             if written % 8 == 0:
-                assert isinstance(engine._lock, leadership.Leadership)
-                engine._lock._on_renewed()  # as the next renewal of the lease does
+                assert isinstance(engine.lock, leadership.Leadership)
+                engine.lock._on_renewed()  # as the next renewal of the lease does
     assert written > 5
     assert await read(engine, "k0") == "x" * 500_000
     await engine.close()
@@ -369,8 +369,8 @@ async def test_a_full_etcd_survives_checkpoints_and_restarts() -> None:
                 with contextlib.suppress(base.EngineError):
                     engine.checkpoint()
                 assert engine.failed is None
-                assert isinstance(engine._lock, leadership.Leadership)
-                engine._lock._on_renewed()  # as the next renewal of the lease does
+                assert isinstance(engine.lock, leadership.Leadership)
+                engine.lock._on_renewed()  # as the next renewal of the lease does
         await engine.close()
     assert refused > 50
 
@@ -431,7 +431,7 @@ def test_closing_does_not_wait_long_for_etcd(monkeypatch: pytest.MonkeyPatch) ->
     commit(engine, Put("a", "k", 2), sync=False)
     with pytest.raises(base.OutcomeUnknown, match="no member of etcd answers"):
         engine.close_now()  # without the limit, this takes a minute
-    assert not engine._lock._thread.is_alive()  # type: ignore[attr-defined]  # the lock of a folder has no such field
+    assert not engine.lock._thread.is_alive()  # type: ignore[attr-defined]  # the lock of a folder has no such field
 
 
 def test_calls_go_to_the_member_that_leads_etcd() -> None:

@@ -32,7 +32,7 @@ FAULTS: Final = (
     ),
     Fault(
         "answers leave without a lease", "engine", "HashTableEngine.synced",
-        " or monotonic() > self._lock.held_until", "", test_etcd.test_no_answer_leaves_while_the_lease_is_uncertain,
+        " or monotonic() > self.lock.held_until", "", test_etcd.test_no_answer_leaves_while_the_lease_is_uncertain,
     ),
     Fault(
         "a server takes over as soon as the lease has gone", ".etcd.files", "EtcdFiles.is_locked",

@@ -177,8 +177,8 @@ def test_a_checkpoint_that_is_larger_than_expected_does_not_fill_etcd(etcd: Fake
         engine.checkpoint()
     assert engine.failed is None
     etcd.garbage = 0  # etcd was compacted and defragmented
-    assert isinstance(engine._lock, Leadership)
-    engine._lock._on_renewed()  # as the next renewal of the lease does
+    assert isinstance(engine.lock, Leadership)
+    engine.lock._on_renewed()  # as the next renewal of the lease does
     commit(engine, Put("a", "k", 1))
     engine.close_now()
     assert opened(etcd).status()["pairs"] == 10 * number + 1

@@ -178,11 +178,11 @@ def test_a_commit_under_way_is_no_damage(etcd: FakeEtcd, tmp_path: Path, monkeyp
 def test_status_shows_the_servers_and_etcd(etcd: FakeEtcd) -> None:
     assert run("status", URL).exit_code == exits.FOLDER
     engine = opened(etcd)
-    engine.announce("kvql://db1:7443")
+    engine.lock.announce("kvql://db1:7443")
     commit(engine, Put("a", "k", 1))
     gateways = Gateways()
     gateways.report("edge", pb.GatewayState(address="edge1:8080", namespaces=2, missing=1, behind_ms=300))
-    engine.show_gateways(gateways.unwritten())
+    engine.lock.show_gateways(gateways.unwritten())
     with files(etcd).show_standby(lambda: Standby("kvql://db2:7443", 1, 7.0)):
         wait_until(lambda: any(b"/standby/" in key for key in etcd.keys))
         shown = run("status", URL).output

@@ -33,7 +33,7 @@ def test_a_crash_keeps_all_of_a_group_or_nothing(tmp_path: Path) -> None:
     engine._log.flush()
     end, whole = engine._log.segment.end, state_of(engine)
     abandon(engine)
-    engine._lock.release()
+    engine.lock.release()
     seen = examine(OsFiles(), str(store))
     assert not seen.findings and seen.revision == 5 and seen.log is not None and seen.log.segments[0].changes == 6
     data = log_of(store).read_bytes()

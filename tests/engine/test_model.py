@@ -163,7 +163,7 @@ class StoreAgainstModel(RuleBasedStateMachine):
         else:
             self.engine.sync(self.revision)
             abandon(self.engine)
-            self.engine._lock.release()
+            self.engine.lock.release()
         self.engine = self.make()
         self.over_at.clear()  # the store cannot know how long it was stopped
 

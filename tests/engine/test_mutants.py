@@ -34,7 +34,7 @@ def test_the_fault_still_fits_the_source(mutant: Mutant) -> None:
 def calls() -> Iterator[tuple[str, str, str]]:
     """Return (module, function, call) for each such call in the store."""
     for path in sorted(Path(package.__path__[0]).glob("*.py")):
-        if path.stem == "files":
+        if path.stem == "os_files":
             continue
         yield from _calls(path.stem, ast.parse(path.read_text(encoding="utf-8")), "")
 

@@ -131,7 +131,7 @@ def test_an_older_manifest_is_detected_if_only_a_segment_is_missing(tmp_path: Pa
     old = (tmp_path / "MANIFEST").read_bytes()
     engine.checkpoint()
     abandon(engine)
-    engine._lock.release()
+    engine.lock.release()
     (tmp_path / "MANIFEST").write_bytes(old)
     repaired(tmp_path)
     assert reopened(tmp_path)[0] == {"k": 1}
@@ -224,7 +224,7 @@ def test_a_damaged_checkpoint_whose_log_is_still_whole(tmp_path: Path) -> None:
     engine.checkpoint()
     commit(engine, Put("a", "k", 2))
     abandon(engine)
-    engine._lock.release()
+    engine.lock.release()
     for path, data in kept.items():
         path.write_bytes(data)
     point = next((tmp_path / "s").glob("checkpoint-*"))

@@ -37,7 +37,7 @@ async def standby() -> AsyncIterator[Standby]:
     # a busy machine may need more than the usual time for many clients that do not log in
     settings = Settings(plain_text=True, handshake_timeout_s=WAIT_S)
     async with serving("ann", "bob") as here:
-        here.engine.secret = SECRET
+        here.service.lock.secret = SECRET
         leader = RedisServer(here.service, [], None, 1_000)
         leader.settings = settings
         here.server.add_generic_rpc_handlers((RedisEntrance(leader),))

@@ -152,7 +152,7 @@ async def test_the_maintenance_does_not_wait_for_reports_of_gateways(monkeypatch
     monkeypatch.setattr(calls, "EVERY_S", 0)
     begun, ends, rounds = threading.Event(), threading.Event(), list[None]()
     async with serving() as here:
-        monkeypatch.setattr(here.engine, "show_gateways", lambda _: (begun.set(), ends.wait(WAIT_S)))
+        monkeypatch.setattr(here.service.lock, "show_gateways", lambda _: (begun.set(), ends.wait(WAIT_S)))
         monkeypatch.setattr(here.engine, "upkeep", lambda: iter((rounds.append(None),)))
         here.service.executor.sessions.gateways.report("edge", pb.GatewayState(address="edge:80"))
         tasks = [asyncio.create_task(work) for work in (here.service.tick(), here.service.show_gateways())]

@@ -180,7 +180,7 @@ def crash(store: TimedStore) -> None:
     """Simulate ``kill -9`` after all answers were sent, then start again."""
     store.engine._log.flush()
     abandon(store.engine)
-    store.engine._lock.release()
+    store.engine.lock.release()
     store.open()
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from kvql_server.engines.base import WholeSnapshot
 from kvql_server.engines.hashtable.os_files import OsFile
 from kvql_server.local import open_folder
 from kvql_server.local.session import LocalSession
@@ -122,9 +123,7 @@ def test_count_reads_only_its_own_namespace() -> None:
         engine = store._shared.engine
         original = engine.snapshot
 
-        class Watching:
-            is_foreign = False
-
+        class Watching(WholeSnapshot):
             def __init__(self) -> None:
                 self._inner = original()
                 self.revision, self.time = self._inner.revision, self._inner.time

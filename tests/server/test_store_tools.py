@@ -168,7 +168,7 @@ def test_the_id_of_a_dead_process_is_not_printed(store: Path) -> None:
 ])  # fmt: skip
 def test_the_address_of_a_running_server(store: Path, host: str, port: int, url: str) -> None:
     engine = HashTableEngine.open(store)
-    urls.announce(engine, urls.local_url(host, port))
+    urls.announce(engine.lock, urls.local_url(host, port))
     assert lock_holder(str(store)) == (True, os.getpid(), url)
     asyncio.run(engine.close())
     assert lock_holder(str(store)) == (False, None, None)
@@ -177,8 +177,8 @@ def test_the_address_of_a_running_server(store: Path, host: str, port: int, url:
 
 def test_a_server_that_cannot_record_its_address_works(store: Path, caplog: pytest.LogCaptureFixture) -> None:
     engine = HashTableEngine.open(store)
-    engine._lock.announce = Mock(side_effect=OSError(errno.EIO, "no"))  # type: ignore[method-assign]  # a broken disk
-    urls.announce(engine, "kvql://localhost:7443")
+    engine.lock.announce = Mock(side_effect=OSError(errno.EIO, "no"))  # type: ignore[method-assign]  # a broken disk
+    urls.announce(engine.lock, "kvql://localhost:7443")
     assert "cannot store the server's address" in caplog.text
     asyncio.run(engine.close())
 

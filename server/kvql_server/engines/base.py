@@ -1,8 +1,8 @@
 """The contract between the executor and a storage engine. To write a new engine, start here.
 
 An engine stores pairs under (namespace, key), gives out snapshots, and commits transactions. It does not check rights,
-rules for keys or types, and does not know the language. ``tests/engine/oracle.py`` is the simplest engine; a new one must pass the
-tests in ``tests/engine/conformance.py``.
+rules for keys or types, and does not know the language. ``tests/engine/oracle.py`` is the simplest engine; a new one
+must pass the tests in ``tests/engine/conformance.py``. Add it to ``opening``.
 
 **Commits.** A transaction is a list of guards and a list of writes. The engine checks the guards and applies all writes
 or none, as etcd's Txn does. PUT has the guard ``Absent(key)`` and the write ``Put``. UPDATE has the guard
@@ -23,13 +23,14 @@ Times are microseconds since 1970 UTC. Keys are ordered by code point, as Python
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, Protocol, TypeAlias
 
 import msgspec
 
 from kvql.values import Value
+from kvql_server.engines.errors import BadAddress as BadAddress
 from kvql_server.engines.errors import Closed as Closed
 from kvql_server.engines.errors import Compacted as Compacted
 from kvql_server.engines.errors import Corrupted as Corrupted
@@ -47,6 +48,8 @@ from kvql_server.engines.index_guards import IndexUnchanged as IndexUnchanged
 from kvql_server.engines.index_guards import NoDuplicates as NoDuplicates
 
 if TYPE_CHECKING:
+    from kvql.result import Notice
+    from kvql_server.engines.hashtable.frame import Frame
     from kvql_server.engines.index import Found, Search
     from kvql_server.engines.indexes import Indexes
 
@@ -343,14 +346,56 @@ class Snapshot(Protocol):
         A :class:`Removed` stands for each removal. Entries that the engine no longer keeps are left out.
         """
 
+    def frame(self, namespace: str) -> Frame | None:
+        """Return the columns of the namespace, or None if it has none. Raises ``NotLoaded`` if it will soon have."""
+
+    def will_read(self, columns: Collection[str], notes: list[Notice] | None) -> None:
+        """Say which columns of pairs the statement reads, besides those of earlier calls; the engine may leave out the
+        others. Without a call, these are the value and the time of expiry. ``notes`` gets notices about pairs that
+        could not be read."""
+
+    def choose(self, namespace: str, pairs: Sequence[tuple[str, Entry, Any]], *, commits: bool) -> None:
+        """Say that the statement changes these pairs, so later reads must return them as they were read. The third part
+        of each tuple is ignored. If the statement ``commits``, raises 53400 if they are too many for one commit."""
+
     def close(self) -> None: ...
+
+
+class WholeSnapshot:
+    """A base for snapshots that show one moment and always return whole pairs."""
+
+    __slots__ = ()
+
+    def frame(self, namespace: str) -> Frame | None:
+        return None
+
+    def will_read(self, columns: Collection[str], notes: list[Notice] | None) -> None: ...
+
+    def choose(self, namespace: str, pairs: Sequence[tuple[str, Entry, Any]], *, commits: bool) -> None: ...
 
 
 # ── the engine ────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+class Abilities(msgspec.Struct, frozen=True, kw_only=True):
+    """The parts of the contract that an engine may lack. The hash tables have all of them, a foreign store none."""
+
+    sorts_keys: bool = True
+    """Whether scans return the order that was asked for."""
+    has_snapshots: bool = True
+    """Whether a snapshot shows one moment. Otherwise a statement must ``choose`` the pairs that it changes."""
+    has_history: bool = True
+    is_near: bool = True
+    """Whether the pairs are in the memory of this process. Otherwise each read waits for another program, and
+    ``usage`` does not count the pairs."""
+    commits_many: bool = True
+    """Whether an error of ``commit_many`` means that none of its transactions was committed."""
+
+
 class Engine(Protocol):
     """The methods that every storage engine has. The docstring of this module has the rules for all of them."""
+
+    abilities: Abilities
 
     @property
     def store_id(self) -> str:
@@ -481,14 +526,12 @@ class Engine(Protocol):
 
     # upkeep
 
-    secret: str
-    """A random text that only servers of this store can read, or "" if no other server can use the store."""
+    @property
+    def has_purged(self) -> bool:
+        """Whether the files may still have values of a namespace for which ``forget`` was called."""
 
-    def announce(self, url: str, command: str = "") -> None:
-        """Store the server's URL, and the shell command that connects, for others who try to open the store."""
-
-    def show_gateways(self, reports: bytes) -> None:
-        """Store what gateways have reported, for ``kvql-server status``. It need not survive a crash."""
+    def shorten_log(self) -> None:
+        """Remove such values from the files now, instead of at the next checkpoint."""
 
     def upkeep(self) -> Iterator[None]:
         """Remove expired pairs, write checkpoints and free memory. Call this ten times a second, and let other requests

@@ -65,3 +65,7 @@ class Compacted(EngineError):
 
 class Closed(EngineError):
     """The engine was closed, and cannot be used any more."""
+
+
+class BadAddress(EngineError):
+    """Raised if the address of a store is not valid."""

@@ -14,7 +14,7 @@ from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.auth import Principal
-from kvql_server.engines.foreign.engine import ForeignEngine
+from kvql_server.engines.foreign import ForeignStore
 from kvql_server.executor.executor import Executor, Steps
 from kvql_server.request.context import Lane, Work
 
@@ -60,13 +60,13 @@ _NAMES: Final = {
 class ForeignExecutor(Executor):
     """Carries out requests on a foreign store."""
 
-    engine: ForeignEngine
+    store: ForeignStore
 
     async def execute(
         self, request: pb.Request, lane: Lane, principal: Principal, work: Work, steps: Steps | None = None
     ) -> Result:
         self._check(request)
-        self.engine.store.begin()
+        self.store.begin()
         return await super().execute(request, lane, principal, work, steps)
 
     def _check(self, request: pb.Request) -> None:
@@ -86,18 +86,18 @@ class ForeignExecutor(Executor):
             raise self._unsupported("begin", "each statement is committed on its own")
         if command == "write" and message.mode == pb.WRITE_MODE_UPSERT:
             raise self._unsupported("upsert", "PUT inserts a pair, UPDATE replaces its value")
-        if command == "use" and message.namespace not in self.engine.store.namespaces:
+        if command == "use" and message.namespace not in self.store.namespaces:
             raise errors.error(
                 errors.NO_SUCH_NAMESPACE,
                 f"namespace {message.namespace} does not exist",
-                hint=f"{self.engine.store.name} has {', '.join(self.engine.store.namespaces)}",
+                hint=f"{self.store.name} has {', '.join(self.store.namespaces)}",
                 part=pb.PART_NAMESPACE,
             )
         writes = COMMANDS[command].writes and request.mode in (pb.MODE_RUN, pb.MODE_EXPLAIN_ANALYZE)
-        if writes and not self.engine.store.writable:
+        if writes and not self.store.writable:
             raise errors.error(
                 errors.READ_ONLY,
-                f"{self.engine.store.name} was opened read-only",
+                f"{self.store.name} was opened read-only",
                 hint="to write, add ?write=yes to its address; DRY RUN shows what a statement would change",
             )
 
@@ -108,4 +108,4 @@ class ForeignExecutor(Executor):
 
     def _unsupported(self, what: str, hint: str | None = None) -> Error:
         name = _NAMES.get(what) or what.upper().replace("_", " ")
-        return errors.error(errors.NOT_SUPPORTED, f"{name} is not supported on {self.engine.store.name}", hint=hint)
+        return errors.error(errors.NOT_SUPPORTED, f"{name} is not supported on {self.store.name}", hint=hint)

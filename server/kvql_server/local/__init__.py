@@ -18,7 +18,7 @@ from urllib.parse import quote
 from kvql import errors
 from kvql_server.cached import cached
 from kvql_server.clock import SystemClock
-from kvql_server.engines import base
+from kvql_server.engines import base, opening
 from kvql_server.local.lock import StoreLock
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ class Shared:
     foreign: Any = None
     """The foreign store behind the engine, or None."""
 
-    def __init__(self, engine: Any, clock: SystemClock) -> None:
+    def __init__(self, engine: base.Engine, clock: SystemClock) -> None:
         self.engine = engine
         self.lock = StoreLock()
         self.users = 0
@@ -130,9 +130,7 @@ def open_folder(target: str, *, share: bool = False) -> LocalStore:
     folder, too."""
     clock = SystemClock()
     if target == MEMORY:
-        from kvql_server.engines.hashtable.memory import MemoryEngine
-
-        shared = Shared(MemoryEngine(clock=clock), clock)
+        shared = Shared(opening.in_memory(clock), clock)
         shared.users = 1
         return LocalStore(shared, None)
     if "://" in target:
@@ -163,9 +161,9 @@ def _open_shared(place: str, clock: SystemClock) -> Shared:
     return shared
 
 
-def _open_engine(place: str, clock: SystemClock, files: Any = None) -> Any:
+def _open_engine(place: str, clock: SystemClock, files: Any = None) -> base.Engine:
     try:
-        from kvql_server.engines.hashtable import HashTableEngine, os_files
+        return opening.in_folder(place, clock, is_brief=True, files=files)
     except ModuleNotFoundError as e:
         if e.name != "fcntl":
             raise
@@ -174,10 +172,6 @@ def _open_engine(place: str, clock: SystemClock, files: Any = None) -> Any:
             "stores in folders need Linux or macOS",
             hint="use :memory:, or connect to a server: kvql://USER@HOST/NAMESPACE",
         ) from None
-    try:
-        engine = HashTableEngine.open(place, clock=clock, files=files or os_files.OsFiles())
-        engine.shortens_log = True
-        return engine
     except base.Locked as e:
         import shlex
 

@@ -23,6 +23,7 @@ from kvql_server.backend import Backend
 from kvql_server.catalog import User
 from kvql_server.engines import base, garbage
 from kvql_server.engines.base import Engine
+from kvql_server.engines.hashtable.files import Lock, NoLock
 from kvql_server.executor import Executor
 from kvql_server.gateways import EVERY_S
 from kvql_server.service.messages import Budget
@@ -46,8 +47,10 @@ Context = grpc.aio.ServicerContext
 class Service(Backend, kvql_pb2_grpc.KvqlServicer):
     """The gRPC service. The file ``kvql.proto`` describes what each method does."""
 
-    def __init__(self, engine: Engine, executor: Executor, tokens: Tokens, settings: Settings) -> None:
-        super().__init__(engine, executor, settings)
+    def __init__(
+        self, engine: Engine, executor: Executor, tokens: Tokens, settings: Settings, lock: Lock | None = None
+    ) -> None:
+        super().__init__(engine, executor, settings, lock or NoLock())
         self.tokens = tokens
         self._budgets: WeakValueDictionary[str, Budget] = WeakValueDictionary()
 
@@ -219,7 +222,7 @@ class Service(Backend, kvql_pb2_grpc.KvqlServicer):
             await asyncio.sleep(EVERY_S)
             if reports := self.executor.sessions.gateways.unwritten():
                 with contextlib.suppress(OSError):
-                    await asyncio.to_thread(self.engine.show_gateways, reports)
+                    await asyncio.to_thread(self.lock.show_gateways, reports)
 
     @property
     def _calls(self) -> list[_AnyCall]:

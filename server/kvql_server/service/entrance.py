@@ -87,7 +87,7 @@ class Entrance(grpc.aio.ServerInterceptor):
         method = _Method(name, function, parse, handler.request_streaming, handler.response_streaming)
 
         async def call(messages: Any, context: Context[Any, Any]) -> Any:
-            outcome = await self._outcome(method, messages, with_origin(context, self._service.engine.secret))
+            outcome = await self._outcome(method, messages, with_origin(context, self._service.lock.secret))
             if isinstance(outcome, Status):
                 await context.abort(*outcome)
             return outcome

@@ -38,7 +38,7 @@ class RedisEntrance(grpc.GenericRpcHandler):
 
     async def _serve(self, _: Any, context: Any) -> None:
         """Connect the call to a connection of the Redis protocol, by a pair of sockets."""
-        client = with_origin(context, self._redis.backend.engine.secret)
+        client = with_origin(context, self._redis.backend.lock.secret)
         if client is context:
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, "only servers of this store can forward clients")
         here, there = socket.socketpair()

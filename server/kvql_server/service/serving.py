@@ -29,7 +29,8 @@ from kvql_server import audit, certs, exits, first_start, hangup, passwords, pri
 from kvql_server.catalog import Catalog
 from kvql_server.clock import SystemClock
 from kvql_server.config import address, is_loopback
-from kvql_server.engines import base
+from kvql_server.engines import base, opening
+from kvql_server.engines.opening import LockedEngine
 from kvql_server.executor import Executor
 from kvql_server.exits import StartError
 from kvql_server.history import retention
@@ -76,56 +77,23 @@ def open_engine(
     clock: SystemClock,
     on_leader: Callable[[Any, bool], None] = lambda leader, lives: None,
     own_url: Callable[[], str] = lambda: "",
-) -> Any:
+) -> LockedEngine:
     """Open the storage engine that the settings name. Raises StartError if the store cannot be used.
 
     If another server has opened a store in etcd, wait until it ends; ``on_leader`` is called with each such server,
     and with whether it lives. ``own_url`` returns the URL of this server, as soon as it is known.
     """
     if settings.engine == "memory":
-        from kvql_server.engines.hashtable.memory import MemoryEngine
-
-        return MemoryEngine(clock=clock)
-    if settings.in_etcd:
-        return _open_in_etcd(settings, clock, on_leader, own_url)
-    from kvql_server.engines.hashtable import HashTableEngine
-
+        return opening.in_memory(clock)
+    options: dict[str, Any] = {"sync": settings.sync, "checkpoint_interval_s": settings.checkpoint_interval_s}
     try:
-        folder = Path(settings.data)
-        if folder.exists() and private_file.is_foreign(folder.stat()):
-            raise StartError(f"the folder {settings.data} belongs to another user, and so do its users", exits.FOLDER)
-        engine = HashTableEngine.open(
-            settings.data, clock=clock, sync=settings.sync, checkpoint_interval_s=settings.checkpoint_interval_s
+        if not settings.in_etcd:
+            return _open_folder(settings, clock, options)
+        keep = partial(retention.keep_in_copy, catalog=Catalog())
+        return opening.in_etcd(
+            settings.engine, clock, on_leader=on_leader, own_url=own_url, keep_history=keep, **options
         )
-        # change the permissions of the folder only now, because the engine has checked that it is a store
-        if not private_file.close_folder(folder):
-            _LOG.warning("other users can read the folder %s; run as its owner: chmod 700 %s", folder, folder)
-        return engine
-    except base.Locked as e:
-        raise StartError(str(e), exits.LOCKED) from e
-    except base.EngineError as e:
-        raise engine_failed(e) from e
-    except OSError as e:
-        raise StartError(f"cannot use the folder {settings.data}: {e.strerror or e}", exits.FOLDER) from e
-
-
-def _open_in_etcd(
-    settings: Settings, clock: SystemClock, on_leader: Callable[[Any, bool], None], own_url: Callable[[], str]
-) -> Any:
-    from kvql_server.engines import etcd
-
-    try:
-        address = etcd.read(settings.engine)
-        return etcd.open_store(
-            address,
-            clock=clock,
-            on_leader=on_leader,
-            own_url=own_url,
-            keep_history=partial(retention.keep_in_copy, catalog=Catalog()),
-            sync=settings.sync,
-            checkpoint_interval_s=settings.checkpoint_interval_s,
-        )
-    except etcd.AddressError as e:
+    except base.BadAddress as e:
         raise StartError(f"setting engine: {e}", exits.USAGE) from e
     except base.Locked as e:
         raise StartError(str(e), exits.LOCKED) from e
@@ -133,7 +101,19 @@ def _open_in_etcd(
         raise engine_failed(e) from e
     except OSError as e:
         file = f"{e.filename}: " if e.filename else ""
-        raise StartError(f"cannot open the store in etcd: {file}{e.strerror or e}", exits.FOLDER) from e
+        what = f"open the store in etcd: {file}" if settings.in_etcd else f"use the folder {settings.data}: "
+        raise StartError(f"cannot {what}{e.strerror or e}", exits.FOLDER) from e
+
+
+def _open_folder(settings: Settings, clock: SystemClock, options: dict[str, Any]) -> LockedEngine:
+    folder = Path(settings.data)
+    if folder.exists() and private_file.is_foreign(folder.stat()):
+        raise StartError(f"the folder {settings.data} belongs to another user, and so do its users", exits.FOLDER)
+    engine = opening.in_folder(settings.data, clock, **options)
+    # change the permissions of the folder only now, because the engine has checked that it is a store
+    if not private_file.close_folder(folder):
+        _LOG.warning("other users can read the folder %s; run as its owner: chmod 700 %s", folder, folder)
+    return engine
 
 
 def engine_failed(error: base.EngineError) -> StartError:
@@ -261,7 +241,7 @@ def _is_public(settings: Settings) -> bool:
     return not (redis and is_loopback(*address(settings.listen)))
 
 
-async def _serve_engine(settings: Settings, engine: Any, clock: SystemClock, ports: _Ports) -> int:
+async def _serve_engine(settings: Settings, engine: LockedEngine, clock: SystemClock, ports: _Ports) -> int:
     host, port = ports.host, ports.port
     executor = Executor(engine, clock, settings)
     await executor.start()
@@ -270,11 +250,11 @@ async def _serve_engine(settings: Settings, engine: Any, clock: SystemClock, por
     certificates = ports.load_certificates(settings)
     tokens = Tokens(engine, executor.catalog, settings.token_lifetime_s, settings.refresh_lifetime_s, clock)
     await engine.synced(await tokens.load())
-    service = Service(engine, executor, tokens, settings)
+    service = Service(engine, executor, tokens, settings, engine.lock)
     server, healthy = _grpc_server(settings, service, host, port)
     bound = listening.bind(server, listening.credentials(settings, port, certificates), host, port)
     redis = None
-    if settings.redis or engine.secret:  # a store in etcd can have clients that other servers forward
+    if settings.redis or engine.lock.secret:  # a store in etcd can have clients that other servers forward
         redis = RedisServer(service, *listening.for_redis(settings, certificates, ports.sockets))
         server.add_generic_rpc_handlers((RedisEntrance(redis),))
     await server.start()
@@ -286,7 +266,7 @@ async def _serve_engine(settings: Settings, engine: Any, clock: SystemClock, por
     command = None
     if is_loopback(host, port) and not settings.plain_text:
         command = await first_start.connect_command(engine, settings, url)
-    announce(engine, announced, command or "")
+    announce(engine.lock, announced, command or "")
     if settings.in_etcd:
         _LOG.info("this server leads; the others reach it at %s", announced)
     lines = ports.lines(bound, redis)

@@ -5,10 +5,11 @@ from __future__ import annotations
 import logging
 import os
 import socket
-from typing import Any, Final
+from typing import Final
 from urllib.parse import quote
 
 from kvql_server.config import is_loopback
+from kvql_server.engines.hashtable.files import Lock
 from kvql_server.settings import Settings
 
 _LOG: Final = logging.getLogger("kvql.server")
@@ -33,10 +34,10 @@ def advertised_url(settings: Settings, host: str, port: int) -> str:
     return local_url(host, port)
 
 
-def announce(engine: Any, url: str, command: str = "") -> None:
+def announce(lock: Lock, url: str, command: str = "") -> None:
     """Store the server's URL beside the data, and the shell command that connects to it. If another program finds the
     store locked, its error message shows them."""
     try:
-        engine.announce(url, command)
+        lock.announce(url, command)
     except OSError as e:
         _LOG.warning("cannot store the server's address: %s", e.strerror or e)

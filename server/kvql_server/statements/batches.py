@@ -140,7 +140,7 @@ class Batches:
             raise dropped(namespace, again=since > 0)
         self._since = since
         self.measure(transaction, call, namespace, path)
-        if path.keys is None and transaction.is_foreign:
+        if path.keys is None and not transaction.abilities.sorts_keys:
             read = self._unordered(transaction, namespace, path)
         else:
             rest = intersect(path, compared(">", self.after)) if self.after else path

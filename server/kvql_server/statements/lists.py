@@ -111,7 +111,8 @@ def rows_of(
             call.work.page_done()
             await call.work.turn()
             rows = page_rows(page)
-            if rows or transaction.is_foreign:  # between two pages, other threads can use a store in process
+            # between two pages, other threads can use a store in process
+            if rows or not transaction.abilities.is_near:
                 yield rows
 
     rows = Pages(limited(pages(), limit, 0), shared.release)

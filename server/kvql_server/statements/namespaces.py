@@ -115,7 +115,7 @@ async def describe(transaction: Transaction, call: Call) -> Result:
     rows += [("index", index.name, indexes.described(index)) for index in record.indexes]
     rows += [("setting", option, _shown(option, value)) for option, value in sorted(record.options.items())]
     rows += await sample.contents(transaction, call, name)
-    if not transaction.is_foreign:
+    if transaction.abilities.has_history:
         rows.append(("history", "oldest", _oldest(transaction, call, name, record)))
     return Result(DESCRIPTION, rows, len(rows))
 

@@ -165,7 +165,7 @@ class Planner(Stages):
     def _order_of_reading(self, orders: list[tuple[pb.Ordering, Item]]) -> Order | None:
         """Return the order in which to read the pairs so that the result needs no sorting. Return None if it must be
         sorted."""
-        if self.transaction.is_foreign or (self.history and orders and orders[0][0].descending):
+        if not self.transaction.abilities.sorts_keys or (self.history and orders and orders[0][0].descending):
             return None
         if len(orders) != 1 or not orders[0][1].is_key:
             return None
@@ -254,7 +254,7 @@ class Planner(Stages):
         if it uses string_agg, or if a group has equal values of different types, such as 1 and 1.0."""
         if not grouping.groups and all(a.name == "count" and not a.distinct for a in grouping.aggregates):
             return True
-        if self.transaction.is_foreign and any(a.name == "string_agg" for a in grouping.aggregates):
+        if not self.transaction.abilities.sorts_keys and any(a.name == "string_agg" for a in grouping.aggregates):
             raise errors.error(
                 errors.NOT_SUPPORTED, "string_agg is not supported here: the store does not sort its keys"
             )

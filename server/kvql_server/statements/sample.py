@@ -39,12 +39,13 @@ async def contents(transaction: Transaction, call: Call, namespace: str) -> list
     """Return the rows that DESCRIBE adds for the pairs that the user may read. There are none if there are no pairs."""
     count = await transaction.count(namespace, call.work.turn)  # this also guards the pairs of the sample
     # a foreign store returns its pairs in no particular order, so the first ones are a sample
-    values = await _sample(transaction, call, namespace, min(count, PAIRS_MAX) if transaction.is_foreign else count)
+    among = count if transaction.abilities.sorts_keys else min(count, PAIRS_MAX)
+    values = await _sample(transaction, call, namespace, among)
     if not values:
         return []
     sampled = "" if len(values) == count else f", described by a sample of {len(values)}"
     rows: list[Row] = [("pairs", None, f"{count}{sampled}")]
-    if transaction.reach(namespace) is None and not transaction.is_foreign:
+    if transaction.reach(namespace) is None and transaction.abilities.is_near:
         storage = transaction.storage(namespace)
         rows.append(("bytes", None, str(sum([size for name, size, _ in call.engine.usage() if name == storage]))))
     # a thread computes this, because the values may be large

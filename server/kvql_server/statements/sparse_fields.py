@@ -22,7 +22,7 @@ _CHARACTERS_MAX: Final = 1 << 20
 async def correct_hints(transaction: Transaction, call: Call, namespace: str, notices: list[Notice]) -> None:
     """Remove these hints from ``notices`` where another pair has the field. The search causes no conflict."""
     for at, notice in enumerate(notices):
-        is_suspect = metadata_meant(notice.message, notice.hint) and not transaction.is_foreign
+        is_suspect = metadata_meant(notice.message, notice.hint) and transaction.abilities.is_near
         if is_suspect and await _exists(transaction, call, namespace, notice.message.removeprefix(ABSENT_FIELD)):
             notices[at] = notice._replace(hint=None)
 

@@ -65,7 +65,7 @@ class _Search:
         """Computes the changes of a page of pairs."""
         self.targets: list[Target] | None = None
         """The targets of SET, if the statement was translated before."""
-        has_plan = not transaction.is_foreign and not command.HasField("batch_size")
+        has_plan = transaction.abilities.is_near and not command.HasField("batch_size")
         self.shape = shape_of_change(call, namespace, command) if has_plan else None
         known = None if self.shape is None else call.plans.find(call, self.shape, transaction, namespace, record.fields)
         if known is None:
@@ -136,7 +136,7 @@ class _Search:
         async for page in scheduling.in_turns(read, work, builder, self.transaction.kinds(self.namespace)):
             found, error = await _until_error(work, function, page)
             if found:
-                if self.transaction.is_foreign:
+                if not self.transaction.abilities.has_snapshots:
                     self.transaction.choose(self.namespace, found)
                 yield found
             if error is not None:

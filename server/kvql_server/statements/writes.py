@@ -184,7 +184,7 @@ async def checked(call: Call, run: Run) -> Batch:
             batch.refuse(e)
             return batch
         batch.storage, batch.reach = snapshot.storage(namespace), snapshot.reach(namespace)
-        batch.creates, batch.is_foreign = record if new else None, snapshot.is_foreign
+        batch.creates = record if new else None
         rule = rule_of(snapshot, namespace, record)
         batch.failures = find_errors(run, words_only(call, record), rule, record.fields)
         forbid(snapshot, run, namespace, batch.failures)
@@ -210,8 +210,6 @@ class Batch:
         """The internal name under which the engine stores the pairs of the namespace."""
         self.reach: Reach | None = None
         """The keys that the user may read and write; None means all keys."""
-        self.is_foreign = False
-        """Whether another database keeps the pairs, such as Redis."""
         self.creates: Namespace | None = None
         self.failures: dict[int, Error] = {}
         self.completed = 0
@@ -245,8 +243,9 @@ class Batch:
         """
         if not transactions:
             return []
+        engine = self.call.engine
         if len(transactions) > 1 and (
-            self.is_foreign or (self.run.stop and self.call.engine.indexes.has_unique(self.storage))
+            not engine.abilities.commits_many or (self.run.stop and engine.indexes.has_unique(self.storage))
         ):
             # one by one: a foreign store can refuse some, and none may follow the first that an index forbids
             return await self._commit_each(indexes, transactions)

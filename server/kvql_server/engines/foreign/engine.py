@@ -30,10 +30,8 @@ answers nobody else meanwhile."""
 _DEFAULT: Final = frozenset((VALUE, EXPIRES_AT))
 
 
-class ForeignSnapshot:
+class ForeignSnapshot(base.WholeSnapshot):
     """Reads the pairs of a foreign store for one statement."""
-
-    is_foreign = True
 
     def __init__(self, store: ForeignStore, own: base.Snapshot) -> None:
         """``own`` reads the system namespace."""
@@ -46,12 +44,10 @@ class ForeignSnapshot:
         state of a pair, and be committed because a later state has not changed."""
 
     def will_read(self, columns: Collection[str], notes: list[Notice] | None) -> None:
-        """Read only what these columns need, and those of earlier calls. ``notes`` gets notices for the user."""
         self._columns.append(columns)
         self._notes = self._notes if notes is None else notes
 
     def choose(self, namespace: str, pairs: Sequence[tuple[str, Entry, Any]], *, commits: bool) -> None:
-        """Remember pairs that the statement changes. If it ``commits``, raise 53400 if there are too many."""
         self._known.update([((namespace, key), entry) for key, entry, _ in pairs])
         if commits and len(self._known) > WRITES_MAX:
             raise _too_many(self._store)
@@ -112,6 +108,10 @@ class ForeignSnapshot:
 
 class ForeignEngine(MemoryEngine):
     """Reads and writes the pairs of a foreign store."""
+
+    abilities = base.Abilities(
+        sorts_keys=False, has_snapshots=False, has_history=False, is_near=False, commits_many=False
+    )
 
     def __init__(self, store: ForeignStore, clock: Clock) -> None:
         super().__init__(clock)

@@ -41,6 +41,7 @@ _CONCERNS_ALL: Final = (RangeUnchanged, IndexUnchanged, NoDuplicates, Clear)
 class HashTableEngine:
     """The default storage engine, with all pairs in memory and its files in a folder. Use :meth:`open` to make one."""
 
+    abilities = base.Abilities()
     shortens_log = False
     """Whether to write a checkpoint when the store is closed, if the log is long or contains values that must leave
     the disk. Programs that open the store briefly need this, because no other checkpoint is ever complete."""
@@ -57,7 +58,7 @@ class HashTableEngine:
         recovered: Recovered,
     ) -> None:
         self._folder = folder
-        self._lock = lock
+        self.lock = lock
         self._store = store
         self.indexes = store.indexes
         self._log = log
@@ -66,7 +67,6 @@ class HashTableEngine:
         self._reserved = 0
         self._checkpoints = Checkpoints(folder, log, store, clock, interval_s, recovered, self._begin)
         self.broken: str | None = None
-        self.secret = lock.secret
         self._whole = Whole(self)
         self.together = Group(log, store, clock, self._reserve, self._append)
         self._closed = False
@@ -360,7 +360,7 @@ class HashTableEngine:
     # ── durability ────────────────────────────────────────────────────────────────────────────────────────────
 
     async def synced(self, revision: int) -> None:
-        if revision > self._log.synced_revision or monotonic() > self._lock.held_until:
+        if revision > self._log.synced_revision or monotonic() > self.lock.held_until:
             await self._log.synced(revision)
 
     def sync(self, revision: int) -> None:
@@ -451,12 +451,6 @@ class HashTableEngine:
 
     # ── the end ───────────────────────────────────────────────────────────────────────────────────────────────
 
-    def announce(self, url: str, command: str = "") -> None:
-        self._lock.announce(url, command)
-
-    def show_gateways(self, reports: bytes) -> None:
-        self._lock.show_gateways(reports)
-
     def status(self) -> dict[str, Any]:
         store, log = self._store, self._log
         return {
@@ -489,7 +483,7 @@ class HashTableEngine:
         if self.shortens_log and self.failed is None and any(is_due() for is_due in due):
             self.shorten_log()
         self._closed = True
-        self._lock.hurry()
+        self.lock.hurry()
         self._checkpoints.cancel()
         try:
             log, revision, now = self._log, self._store.revision, self._clock.now()
@@ -498,13 +492,13 @@ class HashTableEngine:
             log.close(final, revision)
         finally:
             self._store.watchers.close()
-            self._lock.release()
+            self.lock.release()
 
     def _check_lock(self) -> None:
         """Stop the engine if another process may have opened the store: two writers would damage the files."""
         if not self._closed and self.failed is None:
             try:
-                self._lock.check()
+                self.lock.check()
             except OSError as e:
                 self._log.fail(e)
 

@@ -6,6 +6,7 @@ Tests implement them to simulate failing disks and power losses.
 from __future__ import annotations
 
 import errno
+import math
 from typing import Final, Protocol
 
 from kvql_server.engines import base
@@ -66,6 +67,23 @@ class Lock(Protocol):
 
     def hurry(self) -> None:
         """Let writes fail that have got no answer after some seconds, because the store is being closed."""
+
+    def release(self) -> None: ...
+
+
+class NoLock:
+    """The lock of a store that no other process can reach."""
+
+    held_until = math.inf
+    secret = ""
+
+    def check(self) -> None: ...
+
+    def announce(self, url: str, command: str = "") -> None: ...
+
+    def show_gateways(self, reports: bytes) -> None: ...
+
+    def hurry(self) -> None: ...
 
     def release(self) -> None: ...
 

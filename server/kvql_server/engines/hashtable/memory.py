@@ -5,14 +5,13 @@ It uses no file and starts no thread, so it also works on Windows and in a forke
 
 from __future__ import annotations
 
-import math
 import os
 from typing import Any, Final, cast
 
 from kvql_server.clock import Clock, SystemClock
 from kvql_server.engines.hashtable.checkpointer import Folder
 from kvql_server.engines.hashtable.engine import HashTableEngine
-from kvql_server.engines.hashtable.files import File, Files
+from kvql_server.engines.hashtable.files import File, Files, NoLock
 from kvql_server.engines.hashtable.log import Log, Segment
 from kvql_server.engines.hashtable.manifest import Manifest
 from kvql_server.engines.hashtable.recovery import Recovered
@@ -20,23 +19,6 @@ from kvql_server.engines.hashtable.store import Store
 
 FREE_EVERY_US: Final = 300_000_000
 """The interval at which memory is freed that a store in a folder frees at its checkpoints."""
-
-
-class NoLock:
-    """The lock of a store that no other process can reach. Implements ``files.Lock``."""
-
-    held_until = math.inf
-    secret = ""
-
-    def check(self) -> None: ...
-
-    def announce(self, url: str, command: str = "") -> None: ...
-
-    def show_gateways(self, reports: bytes) -> None: ...
-
-    def hurry(self) -> None: ...
-
-    def release(self) -> None: ...
 
 
 class _NoLog(Log):

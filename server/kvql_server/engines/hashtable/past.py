@@ -65,7 +65,7 @@ class _Removed:
         return Page.of(sorted(pairs, key=_key, reverse=self._reverse))
 
 
-class PastSnapshot:
+class PastSnapshot(base.WholeSnapshot):
     """The pairs as they were at an earlier revision.
 
     They are computed from ``newest``, a snapshot of the newest revision, which is closed together with this one.

@@ -31,12 +31,10 @@ NONE_OPEN: Final = -1
 TRIM_STEP: Final = 512
 
 
-class Snapshot:
+class Snapshot(base.WholeSnapshot):
     """The pairs as they were when the snapshot was opened."""
 
     __slots__ = ("_open", "_store", "revision", "time")
-
-    is_foreign = False
 
     def __init__(self, store: Store, revision: int, time: int) -> None:
         self._store = store

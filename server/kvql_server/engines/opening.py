@@ -1,0 +1,80 @@
+"""Open a storage engine. This is the only module above the engines that names them, besides the tools for files.
+
+Each function imports only the engine that it opens, because imports cost start-up time.
+"""
+
+from __future__ import annotations
+
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Final, Protocol
+
+from kvql import errors
+from kvql_server.clock import Clock
+from kvql_server.engines import base
+
+if TYPE_CHECKING:
+    from kvql_server.engines.foreign import ForeignStore
+    from kvql_server.engines.hashtable.files import Lock
+
+FOREIGN_STORES: Final = dict.fromkeys(
+    ("redis", "rediss", "redis+unix"), ("kvql_server.engines.foreign.redis", "RedisStore")
+)
+"""The module and the class for each kind of address."""
+
+
+class LockedEngine(base.Engine, Protocol):
+    """An engine with the lock on its store. A server publishes its address through the lock."""
+
+    lock: Lock
+
+
+def in_memory(clock: Clock) -> LockedEngine:
+    from kvql_server.engines.hashtable.memory import MemoryEngine
+
+    return MemoryEngine(clock)
+
+
+def in_folder(path: str, clock: Clock, *, is_brief: bool = False, **options: Any) -> LockedEngine:
+    """Open the store in a folder, or create it. ``options`` and errors are those of ``HashTableEngine.open``.
+
+    ``is_brief`` says that the store may be closed before its first checkpoint is due, as programs and shells do.
+    """
+    from kvql_server.engines.hashtable import HashTableEngine
+
+    engine = HashTableEngine.open(path, clock=clock, **options)
+    engine.shortens_log = is_brief
+    return engine
+
+
+def in_etcd(url: str, clock: Clock, **options: Any) -> LockedEngine:
+    """Open the store at this address, or create it. ``options`` are those of ``etcd.open_store``."""
+    from kvql_server.engines import etcd
+
+    try:
+        return etcd.open_store(etcd.read(url), clock=clock, **options)
+    except etcd.AddressError as e:
+        raise base.BadAddress(str(e)) from e
+
+
+def in_foreign_store(address: str, clock: Clock) -> tuple[base.Engine, ForeignStore]:
+    """Connect to a database such as Redis. Raises 0A000 if a package for it is missing."""
+    from kvql_server.engines.foreign.engine import ForeignEngine
+
+    module, name = FOREIGN_STORES[address.partition("://")[0].lower()]
+    try:
+        store = getattr(import_module(module), name)(address)
+    except ModuleNotFoundError as e:
+        package = (e.name or "").partition(".")[0]
+        raise errors.error(
+            errors.NOT_SUPPORTED,
+            f"addresses with redis:// need the package {package}",
+            hint="run: pip install redis hiredis",
+        ) from None
+    return ForeignEngine(store, clock), store
+
+
+def import_columns_in_thread(*others: str) -> None:
+    """Let a thread import numpy, and the modules ``others``, when the first query needs columns."""
+    from kvql_server.engines.hashtable import frames
+
+    frames.import_in_thread(*others)
