@@ -22,7 +22,7 @@ DEFAULT = 64 << 20
 # This script makes the updates. It runs in a separate process, so that only its memory is measured.
 UPDATE = """
 import asyncio, json, sys
-from kvql_server.clock import ManualClock
+from kvql_server.system.clock import ManualClock
 from kvql_server.engines.base import Put, Transaction
 from kvql_server.engines.hashtable import HashTableEngine
 

@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 from kvql_server.engines import base
 from kvql_server.engines.base import Put, Transaction
-from kvql_server.engines.hashtable import HashTableEngine, record
-from kvql_server.engines.hashtable.files import Files, Reader
-from kvql_server.engines.hashtable.os_files import OsFiles, OsReader
+from kvql_server.engines.disk import record
+from kvql_server.engines.disk.files import Files, Reader
+from kvql_server.engines.disk.os_files import OsFiles, OsReader
+from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.tools.backup import Backup, copy_store
 from kvql_server.tools.examine import examine
 from kvql_server.tools.targets import FolderTarget

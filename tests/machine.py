@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvql_server.clock import ManualClock, SystemClock
+from kvql_server.system.clock import ManualClock, SystemClock
 
 SECOND = 1_000_000
 DAY_S = 86_400

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from kvql_server import certs
+from kvql_server.system import certs
 
 import kvql
 from kvql.names import quoted

@@ -150,7 +150,7 @@ def of_click(name: str, command: click.Command) -> Iterator[str]:
 def describe() -> set[str]:
     """Return the lines that describe the code which Python imports."""
     from kvql_server.main import main as server
-    from kvql_server.settings import Settings
+    from kvql_server.system.settings import Settings
     from kvql_shell import arguments, config
 
     lines = {line for name in MODULES for line in of_module(import_module(name))}

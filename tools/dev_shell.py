@@ -1,7 +1,7 @@
 """``make shell``: start a server on ./data, run a shell that is logged in, and stop the server afterwards.
 
-The server creates everything for its first start (``kvql_server.first_start``), and prints the command that connects.
-Input can be piped. The server writes its log to ``data/server.log``.
+The server creates everything for its first start (``kvql_server.access.first_start``), and prints the command that
+connects. Input can be piped. The server writes its log to ``data/server.log``.
 """
 
 from __future__ import annotations
@@ -15,8 +15,9 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from kvql_server import exits, first_start, users
-from kvql_server.engines.hashtable.os_files import lock_holder
+from kvql_server.access import first_start, users
+from kvql_server.engines.disk.os_files import lock_holder
+from kvql_server.system import exits
 
 PORT: Final = 7443
 STOP_TIMEOUT_S: Final = 20.0

@@ -13,13 +13,13 @@ from typing import Any, Final
 import click
 
 from kvql import __version__
-from kvql_server import audit, config, event_loop, hangup
-from kvql_server.exits import StartError
-from kvql_server.exits import fail as _fail
+from kvql_server.cli.user_commands import keys, users
 from kvql_server.gateway.command import gateway
-from kvql_server.settings import Settings
+from kvql_server.system import audit, config, event_loop, hangup
+from kvql_server.system.exits import StartError
+from kvql_server.system.exits import fail as _fail
+from kvql_server.system.settings import Settings
 from kvql_server.tools.commands import backup, copy, reset_time, status, verify
-from kvql_server.user_commands import keys, users
 
 SWITCH_S: Final = 0.0005
 """The time, in seconds, after which a computing thread must give Python's global lock to the event loop. Python's
@@ -111,7 +111,7 @@ def make_certs(hosts: tuple[str, ...], out: str, renew: bool, authority: str | N
     The authority's private key ca.key signs renewals and further servers. The server does not need it: keep it
     elsewhere.
     """
-    from kvql_server import certs
+    from kvql_server.system import certs
 
     # make the path absolute, so that users can copy the printed paths into a command in any folder
     folder = Path(out).absolute()
@@ -130,7 +130,7 @@ def make_certs(hosts: tuple[str, ...], out: str, renew: bool, authority: str | N
 
 
 def _renew(folder: Path, hosts: tuple[str, ...], authority: Path | None) -> None:
-    from kvql_server import certs
+    from kvql_server.system import certs
 
     if certs.renew(folder, hosts, authority):
         click.echo(f"made {folder / certs.CERTIFICATE}, valid for {certs.DAYS} days; clients need nothing new")

@@ -17,13 +17,13 @@ from kvql.errors import Error
 from kvql_shell import arguments, config, exits
 from kvql_shell.arguments import Arguments
 from kvql_shell.config import Config
+from kvql_shell.display.output import Output
 from kvql_shell.exits import Misuse
-from kvql_shell.output import Output
 from kvql_shell.render import Format
 
 if TYPE_CHECKING:
-    from kvql_shell.commands import Shell
-    from kvql_shell.script import Text
+    from kvql_shell.commands.dispatch import Shell
+    from kvql_shell.scripts.script import Text
     from kvql_shell.session import Access
 
 
@@ -86,7 +86,7 @@ def _shell(options: Arguments) -> int:
     output = Output.standard(
         _format(options, settings), header=not options.no_header, escapes=options.escape_formulas, pager=settings.pager
     )
-    from kvql_shell import script
+    from kvql_shell.scripts import script
     from kvql_shell.session import Session
 
     interactive = not options.texts and sys.stdin.isatty() and sys.stdout.isatty()
@@ -100,11 +100,11 @@ def _shell(options: Arguments) -> int:
     session = Session(access)
     try:
         if file is not None:
-            from kvql_shell.opened import Opened
+            from kvql_shell.scripts.data_file import Opened
 
             session.file = Opened(file, session.client, output)
         if interactive:
-            from kvql_shell.commands import Shell
+            from kvql_shell.commands.dispatch import Shell
 
             return _prompt(Shell(session, output, parameters, vi=settings.editing_mode == "vi"))
         runner = script.Runner(session.client, output, parameters, options.carry_on)
@@ -133,7 +133,7 @@ def _texts(options: Arguments) -> list[Callable[[], AbstractContextManager[Text]
     """
     from functools import partial
 
-    from kvql_shell import sources
+    from kvql_shell.scripts import sources
 
     if not options.texts:
         return [sources.standard_input]
@@ -142,10 +142,10 @@ def _texts(options: Arguments) -> list[Callable[[], AbstractContextManager[Text]
 
 def _prompt(shell: Shell) -> int:
     if os.environ.get("TERM", "dumb") in ("", "dumb"):
-        from kvql_shell.plain import loop as plain_loop
+        from kvql_shell.prompt.plain import loop as plain_loop
 
         return plain_loop(shell)
-    from kvql_shell.repl import loop
+    from kvql_shell.prompt.repl import loop
 
     return loop(shell)
 
@@ -205,8 +205,8 @@ def _format(options: Arguments, settings: Config) -> Format | None:
 
 def _run(options: Arguments) -> int:
     from kvql.redaction import redact
-    from kvql_shell import script, skipping, sources
-    from kvql_shell.progress import Progress
+    from kvql_shell.display.progress import Progress
+    from kvql_shell.scripts import script, skipping, sources
     from kvql_shell.session import Session
 
     (file,) = options.files
@@ -238,21 +238,21 @@ def _run(options: Arguments) -> int:
 
 
 def _check(options: Arguments) -> int:
-    from kvql_shell import tools
+    from kvql_shell.subcommands import tools
 
     output = Output.standard(None)
     return max([tools.check(file, output) for file in options.files])
 
 
 def _fmt(options: Arguments) -> int:
-    from kvql_shell import tools
+    from kvql_shell.subcommands import tools
 
     output = Output.standard(None)
     return max([tools.fmt(file, output, write=options.write, only_check=options.only_check) for file in options.files])
 
 
 def _ping(options: Arguments) -> int:
-    from kvql_shell import tools
+    from kvql_shell.subcommands import tools
 
     output = Output.standard(None)
     return tools.ping(_access(options, config.load(os.environ), output), output)
@@ -260,8 +260,8 @@ def _ping(options: Arguments) -> int:
 
 def _copy(options: Arguments) -> int:
     from kvql.client import connect
-    from kvql_shell.copying import copy
     from kvql_shell.session import Session
+    from kvql_shell.subcommands.copying import copy
 
     output, settings = Output.standard(None), config.load(os.environ)
     named = config.target(options.source, os.environ, settings)

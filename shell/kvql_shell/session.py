@@ -12,7 +12,7 @@ from kvql_shell.config import Target
 
 if TYPE_CHECKING:
     from kvql.client import Client
-    from kvql_shell.opened import Opened
+    from kvql_shell.scripts.data_file import Opened
 
 
 @dataclass(slots=True)

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.engines.hashtable.os_files import lock_holder
+from kvql_server.engines.disk.os_files import lock_holder
 
 import kvql
 import kvql.aio

@@ -12,7 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from kvql_server.engines.hashtable.os_files import OsReader, lock_holder
+from kvql_server.engines.disk.os_files import OsReader, lock_holder
 from kvql_server.local import _open
 from kvql_server.tools.status import figures
 

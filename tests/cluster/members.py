@@ -9,7 +9,7 @@ import urllib.request
 from pathlib import Path
 
 import pytest
-from kvql_server import certs
+from kvql_server.system import certs
 
 from tests.cluster.network import Loopback
 from tests.servers import wait_until

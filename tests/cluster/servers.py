@@ -10,10 +10,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from kvql_server import certs, exits
 from kvql_server.engines.etcd import address
 from kvql_server.engines.etcd.cluster import Cluster
 from kvql_server.engines.etcd.members import EtcdMember
+from kvql_server.system import certs, exits
 
 from tests.cluster import clocks
 from tests.cluster.members import EtcdCluster

@@ -10,9 +10,9 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from kvql_server import certs
 from kvql_server.engines.etcd import address
 from kvql_server.engines.etcd.files import EtcdFiles
+from kvql_server.system import certs
 
 from tests import needs
 from tests.cluster.members import EtcdCluster

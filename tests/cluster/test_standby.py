@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from kvql_server import certs
+from kvql_server.system import certs
 
 import kvql
 from tests.cluster.members import EtcdCluster

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from kvql_server import certs, exits
+from kvql_server.system import certs, exits
 
 import kvql
 import kvql.aio

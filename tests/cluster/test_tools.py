@@ -11,12 +11,12 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
-from kvql_server import exits
 from kvql_server.engines.etcd import address
 from kvql_server.engines.etcd import etcd_pb2 as pb
 from kvql_server.engines.etcd.members import EtcdMember
 from kvql_server.engines.etcd.metrics import read_status
 from kvql_server.main import main
+from kvql_server.system import exits
 
 from tests.cluster.members import EtcdCluster
 from tests.cluster.network import Loopback

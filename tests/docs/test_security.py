@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import re
 
-from kvql_server.settings import Settings
+from kvql_server.system.settings import Settings
 
 from tests.docs.test_guarantees import ROOT, TEST, names
 

@@ -11,9 +11,9 @@ from collections import deque
 from typing import Any
 
 import pytest
-from kvql_server.content_types import BYTES, TEXT
 from kvql_server.gateway.copies import Copy, Memory, Pair, Public, changed_keys
 from kvql_server.gateway.memcached import VALUE_BYTES_MAX, Memcached, Node
+from kvql_server.model.content_types import BYTES, TEXT
 
 from kvql.transport.following import PairEvent
 from kvql.values import Json

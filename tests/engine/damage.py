@@ -17,10 +17,10 @@ from itertools import pairwise
 from typing import Final
 
 import pytest
-from kvql_server.clock import ManualClock
 from kvql_server.engines import base
-from kvql_server.engines.hashtable import manifest, record
-from kvql_server.engines.hashtable.log import SyncMode
+from kvql_server.engines.disk import manifest, record
+from kvql_server.engines.disk.log import SyncMode
+from kvql_server.system.clock import ManualClock
 
 from tests.engine.crash_states import SECTOR
 from tests.engine.disk import Disk

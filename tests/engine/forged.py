@@ -17,16 +17,17 @@ from typing import Any, Final
 from zlib import crc32
 
 import msgspec
-from kvql_server.clock import ManualClock
 from kvql_server.engines import base
 from kvql_server.engines.base import Put
-from kvql_server.engines.hashtable import checkpoint, manifest, record
-from kvql_server.engines.hashtable.os_files import OsReader
-from kvql_server.tools.contents import contents
+from kvql_server.engines.disk import manifest, record
+from kvql_server.engines.disk.os_files import OsReader
+from kvql_server.engines.hashtable import checkpoint_file as checkpoint
+from kvql_server.system.clock import ManualClock
 from kvql_server.tools.examine import NoStore, examine
 from kvql_server.tools.findings import Effect
 from kvql_server.tools.repair import Unrepairable, carry_out, plan
 from kvql_server.tools.status import figures
+from kvql_server.tools.stored_pairs import contents
 from kvql_server.tools.targets import NoBackup
 
 from tests.engine.damage import Store

@@ -7,10 +7,10 @@ import random
 from typing import Any
 
 import pytest
-from kvql_server.clock import ManualClock
 from kvql_server.engines import base
 from kvql_server.engines.base import Clear, Delete, Put, PutRun, Removed, Transaction
 from kvql_server.engines.sizes import pair_bytes
+from kvql_server.system.clock import ManualClock
 
 from kvql.values import Json
 from tests.servers import WAIT_S

@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator, Sequence
 from typing import Any
 
 import pytest
-from kvql_server.clock import ManualClock
 from kvql_server.engines.base import (
     Absent,
     Clear,
@@ -21,7 +20,8 @@ from kvql_server.engines.base import (
     Transaction,
     at_once,
 )
-from kvql_server.engines.index import Definition, Found, Search, entries_of
+from kvql_server.engines.index_entries import Definition, Found, Search, entries_of
+from kvql_server.system.clock import ManualClock
 
 from tests.engine.conformance import Conformance
 

@@ -38,7 +38,7 @@ from tests.engine.test_large import (
 from tests.engine.test_log_ends import test_data_that_a_failed_sync_left_in_the_cache_is_written_again
 from tests.engine.workload import MODES
 
-PACKAGE: Final = "kvql_server.engines.hashtable"
+PACKAGE: Final = "kvql_server.engines"
 
 
 class Mutant(NamedTuple):
@@ -56,88 +56,90 @@ class Mutant(NamedTuple):
 
 MUTANTS: Final = (
     # ── the log ───────────────────────────────────────────────────────────────────────────────────────────────────
-    Mutant("the log is not synced", "log", "Log._sync", "segment.file.sync()", "pass"),
+    Mutant("the log is not synced", "disk.log", "Log._sync", "segment.file.sync()", "pass"),
     Mutant(
-        "the old segment is not synced before the new one is written", "log", "Log._write",
+        "the old segment is not synced before the new one is written", "disk.log", "Log._write",
         "                self._sync()", "                pass",
         "checkpoint",
     ),
     Mutant(
-        "synced is said before the sync", "log", "Log.flush",
+        "synced is said before the sync", "disk.log", "Log.flush",
         "                self._write(batches)",
         "                self._on_synced(batches[-1].revision if batches else 0)\n"
         "                self._write(batches)\n                sync = False\n"
         "                self.synced_revision = batches[-1].revision if batches else self.synced_revision",
     ),
     Mutant(
-        "watches get changes before the sync", "engine", "HashTableEngine._after_append",
+        "watches get changes before the sync", "hashtable.engine", "HashTableEngine._after_append",
         "self._mode != \"always\"", "True",
     ),
     Mutant(
-        "a new segment's header is not synced", "checkpointer", "Folder.new_segment",
+        "a new segment's header is not synced", "hashtable.checkpoint_job", "Folder.new_segment",
         "file.sync()", "pass",
     ),
     Mutant(
-        "the folder is not synced after a new segment", "checkpointer", "Folder.new_segment",
+        "the folder is not synced after a new segment", "hashtable.checkpoint_job", "Folder.new_segment",
         "self.files.sync_folder(self.path)", "pass",
     ),
     Mutant(
-        "MANIFEST does not learn of a new segment", "checkpointer", "Folder.new_segment",
+        "MANIFEST does not learn of a new segment", "hashtable.checkpoint_job", "Folder.new_segment",
         "(*found.segments, listed)", "found.segments",
     ),
     Mutant(
-        "the closing vouches for what goes with it", "engine", "HashTableEngine.close_now",
+        "the closing vouches for what goes with it", "hashtable.engine", "HashTableEngine.close_now",
         "log.drain()", "log.stop(); log.synced_revision = revision",
         "checkpoint",
     ),
     # ── large commits ─────────────────────────────────────────────────────────────────────────────────────────────
     Mutant(
-        "a key that a large commit has not written yet is read as it was", "snapshots", "Snapshot.get",
+        "a key that a large commit has not written yet is read as it was", "hashtable.snapshots", "Snapshot.get",
         "if table.owed:", "if False:", "tests",
     ),
     Mutant(
-        "a namespace is scanned in the middle of a large commit", "snapshots", "Snapshot.scan",
+        "a namespace is scanned in the middle of a large commit", "hashtable.snapshots", "Snapshot.scan",
         "await self._settled(namespace)", "pass", "tests",
     ),
     Mutant(
-        "guards of a large commit are not looked at again", "large", "LargeCommit._conflict",
+        "guards of a large commit are not looked at again", "hashtable.large", "LargeCommit._conflict",
         "store.revision == self._since", "True", "tests",
     ),
     Mutant(
-        "what a large commit changes counts as the newest change", "backlog", "Backlog._carry_out",
+        "what a large commit changes counts as the newest change", "hashtable.backlog", "Backlog._carry_out",
         "part.table.changed = max(changed, part.table.changed)", "pass", "tests",
     ),
     # ── MANIFEST ──────────────────────────────────────────────────────────────────────────────────────────────────
-    Mutant("MANIFEST is not synced before its rename", "manifest", "write_start", "file.sync()", "pass"),
+    Mutant("MANIFEST is not synced before its rename", "disk.manifest", "write_start", "file.sync()", "pass"),
     Mutant(
-        "the folder is not synced after MANIFEST's rename", "manifest", "write", "files.sync_folder(folder)", "pass"
+        "the folder is not synced after MANIFEST's rename", "disk.manifest", "write", "files.sync_folder(folder)",
+        "pass"
     ),
     Mutant(
-        "MANIFEST is written in place", "manifest", "write",
+        "MANIFEST is written in place", "disk.manifest", "write",
         'write_whole(files, path + ".tmp", encode(msgspec.structs.replace(manifest, format=newest)))\n'
         '    files.rename(path + ".tmp", path)',
         "write_whole(files, path, encode(msgspec.structs.replace(manifest, format=newest)))",
     ),
     # ── the checkpoint ────────────────────────────────────────────────────────────────────────────────────────────
-    Mutant("the checkpoint is not synced", "checkpoint", "Writer.finish", "self._file.sync()", "pass"),
+    Mutant("the checkpoint is not synced", "hashtable.checkpoint_file", "Writer.finish", "self._file.sync()", "pass"),
     Mutant(
-        "the folder is not synced after the checkpoint's rename", "checkpointer", "Job._write",
+        "the folder is not synced after the checkpoint's rename", "hashtable.checkpoint_job", "Job._write",
         "files.rename(beside, path)\n            files.sync_folder(folder.path)",
         "files.rename(beside, path)",
     ),
     Mutant(
-        "the log is not flushed before a checkpoint", "checkpointer", "Job._write", "self._log.flush()", "pass",
+        "the log is not flushed before a checkpoint", "hashtable.checkpoint_job", "Job._write", "self._log.flush()",
+        "pass",
         "checkpoint",
     ),
     Mutant(
-        "old files go before MANIFEST is written", "checkpointer", "Job._write",
+        "old files go before MANIFEST is written", "hashtable.checkpoint_job", "Job._write",
         "        folder.write(msgspec.structs.replace(before, checkpoint=named, segments=kept))\n",
         "        for each in before.segments:\n            if each not in kept:\n"
         "                files.remove(os.path.join(folder.path, each.file))\n        files.sync_folder(folder.path)\n"
         "        folder.write(msgspec.structs.replace(before, checkpoint=named, segments=kept))\n",
     ),
     Mutant(
-        "MANIFEST is written before the checkpoint", "checkpointer", "Job._write",
+        "MANIFEST is written before the checkpoint", "hashtable.checkpoint_job", "Job._write",
         "            self._write_file(beside)\n",
         "            folder.write(msgspec.structs.replace(folder.manifest, checkpoint="
         "manifest.Checkpoint(os.path.basename(path), revision), segments=tuple("
@@ -145,181 +147,188 @@ MUTANTS: Final = (
         "            self._write_file(beside)\n",
     ),
     Mutant(
-        "the folder is not synced after old files went", "checkpointer", "Job._write",
+        "the folder is not synced after old files went", "hashtable.checkpoint_job", "Job._write",
         "                files.remove(os.path.join(folder.path, name))\n        files.sync_folder(folder.path)",
         "                files.remove(os.path.join(folder.path, name))",
         equivalent="what MANIFEST does not name is removed at the next opening, whether or not it came back",
     ),
     Mutant(
-        "a checkpoint is not read back", "checkpointer", "Job._write",
+        "a checkpoint is not read back", "hashtable.checkpoint_job", "Job._write",
         "length = checkpoint.verify(files, beside)", "length = self.bytes",
         "tests",
     ),
     # ── recovery ──────────────────────────────────────────────────────────────────────────────────────────────────
     Mutant(
-        "recovery does not sync what it read", "recovery", "_sync_all", "            file.sync()", "            pass"
+        "recovery does not sync what it read", "hashtable.recovery", "_sync_all", "            file.sync()",
+        "            pass"
     ),
     Mutant(
-        "what a failed sync left in memory is not written again", "recovery", "_sync_all",
+        "what a failed sync left in memory is not written again", "hashtable.recovery", "_sync_all",
         "_write_again(file, scan)", "pass", "tests",
     ),
     Mutant(
-        "more of the log is taken for durable than is called so", "recovery", "_Synced.take",
+        "more of the log is taken for durable than is called so", "hashtable.recovery", "_Synced.take",
         "durable = read.durable", "durable = read.durable + 1", "tests",
     ),
     Mutant(
-        "recovery does not sync the folder", "recovery", "_sync_all", "files.sync_folder(folder)", "pass",
+        "recovery does not sync the folder", "hashtable.recovery", "_sync_all", "files.sync_folder(folder)", "pass",
     ),
-    Mutant("the damaged end is not cut off", "recovery", "_cut_tails", "file.truncate(scan.end)", "pass"),
+    Mutant("the damaged end is not cut off", "hashtable.recovery", "_cut_tails", "file.truncate(scan.end)", "pass"),
     Mutant(
-        "the cut is not synced", "recovery", "_cut_tails", "            file.sync()", "            pass",
+        "the cut is not synced", "hashtable.recovery", "_cut_tails", "            file.sync()", "            pass",
         equivalent="_sync_all syncs the same file before anything else is written",
     ),
     Mutant(
-        "the folder is not synced after the copy of a damaged end", "recovery", "_cut_tails",
+        "the folder is not synced after the copy of a damaged end", "hashtable.recovery", "_cut_tails",
         "files.sync_folder(folder)", "pass",
         "tests",
     ),
     Mutant(
-        "zeros behind the end stay", "recovery", "_sync_all", "file.truncate(scan.end)", "pass",
+        "zeros behind the end stay", "hashtable.recovery", "_sync_all", "file.truncate(scan.end)", "pass",
         equivalent="zeros read as the end, and no record is written behind them: an opening begins a new segment",
     ),
     Mutant(
-        "the payload's checksum is not looked at", "record", "read_record",
+        "the payload's checksum is not looked at", "disk.record", "read_record",
         "crc32(payload, header_crc) != crc", "0",
     ),
     Mutant(
-        "the header's checksum is not looked at", "record", "read_record",
+        "the header's checksum is not looked at", "disk.record", "read_record",
         "crc32(data[offset : start - 4]) != header_crc", "0",
     ),
     Mutant(
-        "the chain of records is not looked at", "recovery", "_replay",
+        "the chain of records is not looked at", "hashtable.recovery", "_replay",
         "read.epoch != segment.epoch or (read.previous != state.crc and not first)", "0",
         "damage",
     ),
     Mutant(
-        "the first record's revision is not looked at", "recovery", "_replay", "read.revision > expected", "0", "damage"
+        "the first record's revision is not looked at", "hashtable.recovery", "_replay", "read.revision > expected",
+        "0", "damage"
     ),
     Mutant(
-        "every damaged end is taken for a crash's", "recovery", "_replay",
+        "every damaged end is taken for a crash's", "hashtable.recovery", "_replay",
         "        if at is not None:", "        if 0:",
         "damage",
     ),
-    Mutant("a damaged end is never a crash's", "recovery", "_is_lost", "gap.startswith(_LOST, at)", "False"),
+    Mutant("a damaged end is never a crash's", "hashtable.recovery", "_is_lost", "gap.startswith(_LOST, at)", "False"),
     Mutant(
-        "a few zeros count as a lost sector", "recovery", "_is_lost", "gap.startswith(_LOST, at)", "bytes(32) in gap",
+        "a few zeros count as a lost sector", "hashtable.recovery", "_is_lost", "gap.startswith(_LOST, at)",
+        "bytes(32) in gap",
         "damage",
     ),
     Mutant(
-        "values may look like lost sectors", "record", "_escape_some",
+        "values may look like lost sectors", "disk.record", "_escape_some",
         "RECORD_MAGIC not in together and _ZEROS not in together", "True",
         "tests",
     ),
     Mutant(
-        "a checkpoint that is newer than MANIFEST is removed", "recovery", "why_unknown", "int(reached) > revision",
+        "a checkpoint that is newer than MANIFEST is removed", "hashtable.recovery", "why_unknown",
+        "int(reached) > revision",
         "0", "damage",
     ),
     Mutant(
-        "a lost first sector is not a crash's", "recovery", "_is_lost",
+        "a lost first sector is not a crash's", "hashtable.recovery", "_is_lost",
         "begun <= len(gap) and not any(gap[:begun])", "0",
         "tests",
     ),
     Mutant(
-        "an earlier segment may be damaged", "recovery", "_judge_tails",
+        "an earlier segment may be damaged", "hashtable.recovery", "_judge_tails",
         "scan.damaged and whole is not None", "0", "damage",
     ),
     Mutant(
-        "a block's checksum is not looked at", "checkpoint", "read_blocks", "crc != expected", "0", "damage",
+        "a block's checksum is not looked at", "hashtable.checkpoint_file", "read_blocks", "crc != expected", "0",
+        "damage",
     ),
     Mutant(
-        "the checkpoint's header is not looked at", "checkpoint", "read_header",
+        "the checkpoint's header is not looked at", "hashtable.checkpoint_file", "read_header",
         "crc != crc32(data[:-4])", "0", "damage",
     ),
     Mutant(
-        "the checkpoint's footer is not looked at", "checkpoint", "read_blocks",
+        "the checkpoint's footer is not looked at", "hashtable.checkpoint_file", "read_blocks",
         "len(foot) != _FOOTER.size or _FOOTER.unpack(foot)[1:] != (blocks, pairs, crc32(foot[:-4], crc))", "0",
         "damage",
     ),
     Mutant(
-        "MANIFEST's checksum is not looked at", "manifest", "decode", 'tail != f"{crc32(body):08x}".encode()', "0",
+        "MANIFEST's checksum is not looked at", "disk.manifest", "decode", 'tail != f"{crc32(body):08x}".encode()', "0",
         "damage",
     ),
     # ── revisions ─────────────────────────────────────────────────────────────────────────────────────────────────
     Mutant(
-        "no revisions are reserved", "engine", "HashTableEngine._reserve",
+        "no revisions are reserved", "hashtable.engine", "HashTableEngine._reserve",
         "self._reserve_revisions(revisions)", "pass", "checkpoint",
     ),
     Mutant(
-        "a reservation is not synced", "engine", "HashTableEngine._reserve_revisions", "self._log.flush()", "pass",
+        "a reservation is not synced", "hashtable.engine", "HashTableEngine._reserve_revisions", "self._log.flush()",
+        "pass",
         "checkpoint",
     ),
     Mutant(
-        "a reservation is not repeated at a checkpoint", "engine", "HashTableEngine._begin",
+        "a reservation is not repeated at a checkpoint", "hashtable.engine", "HashTableEngine._begin",
         "self._append(record.RESERVE, payload, self._clock.now())", "pass",
         "checkpoint",
     ),
     Mutant(
-        "recovery forgets the reservation", "recovery", "finish",
+        "recovery forgets the reservation", "hashtable.recovery", "finish",
         "max(state.revision, state.reserved)", "state.revision",
         "checkpoint",
     ),
     Mutant(
-        "an opening does not go on behind the reservation", "recovery", "_replay",
+        "an opening does not go on behind the reservation", "hashtable.recovery", "_replay",
         "max(state.revision, state.reserved)", "state.revision",
         "checkpoint",
     ),
     Mutant(
-        "a checkpoint leaves out history", "checkpointer", "Job._write_history",
+        "a checkpoint leaves out history", "hashtable.checkpoint_job", "Job._write_history",
         "writer.add_payload(checkpoint.HISTORY, payload, steps)", "pass",
     ),
     Mutant(
-        "recovery takes a step for a put where there was a state before", "checkpoint_history", "Past.add",
+        "recovery takes a step for a put where there was a state before", "hashtable.checkpoint_history", "Past.add",
         "if flags & _HAD else None", "if flags & _HAD and not flags & _GONE else None",
     ),
     Mutant(
-        "a decimal comes back from the log as text", "record", "_plain_decimal", "type(write.value) is Decimal", "0"
+        "a decimal comes back from the log as text", "disk.record", "_plain_decimal", "type(write.value) is Decimal",
+        "0"
     ),
     # ── time ──────────────────────────────────────────────────────────────────────────────────────────────────────
     Mutant(
-        "the store's time stands still while the system's clock is behind", "..clock", "SystemClock._compare",
+        "the store's time stands still while the system's clock is behind", ".system.clock", "SystemClock._compare",
         "now = self._then + passed", "now = self._then",
     ),
     Mutant(
-        "one wrong moment of the system's clock puts the store years ahead", "..clock", "SystemClock._compare",
+        "one wrong moment of the system's clock puts the store years ahead", ".system.clock", "SystemClock._compare",
         "elif self._jumped_at is None or steady - self._jumped_at >= JUMP_US:", "else:", "tests",
     ),
     Mutant(
-        "the clock is not moved to the time of the log", "recovery", "carry_out",
+        "the clock is not moved to the time of the log", "hashtable.recovery", "carry_out",
         "max(state.time, read.time)", "state.time",
     ),
     Mutant(
-        "the clock is not moved to the time of the checkpoint", "recovery", "read_all",
+        "the clock is not moved to the time of the checkpoint", "hashtable.recovery", "read_all",
         "state.revision, state.time = header.revision, header.time", "state.revision = header.revision",
     ),
     Mutant(
-        "with each checkpoint history begins anew", "checkpoint_history", "keep",
+        "with each checkpoint history begins anew", "hashtable.checkpoint_history", "keep",
         "            records = journal.records(journal.floor, revision)\n"
         "            out.append(Kept(journal.namespace, journal.floor, journal.floor_time, records))",
         "            out.append(Kept(journal.namespace, revision, now, []))",
     ),
     Mutant(
-        "nobody looks for the first puts that no file tells of", "checkpoint_history", "Past.load",
+        "nobody looks for the first puts that no file tells of", "hashtable.checkpoint_history", "Past.load",
         "row.floor < revision", "0",
     ),
     Mutant(
-        "a checkpoint forgets what expired and what was deleted", "checkpoint_history", "_encode_steps",
+        "a checkpoint forgets what expired and what was deleted", "hashtable.checkpoint_history", "_encode_steps",
         "(_EXPIRED if step.expired else 0)", "0",
     ),
     Mutant(
-        "a checkpoint leaves out users, namespaces and outcomes", "checkpointer", "Job._write_file",
+        "a checkpoint leaves out users, namespaces and outcomes", "hashtable.checkpoint_job", "Job._write_file",
         "sorted(store.tables)", "sorted(name for name in store.tables if name != '$system')",
     ),
     Mutant(
-        "a pair of a checkpoint never expires", "checkpoint", "_load_block",
+        "a pair of a checkpoint never expires", "hashtable.checkpoint_file", "_load_block",
         "store.wheel.add(columns.namespace, columns.keys[at], expires_at)", "pass",
     ),
     Mutant(
-        "a checkpoint leaves out what is due", "engine", "HashTableEngine._begin",
+        "a checkpoint leaves out what is due", "hashtable.engine", "HashTableEngine._begin",
         "            self._expire_all(now)\n", "",
         equivalent="a pair that is due is in the checkpoint too, so its expiry can come after it",
     ),

@@ -14,7 +14,6 @@ from contextlib import nullcontext
 from typing import Any, Final
 
 import msgspec
-from kvql_server.clock import Clock, SystemClock
 from kvql_server.engines import base
 from kvql_server.engines.base import (
     Absent,
@@ -31,11 +30,12 @@ from kvql_server.engines.base import (
     Unchanged,
     WholeEntry,
 )
-from kvql_server.engines.index import Found, Search
+from kvql_server.engines.commit_feed import Watchers
+from kvql_server.engines.index_entries import Found, Search
 from kvql_server.engines.indexes import Indexes
 from kvql_server.engines.journal import Journal
 from kvql_server.engines.journal_records import Step
-from kvql_server.engines.watchers import Watchers
+from kvql_server.system.clock import Clock, SystemClock
 
 from tests.engine.oracle_states import Namespace
 

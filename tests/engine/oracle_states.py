@@ -7,7 +7,7 @@ from collections.abc import Hashable, Mapping
 from typing import Final, TypeAlias
 
 from kvql_server.engines.base import Removed, WholeEntry
-from kvql_server.engines.index import Index
+from kvql_server.engines.index_entries import Index
 from kvql_server.engines.journal import Journal
 from kvql_server.engines.sizes import pair_bytes
 

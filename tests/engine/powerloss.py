@@ -20,11 +20,12 @@ from dataclasses import dataclass, field
 from typing import Final
 
 import pytest
-from kvql_server.clock import ManualClock
 from kvql_server.engines import base
 from kvql_server.engines.base import Put, Transaction
-from kvql_server.engines.hashtable import HashTableEngine, log
-from kvql_server.engines.hashtable.log import SyncMode
+from kvql_server.engines.disk import log
+from kvql_server.engines.disk.log import SyncMode
+from kvql_server.engines.hashtable import HashTableEngine
+from kvql_server.system.clock import ManualClock
 
 from tests.engine import crash_states
 from tests.engine.disk import MUTATING, Disk

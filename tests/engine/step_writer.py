@@ -11,8 +11,8 @@ from __future__ import annotations
 import os
 import sys
 
+from kvql_server.engines.disk.log import SyncMode
 from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.engines.hashtable.log import SyncMode
 
 from tests.engine.workload import States, Workload
 from tests.hash_tables import abandon

@@ -19,9 +19,9 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 import pytest
-from kvql_server.clock import ManualClock
 from kvql_server.engines.base import Put, Transaction
 from kvql_server.engines.hashtable import HashTableEngine
+from kvql_server.system.clock import ManualClock
 
 from tests.engine.powerloss import Violation
 from tests.engine.step_writer import branches

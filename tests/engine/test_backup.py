@@ -15,9 +15,10 @@ from typing import Any
 import pytest
 from kvql_server.engines import base
 from kvql_server.engines.base import Put, Transaction
-from kvql_server.engines.hashtable import HashTableEngine, manifest, record, recovery
-from kvql_server.engines.hashtable.checkpointer import Job
-from kvql_server.engines.hashtable.os_files import OsFiles, OsReader
+from kvql_server.engines.disk import manifest, record
+from kvql_server.engines.disk.os_files import OsFiles, OsReader
+from kvql_server.engines.hashtable import HashTableEngine, recovery
+from kvql_server.engines.hashtable.checkpoint_job import Job
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.tools import backup as module
 from kvql_server.tools.examine import NoStore, examine

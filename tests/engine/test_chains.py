@@ -15,7 +15,7 @@ import pytest
 # keep one snapshot open, open another before each of many writes, then release everything
 _CHAIN = """
 import sys, threading
-from kvql_server.clock import ManualClock
+from kvql_server.system.clock import ManualClock
 from kvql_server.engines.base import Clear, Delete, Put, Transaction
 from kvql_server.engines.hashtable import HashTableEngine
 from tests.hash_tables import step

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from kvql_server.clock import SystemClock
 from kvql_server.engines.base import Put
 from kvql_server.engines.hashtable import HashTableEngine
+from kvql_server.system.clock import SystemClock
 
 from tests.hash_tables import commit, state_of
 from tests.machine import DAY_S, SECOND, YEAR_S, Machine

@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, ClassVar
 
 import pytest
-from kvql_server.clock import ManualClock
 from kvql_server.engines.base import Delete, Put, Transaction
 from kvql_server.engines.etcd import address
 from kvql_server.engines.etcd.cluster import Cluster
@@ -14,6 +13,7 @@ from kvql_server.engines.etcd.files import EtcdFiles
 from kvql_server.engines.etcd.members import EtcdMember, Member
 from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.engines.hashtable.memory import MemoryEngine
+from kvql_server.system.clock import ManualClock
 
 from tests.cluster.members import EtcdCluster
 from tests.engine.conformance import Conformance

@@ -10,12 +10,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.clock import ManualClock
 from kvql_server.engines.base import Clear, Delete, Put, Transaction, WholeEntry
-from kvql_server.engines.hashtable import HashTableEngine, manifest
-from kvql_server.engines.hashtable.os_files import OsReader
-from kvql_server.tools.content import content_hash
-from kvql_server.tools.contents import Contents, contents
+from kvql_server.engines.disk import manifest
+from kvql_server.engines.disk.os_files import OsReader
+from kvql_server.engines.hashtable import HashTableEngine
+from kvql_server.system.clock import ManualClock
+from kvql_server.tools.content_hash import content_hash
+from kvql_server.tools.stored_pairs import Contents, contents
 
 from kvql.values import Json
 from tests.engine.oracle import Oracle

@@ -11,10 +11,11 @@ from functools import partial
 from typing import Any
 
 import pytest
-from kvql_server.clock import ManualClock
 from kvql_server.engines import base
 from kvql_server.engines.base import Clear, Delete, Put, Transaction
-from kvql_server.engines.hashtable import HashTableEngine, record
+from kvql_server.engines.disk import record
+from kvql_server.engines.hashtable import HashTableEngine
+from kvql_server.system.clock import ManualClock
 
 from tests.engine.disk import Disk, PowerLoss
 from tests.hash_tables import abandon, ends, state_of, step

@@ -16,11 +16,12 @@ from typing import Any
 
 import msgspec
 import pytest
-from kvql_server.clock import ManualClock
 from kvql_server.engines import base
 from kvql_server.engines.base import Delete, Put, Transaction
-from kvql_server.engines.hashtable import HashTableEngine, record
-from kvql_server.engines.hashtable.os_files import OsFiles
+from kvql_server.engines.disk import record
+from kvql_server.engines.disk.os_files import OsFiles
+from kvql_server.engines.hashtable import HashTableEngine
+from kvql_server.system.clock import ManualClock
 from kvql_server.tools.examine import examine
 from kvql_server.tools.repair import carry_out, plan
 

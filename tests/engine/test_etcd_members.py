@@ -12,7 +12,6 @@ from typing import Any, Final
 import grpc
 import pytest
 from click.testing import CliRunner
-from kvql_server.clock import ManualClock
 from kvql_server.engines import base
 from kvql_server.engines.base import Put
 from kvql_server.engines.etcd import address
@@ -22,6 +21,7 @@ from kvql_server.engines.etcd.files import EtcdFiles
 from kvql_server.engines.etcd.members import ANSWERS, EtcdMember
 from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.main import main
+from kvql_server.system.clock import ManualClock
 
 from tests.engine.fake_etcd import FakeEtcd
 from tests.hash_tables import commit

@@ -27,31 +27,31 @@ class Fault(NamedTuple):
 
 FAULTS: Final = (
     Fault(
-        "a replaced leader can write", ".etcd.leadership", "Leadership.write",
+        "a replaced leader can write", "etcd.leadership", "Leadership.write",
         "is_value(self._owner, self._token), ", "", test_etcd.test_a_replaced_leader_changes_nothing,
     ),
     Fault(
-        "answers leave without a lease", "engine", "HashTableEngine.synced",
+        "answers leave without a lease", "hashtable.engine", "HashTableEngine.synced",
         " or monotonic() > self.lock.held_until", "", test_etcd.test_no_answer_leaves_while_the_lease_is_uncertain,
     ),
     Fault(
-        "a server takes over as soon as the lease has gone", ".etcd.files", "EtcdFiles.is_locked",
+        "a server takes over as soon as the lease has gone", "etcd.files", "EtcdFiles.is_locked",
         "may_answer or ", "", test_etcd.test_nobody_takes_over_while_the_leader_may_still_answer,
     ),
     Fault(
-        "a server leads with half a commit", "follower", "Follower._complete",
+        "a server leads with half a commit", "hashtable.follower", "Follower._complete",
         r'.strip(b"\0")', "[:0]", test_etcd.test_a_server_takes_over_a_log_that_ends_in_half_a_commit,
     ),
     Fault(
-        "a late copy of a write is carried out again", ".etcd.leadership", "Leadership.write",
+        "a late copy of a write is carried out again", "etcd.leadership", "Leadership.write",
         ", is_value(sequence.key, sequence.last)", "", partial(test_etcd.test_each_write_is_carried_out_once, 1),
     ),
     Fault(
-        "an answer leaves before etcd has the commit", "engine", "HashTableEngine.synced",
+        "an answer leaves before etcd has the commit", "hashtable.engine", "HashTableEngine.synced",
         "revision > self._log.synced_revision or ", "", test_etcd.test_no_write_is_confirmed_before_etcd_has_it,
     ),
     Fault(
-        "a server may die between a run and its outcome", "..statements.repeated_runs", "write_run",
+        "a server may die between a run and its outcome", ".statements.write.repeated_runs", "write_run",
         "with call.engine.together:", "if True:",
         partial(test_a_killed_server_neither_loses_nor_repeats_a_write, UPSERT, False, pytest.MonkeyPatch()),
     ),

@@ -12,16 +12,17 @@ import threading
 from pathlib import Path
 
 import pytest
-from kvql_server import exits
-from kvql_server.clock import ManualClock
 from kvql_server.engines import base
 from kvql_server.engines.base import Put
+from kvql_server.engines.disk import manifest
+from kvql_server.engines.disk.os_files import OsFiles
 from kvql_server.engines.etcd import address, advice, open_store
 from kvql_server.engines.etcd import etcd_pb2 as pb
 from kvql_server.engines.etcd.leadership import Leadership
-from kvql_server.engines.hashtable import HashTableEngine, checkpoint, manifest
+from kvql_server.engines.hashtable import HashTableEngine, checkpoint_file
 from kvql_server.engines.hashtable.follower import Follower
-from kvql_server.engines.hashtable.os_files import OsFiles
+from kvql_server.system import exits
+from kvql_server.system.clock import ManualClock
 
 from bench.columns import document
 from kvql.values import Json
@@ -90,7 +91,7 @@ def test_a_copy_in_a_folder_is_not_compressed(etcd: FakeEtcd, tmp_path: Path) ->
     engine.close_now()
     assert run("backup", URL, tmp_path / "copy").exit_code == 0
     path = next((tmp_path / "copy").glob("checkpoint-*"))
-    assert not checkpoint.read_header(OsFiles().open(str(path)), str(path))[0].compressed
+    assert not checkpoint_file.read_header(OsFiles().open(str(path)), str(path))[0].compressed
     assert run("copy", "--from", tmp_path / "copy", "--to", "etcd://127.0.0.1/other").exit_code == 0
     assert hash_of(tmp_path / "copy") == hash_of("etcd://127.0.0.1/other") == hash_of(URL)
 

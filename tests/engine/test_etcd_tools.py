@@ -13,14 +13,14 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner, Result
-from kvql_server import exits
 from kvql_server.engines.base import Put
 from kvql_server.engines.etcd import files as files_module
 from kvql_server.engines.etcd import members, new_store
 from kvql_server.engines.etcd.presence import Standby
 from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.gateways import Gateways
 from kvql_server.main import main
+from kvql_server.system import exits
+from kvql_server.system.gateway_reports import Gateways
 from kvql_server.tools import backup as backup_module
 from kvql_server.tools import examine
 

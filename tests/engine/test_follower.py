@@ -7,15 +7,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.clock import ManualClock
 from kvql_server.engines.base import Clear, Delete, Put, Transaction
+from kvql_server.engines.disk.files import Files
+from kvql_server.engines.disk.os_files import OsFiles
 from kvql_server.engines.etcd.cluster import Cluster
 from kvql_server.engines.etcd.files import EtcdFiles
 from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.engines.hashtable.files import Files
 from kvql_server.engines.hashtable.follower import Follower
-from kvql_server.engines.hashtable.os_files import OsFiles
 from kvql_server.engines.hashtable.store import Store
+from kvql_server.system.clock import ManualClock
 
 from tests.engine.fake_etcd import FakeEtcd, Faults
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from kvql_server.engines.hashtable.log import SyncMode
+from kvql_server.engines.disk.log import SyncMode
 
 from tests.engine.damage import photos_of, stores
 from tests.engine.forged import forge

@@ -9,9 +9,9 @@ from itertools import chain, islice
 import numpy as np
 import pytest
 from kvql_server.engines.base import Delete, Put, PutRun, Write
-from kvql_server.engines.hashtable import frame
+from kvql_server.engines.columns import frame
+from kvql_server.engines.entries import Meta, visible
 from kvql_server.engines.hashtable.backlog import Backlog
-from kvql_server.engines.hashtable.entries import Meta, visible
 from kvql_server.engines.hashtable.store import Store
 
 from tests.soak import columns

@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 from kvql_server.engines import base
 from kvql_server.engines.base import Put, Transaction
-from kvql_server.engines.hashtable import HashTableEngine, record
-from kvql_server.engines.hashtable.os_files import OsFiles
+from kvql_server.engines.disk import record
+from kvql_server.engines.disk.os_files import OsFiles
+from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.tools.examine import examine
 
 from tests.hash_tables import abandon, commit, log_of, refused, state_of, step

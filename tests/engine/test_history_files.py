@@ -10,12 +10,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.clock import ManualClock
 from kvql_server.engines import base
 from kvql_server.engines.base import Clear, Delete, Put, PutRun, Transaction
-from kvql_server.engines.hashtable import HashTableEngine, checkpoint
-from kvql_server.engines.hashtable.os_files import OsFiles
+from kvql_server.engines.disk.os_files import OsFiles
+from kvql_server.engines.hashtable import HashTableEngine, checkpoint_file
 from kvql_server.engines.hashtable.store import SWEEP_PAIRS
+from kvql_server.system.clock import ManualClock
 from kvql_server.tools.check_checkpoint import CheckpointCheck
 
 from kvql.values import Json
@@ -253,8 +253,8 @@ async def test_a_checkpoint_of_the_release_before(tmp_path: Path, monkeypatch: p
     await commit(engine, Put("a", "k", 1))
     revision = await commit(engine, Put("a", "k", 2))
     with monkeypatch.context() as older:
-        older.setattr(checkpoint, "_PLAIN", 1)
-        older.setattr("kvql_server.engines.hashtable.checkpointer.Job._write_history", lambda self, writer: None)
+        older.setattr(checkpoint_file, "_PLAIN", 1)
+        older.setattr("kvql_server.engines.hashtable.checkpoint_job.Job._write_history", lambda self, writer: None)
         engine.checkpoint()
     engine = reopen(engine, clock, tmp_path)
     assert engine.oldest("a") == engine.oldest("unknown") == revision

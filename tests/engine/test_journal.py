@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvql_server.engines.hashtable.entries import Meta
+from kvql_server.engines.entries import Meta
 from kvql_server.engines.journal import TRIM_CHANGES, WATCH_BYTES, Journal
 from kvql_server.engines.journal_records import STEP_BYTES, Step
 

@@ -11,7 +11,6 @@ from collections.abc import AsyncIterator, Sequence
 from typing import Any
 
 import pytest
-from kvql_server.clock import ManualClock
 from kvql_server.engines import base
 from kvql_server.engines.base import (
     Absent,
@@ -27,7 +26,8 @@ from kvql_server.engines.base import (
 from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.engines.hashtable import engine as hash_tables
 from kvql_server.engines.hashtable import store as tables
-from kvql_server.engines.index import Definition, Search, entries_of
+from kvql_server.engines.index_entries import Definition, Search, entries_of
+from kvql_server.system.clock import ManualClock
 
 from tests.engine.disk import Disk
 from tests.engine.oracle import Oracle

@@ -7,11 +7,12 @@ import errno
 from typing import Any
 
 import pytest
-from kvql_server.clock import ManualClock
 from kvql_server.engines import base
 from kvql_server.engines.base import Put, Transaction
-from kvql_server.engines.hashtable import HashTableEngine, manifest, record, recovery
+from kvql_server.engines.disk import manifest, record
+from kvql_server.engines.hashtable import HashTableEngine, recovery
 from kvql_server.engines.hashtable.store import Store
+from kvql_server.system.clock import ManualClock
 
 from tests.engine import crash_states
 from tests.engine.disk import Disk

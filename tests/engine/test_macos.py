@@ -10,12 +10,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.clock import ManualClock
 from kvql_server.engines import base
 from kvql_server.engines.base import Put, Transaction
+from kvql_server.engines.disk.log import ALLOCATE_MIN
+from kvql_server.engines.disk.os_files import OsFiles
 from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.engines.hashtable.log import ALLOCATE_MIN
-from kvql_server.engines.hashtable.os_files import OsFiles
+from kvql_server.system.clock import ManualClock
 
 from tests.engine.conformance import Conformance
 

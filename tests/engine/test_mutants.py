@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
-import kvql_server.engines.hashtable as package
+import kvql_server.engines as package
 import pytest
 
 from tests.engine import mutants
@@ -33,10 +33,11 @@ def test_the_fault_still_fits_the_source(mutant: Mutant) -> None:
 
 def calls() -> Iterator[tuple[str, str, str]]:
     """Return (module, function, call) for each such call in the store."""
-    for path in sorted(Path(package.__path__[0]).glob("*.py")):
+    root = Path(package.__path__[0])
+    for path in sorted([*root.glob("hashtable/*.py"), *root.glob("disk/*.py")]):
         if path.stem == "os_files":
             continue
-        yield from _calls(path.stem, ast.parse(path.read_text(encoding="utf-8")), "")
+        yield from _calls(f"{path.parent.name}.{path.stem}", ast.parse(path.read_text(encoding="utf-8")), "")
 
 
 def _calls(module: str, node: ast.AST, inside: str) -> Iterator[tuple[str, str, str]]:

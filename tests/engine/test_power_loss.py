@@ -9,7 +9,7 @@ import os
 import random
 
 import pytest
-from kvql_server.engines.hashtable.log import SyncMode
+from kvql_server.engines.disk.log import SyncMode
 
 from tests.engine import crash_states
 from tests.engine.disk import Change, Disk, Inode

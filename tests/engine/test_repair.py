@@ -11,14 +11,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.clock import ManualClock
 from kvql_server.engines.base import Put
-from kvql_server.engines.hashtable import HashTableEngine, manifest
-from kvql_server.engines.hashtable.os_files import OsFiles, OsReader
+from kvql_server.engines.disk import manifest
+from kvql_server.engines.disk.os_files import OsFiles, OsReader
+from kvql_server.engines.hashtable import HashTableEngine
+from kvql_server.system.clock import ManualClock
 from kvql_server.tools import repair
-from kvql_server.tools.contents import contents
 from kvql_server.tools.examine import NoStore, examine
 from kvql_server.tools.findings import Effect
+from kvql_server.tools.stored_pairs import contents
 
 from tests.engine.disk import PowerLoss
 from tests.engine.test_verify import FOLDER, mutated, small_store

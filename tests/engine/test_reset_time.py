@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner, Result
-from kvql_server import exits
-from kvql_server.clock import ManualClock
 from kvql_server.engines.base import Put, Removed
+from kvql_server.engines.disk.log import SyncMode
+from kvql_server.engines.disk.os_files import OsFiles
 from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.engines.hashtable.log import SyncMode
-from kvql_server.engines.hashtable.os_files import OsFiles
 from kvql_server.main import main
+from kvql_server.system import exits
+from kvql_server.system.clock import ManualClock
 from kvql_server.tools import reset_time
 from kvql_server.tools.examine import examine
 

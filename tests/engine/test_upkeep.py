@@ -8,11 +8,11 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
-from kvql_server.clock import ManualClock
 from kvql_server.engines.base import Clear, Delete, Put, PutRun, Transaction
-from kvql_server.engines.hashtable import HashTableEngine, checkpoint, checkpoints
+from kvql_server.engines.hashtable import HashTableEngine, checkpoint_file, checkpoint_schedule
 from kvql_server.engines.hashtable.store import EXPIRE_STEP, FEW_STEPS, FORGET_STEP, FREE_STEP, UPKEEP_STEPS
 from kvql_server.engines.journal_records import Puts
+from kvql_server.system.clock import ManualClock
 
 import kvql
 from tests.engine.disk import Disk
@@ -104,7 +104,7 @@ async def test_truncated_pairs(untidy: Untidy) -> None:
 def test_a_store_that_is_only_opened_for_short_times_stays_small(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(checkpoints, "LOG_FILES", 5)
+    monkeypatch.setattr(checkpoint_schedule, "LOG_FILES", 5)
     for number in range(20):
         with kvql.connect(tmp_path / "store", autocommit=True) as connection:
             revision = connection.execute("UPSERT k ?", [number]).revision
@@ -119,9 +119,9 @@ def test_a_store_that_is_only_opened_for_short_times_stays_small(
 def test_a_long_log_is_replaced_when_the_store_is_closed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fails: bool
 ) -> None:
-    monkeypatch.setattr(checkpoints, "LOG_BYTES", 100_000)
+    monkeypatch.setattr(checkpoint_schedule, "LOG_BYTES", 100_000)
     if fails:
-        monkeypatch.setattr(checkpoint, "verify", lambda files, path: 0)
+        monkeypatch.setattr(checkpoint_file, "verify", lambda files, path: 0)
     with kvql.connect(tmp_path / "store", autocommit=True) as connection:
         connection.executemany("UPSERT ? ?", [(f"k{n % 7}", "x" * 1_000) for n in range(200)])
     assert any(name.startswith("checkpoint-") for name in os.listdir(tmp_path / "store")) != fails

@@ -9,12 +9,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.clock import ManualClock
 from kvql_server.engines import base
 from kvql_server.engines.base import Delete, Put, Transaction
-from kvql_server.engines.hashtable import HashTableEngine, checkpoint, manifest, record, recovery
-from kvql_server.engines.hashtable.os_files import OsReader
+from kvql_server.engines.disk import manifest, record
+from kvql_server.engines.disk.os_files import OsReader
+from kvql_server.engines.hashtable import HashTableEngine, checkpoint_file, recovery
 from kvql_server.engines.hashtable.store import Store
+from kvql_server.system.clock import ManualClock
 from kvql_server.tools.examine import Examination, NoStore, examine
 from kvql_server.tools.findings import Effect
 
@@ -267,14 +268,14 @@ def test_invalid_records_with_valid_checksums(store: Path, fields: dict[str, Any
 
 
 def test_invalid_blocks_with_valid_checksums(tmp_path: Path) -> None:
-    path = tmp_path / checkpoint.checkpoint_name(5)
-    from kvql_server.engines.hashtable.entries import Entry, Meta
-    from kvql_server.engines.hashtable.os_files import OsFiles
+    path = tmp_path / checkpoint_file.checkpoint_name(5)
+    from kvql_server.engines.disk.os_files import OsFiles
+    from kvql_server.engines.entries import Entry, Meta
     from kvql_server.tools.check_checkpoint import CheckpointCheck
 
     def check(*blocks: tuple[str, list[tuple[str, Any, int]]]) -> str:
         file = OsFiles().create(str(path))
-        writer = checkpoint.Writer(file, checkpoint.Header(1, bytes(8), 5, 0))
+        writer = checkpoint_file.Writer(file, checkpoint_file.Header(1, bytes(8), 5, 0))
         for namespace, pairs in blocks:
             writer.add(namespace, [(key, Entry(value, revision, Meta(0, "", ""))) for key, value, revision in pairs])
         writer.finish()

@@ -16,11 +16,12 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 import pytest
-from kvql_server.clock import Clock
 from kvql_server.engines import base
 from kvql_server.engines.base import Absent, Clear, Conflict, Delete, Put, PutRun, Transaction, Unchanged
-from kvql_server.engines.hashtable import HashTableEngine, log
-from kvql_server.engines.hashtable.log import SyncMode
+from kvql_server.engines.disk import log
+from kvql_server.engines.disk.log import SyncMode
+from kvql_server.engines.hashtable import HashTableEngine
+from kvql_server.system.clock import Clock
 
 from kvql.values import Json
 from tests.engine.disk import MUTATING, Disk

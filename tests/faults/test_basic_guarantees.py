@@ -15,8 +15,8 @@ from typing import Any
 
 import grpc
 import pytest
-from kvql_server.clock import SystemClock
 from kvql_server.local import LocalStore, Shared
+from kvql_server.system.clock import SystemClock
 
 import kvql
 from kvql import errors

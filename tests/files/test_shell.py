@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 from kvql_shell import exits
-from kvql_shell.output import Output
-from kvql_shell.progress import Progress
+from kvql_shell.display.output import Output
+from kvql_shell.display.progress import Progress
 from kvql_shell.render import Format, Style
-from kvql_shell.script import Runner, Text
+from kvql_shell.scripts.script import Runner, Text
 
 from kvql.client import Client, connect
 from tests.shell.conftest import environment
@@ -76,7 +76,7 @@ def test_control_c(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_the_bar_is_shown_before_a_row_is_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """IMPORT reads a CSV file twice, first to find the types of its columns."""
-    monkeypatch.setattr("kvql_shell.progress._INTERVAL_S", 0.0)
+    monkeypatch.setattr("kvql_shell.display.progress._INTERVAL_S", 0.0)
     (tmp_path / "a.csv").write_text("key,value\na,1\nb,2\n")
     err = Screen()
     with connect(":memory:") as client:

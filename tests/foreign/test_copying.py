@@ -10,7 +10,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_shell import copying, exits
+from kvql_shell import exits
+from kvql_shell.subcommands import copying
 
 import kvql
 from kvql.client import connect

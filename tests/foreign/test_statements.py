@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from kvql_server.engines.foreign.redis.texts import bytes_of, value_of
 from kvql_server.executor.foreign import SUPPORTED
-from kvql_shell.script import parameters_of
+from kvql_shell.scripts.script import parameters_of
 
 import kvql
 from kvql import ast, errors

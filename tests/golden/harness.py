@@ -146,7 +146,7 @@ def statements(script: Script) -> Iterator[tuple[str, str]]:
 def through_api(script: Script, connect: Callable[[str], Any]) -> list[Block]:
     """Run each statement with ``Connection.execute``. ``connect`` must open another session on the same store. It gets
     the name before the colon, in scripts of sessions and users."""
-    from kvql_shell.script import parameters_of
+    from kvql_shell.scripts.script import parameters_of
 
     open_sessions: dict[str, Any] = {}
     blocks = []
@@ -179,7 +179,7 @@ def _newest_revision(connection: Any) -> int:
 
 
 def _execute(connection: Any, text: str, parameters: dict[str, Any] | None) -> Block:
-    from kvql_shell.output import Output
+    from kvql_shell.display.output import Output
     from kvql_shell.render import Format, Style
 
     out, notices = io.StringIO(), io.StringIO()

@@ -54,7 +54,7 @@ class Store:
 
 def open_store(engine: str, folder: Any) -> Store:
     """Open a store; with hash tables, in ``folder``. It is not synced, because these tests never kill the process."""
-    from kvql_server.clock import SystemClock
+    from kvql_server.system.clock import SystemClock
 
     clock = SystemClock()
     if engine == "memory":

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from kvql_server.engines.entries import visible
 from kvql_server.engines.hashtable import snapshots, table
-from kvql_server.engines.hashtable.entries import visible
 from kvql_server.engines.hashtable.guards import Guards
 
 import kvql

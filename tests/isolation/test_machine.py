@@ -15,8 +15,8 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
-from kvql_server.clock import ManualClock
 from kvql_server.engines.hashtable import HashTableEngine
+from kvql_server.system.clock import ManualClock
 
 from kvql.errors import Error
 from tests.engine.disk import Disk, PowerLoss

@@ -8,8 +8,8 @@ import random
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from kvql_shell import layout
-from kvql_shell.tools import formatted_text
+from kvql_shell.subcommands import layout
+from kvql_shell.subcommands.tools import formatted_text
 
 from kvql.errors import Error
 from kvql.parser import parse

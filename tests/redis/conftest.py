@@ -3,8 +3,8 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 import pytest
-from kvql_server import users
-from kvql_server.passwords import hash_password
+from kvql_server.access import users
+from kvql_server.access.passwords import hash_password
 from kvql_server.redis.listener import listen
 from kvql_server.redis.server import RedisServer
 

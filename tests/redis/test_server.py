@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 import redis
-from kvql_server.config import SettingsError, address
+from kvql_server.system.config import SettingsError, address
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 

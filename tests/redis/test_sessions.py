@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from kvql_server.accounts import Pace
+from kvql_server.system.accounts import Pace
 
 from tests.redis.wire import Door
 

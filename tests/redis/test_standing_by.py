@@ -11,8 +11,8 @@ import pytest
 from kvql_server.redis.listener import STRANGERS_MAX, listen
 from kvql_server.redis.server import RedisServer
 from kvql_server.service.forwarding import ORIGIN, Forwarder, Leader, signed
-from kvql_server.service.redis_clients import METHOD, NOBODY_LEADS, RedisEntrance, RedisForwarder
-from kvql_server.settings import Settings
+from kvql_server.service.redis_clients import METHOD, NOBODY_LEADS, RedisForwarder, RedisReception
+from kvql_server.system.settings import Settings
 
 from tests.redis.wire import Door, Wire, request, until
 from tests.server.here import Here, serving
@@ -40,7 +40,7 @@ async def standby() -> AsyncIterator[Standby]:
         here.service.lock.secret = SECRET
         leader = RedisServer(here.service, [], None, 1_000)
         leader.settings = settings
-        here.server.add_generic_rpc_handlers((RedisEntrance(leader),))
+        here.server.add_generic_rpc_handlers((RedisReception(leader),))
         forwarder = Forwarder(settings)
         listener = RedisForwarder(forwarder, settings, listen("127.0.0.1", 0), None, 1_000)
         made = Standby(here, Door(here, listener), forwarder)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from kvql_server.redis.commands import COMMANDS
-from kvql_server.redis.others import STATEMENTS
+from kvql_server.redis.unsupported import STATEMENTS
 
 from tests.redis.wire import Door
 

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from kvql_server import text, users
-from kvql_server.auth import Principal
-from kvql_server.catalog import User
+from kvql_server.access import users
+from kvql_server.access.auth import Principal
+from kvql_server.access.catalog import User
 from kvql_server.engines.base import Engine
 from kvql_server.executor import Pages, step
-from kvql_server.records import change
+from kvql_server.protocols import text
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.records import change
 
 from kvql.errors import Error
 from kvql.result import Result

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from kvql_server.executor import Executor
-from kvql_server.settings import Settings
+from kvql_server.system.settings import Settings
 
 from tests.rights.people import add_user
 from tests.server.timed import Session, TimedStore

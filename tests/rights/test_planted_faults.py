@@ -60,16 +60,16 @@ class Fault(NamedTuple):
 
 FAULTS: Final = (
     Fault(
-        "a later user of the same name has the old one's rights", "auth", "Subject.grants_on",
+        "a later user of the same name has the old one's rights", "access.auth", "Subject.grants_on",
         "(g.to, g.id) in self.names", "g.to in dict(self.names)", same_names,
     ),
     Fault(
-        "DESCRIBE checks no right", "statements.namespaces", "describe",
+        "DESCRIBE checks no right", "statements.admin.namespaces", "describe",
         "await call.access.existing(transaction, call.principal, name)",
         "await call.access.catalog.namespace(transaction, name)", generated,
     ),
     Fault(
-        "TRUNCATE needs only WRITE", "statements.update_delete", "truncate",
+        "TRUNCATE needs only WRITE", "statements.write.update_delete", "truncate",
         "call.request.truncate.namespace, ADMIN", "call.request.truncate.namespace", generated,
     ),
     Fault(
@@ -86,7 +86,7 @@ FAULTS: Final = (
         "Visible(snapshot, reach)", "Visible(snapshot, None)", random_statements,
     ),
     Fault(
-        "a prefix does not apply to the fast way of a PUT", "statements.single", "write_pair",
+        "a prefix does not apply to the fast way of a PUT", "statements.write.single", "write_pair",
         "        or limited\n", "", random_statements,
     ),
     Fault(
@@ -94,7 +94,7 @@ FAULTS: Final = (
         "self.keys = None if reach is None else reach.reads", "self.keys = None", random_watches,
     ),
     Fault(
-        "a prefix does not apply to many PUTs in a message", "statements.writes", "checked",
+        "a prefix does not apply to many PUTs in a message", "statements.write.writes", "checked",
         "        forbid(snapshot, run, namespace, batch.failures)\n", "", random_statements,
     ),
 )  # fmt: skip
@@ -102,6 +102,6 @@ FAULTS: Final = (
 
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.what)
 def test_the_fault_is_found(fault: Fault) -> None:
-    mutant = Mutant(fault.what, f"..{fault.module}", fault.function, fault.old, fault.new)
+    mutant = Mutant(fault.what, f".{fault.module}", fault.function, fault.old, fault.new)
     with planted(mutant), pytest.raises((AssertionError, pytest.fail.Exception)):
         fault.judge()

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from kvql_server.executor import Executor, step
-from kvql_server.settings import Settings
+from kvql_server.system.settings import Settings
 
 from kvql.v1 import kvql_pb2 as pb
 from tests.rights.people import add_user

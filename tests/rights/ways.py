@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any, Final
 
 import grpc
-from kvql_server.catalog import Catalog
+from kvql_server.access.catalog import Catalog
 from kvql_server.redis.scan import Cursors
 from kvql_server.redis.session import Session
 from kvql_server.transaction import Transaction

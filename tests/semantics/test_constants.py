@@ -9,7 +9,7 @@ from decimal import Decimal
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from kvql_server.catalog import Field
+from kvql_server.access.catalog import Field
 from kvql_server.expressions import partial
 
 import kvql

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kvql_server.auth import LOCAL
-from kvql_server.clock import ManualClock
+from kvql_server.access.auth import LOCAL
 from kvql_server.engines import base
 from kvql_server.executor import Executor, Lane, step
+from kvql_server.system.clock import ManualClock
 
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb

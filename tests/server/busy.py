@@ -7,12 +7,12 @@ import time
 from typing import Any
 
 import pytest
-from kvql_server.auth import LOCAL
+from kvql_server.access.auth import LOCAL
 from kvql_server.engines.base import Engine
 from kvql_server.engines.hashtable.heap import without_collector
 from kvql_server.executor import Executor, Lane, Pages, Work
 from kvql_server.request.scheduler import Scheduler
-from kvql_server.settings import Settings
+from kvql_server.system.settings import Settings
 
 from kvql.codec import encode_values
 from kvql.compiler import compile_statement

@@ -7,13 +7,13 @@ from collections.abc import AsyncIterator
 from typing import Any, NamedTuple
 
 import grpc
-from kvql_server import users
+from kvql_server.access import users
+from kvql_server.access.passwords import hash_password
+from kvql_server.access.tokens import Tokens
 from kvql_server.executor import Executor
-from kvql_server.passwords import hash_password
 from kvql_server.service import Service
-from kvql_server.service.entrance import Entrance
-from kvql_server.settings import Settings
-from kvql_server.tokens import Tokens
+from kvql_server.service.reception import Reception
+from kvql_server.system.settings import Settings
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql.v1 import kvql_pb2_grpc
@@ -40,7 +40,7 @@ async def serving(*names: str) -> AsyncIterator[Here]:
     tokens = Tokens(engine, executor.catalog, settings.token_lifetime_s, settings.refresh_lifetime_s)
     await tokens.load()
     service = Service(engine, executor, tokens, settings)
-    server = grpc.aio.server(interceptors=[Entrance(service)])
+    server = grpc.aio.server(interceptors=[Reception(service)])
     kvql_pb2_grpc.add_KvqlServicer_to_server(service, server)
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()

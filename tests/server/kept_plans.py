@@ -6,9 +6,9 @@ import random
 from decimal import Decimal
 from typing import Any
 
-from kvql_server.auth import LOCAL
+from kvql_server.access.auth import LOCAL
 from kvql_server.executor import Executor, Lane, Pages, step
-from kvql_server.statements.plans import Plans
+from kvql_server.statements.read.plans import Plans
 
 import kvql
 from kvql.codec import decode_values, encode_values

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from kvql_server.local import open_folder
 from kvql_server.local.session import LocalSession
-from kvql_server.statements.subqueries import SUBQUERIES_MAX
+from kvql_server.statements.read.subqueries import SUBQUERIES_MAX
 
 from kvql.codec import encode_values
 from kvql.compiler import compile_statement

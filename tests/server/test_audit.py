@@ -12,7 +12,7 @@ from typing import Any
 import grpc
 import pytest
 import redis
-from kvql_server import audited
+from kvql_server.protocols import audited
 from kvql_server.redis import commands as redis_commands
 
 import kvql

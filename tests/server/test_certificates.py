@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 from cryptography import x509
-from kvql_server import certs
 from kvql_server.main import main
+from kvql_server.system import certs
 
 import kvql
 from tests.servers import PASSWORD, Server, wait_until

@@ -7,8 +7,8 @@ import re
 
 import pytest
 from kvql_server.engines.base import PutRun
-from kvql_server.engines.hashtable import column
-from kvql_server.engines.hashtable.column import Hashes, Texts
+from kvql_server.engines.columns import arrays
+from kvql_server.engines.columns.arrays import Hashes, Texts
 from kvql_server.engines.hashtable.snapshots import Snapshot
 from kvql_server.executor import step
 from kvql_server.query import masks, searches
@@ -25,7 +25,7 @@ from tests.soak import columns
 @pytest.mark.parametrize("length", [1, 1000])
 def test_many_different_texts_are_searched(store: TimedStore, length: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Columns do not store texts that are long on average."""
-    monkeypatch.setattr(column, "CODES_MAX", MANY // 2)
+    monkeypatch.setattr(arrays, "CODES_MAX", MANY // 2)
     store("UPDATE main SET name = key || ? || key", ["-" * length])
     for condition in ("name LIKE 'k1%9'", "name ~ '^k11.*-k'", "name NOT LIKE '%1%'", "name = 'k7-k7'"):
         question = f"SELECT count(*), min(n) FROM main WHERE {condition}"
@@ -36,7 +36,7 @@ def test_many_different_texts_are_searched(store: TimedStore, length: int, monke
 
 @pytest.mark.long
 def test_texts_are_searched_after_more_changes(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(column, "CODES_MAX", MANY // 2)
+    monkeypatch.setattr(arrays, "CODES_MAX", MANY // 2)
     store("UPDATE main SET name = key || '-'")
     question = "SELECT count(*), min(n) FROM main WHERE name LIKE '%1%-'"
     store(question)
@@ -55,7 +55,7 @@ def test_a_search_finds_what_a_regular_expression_finds(
 ) -> None:
     """With three letters, pieces overlap each other and the ends of texts. The rest of the texts is copied always,
     sometimes or never."""
-    monkeypatch.setattr(column, "_SEARCHED", 12)
+    monkeypatch.setattr(arrays, "_SEARCHED", 12)
     monkeypatch.setattr(searches, "_COPIED", copied)
     choices, texts = random.Random(seed), Texts()
     values = ["".join(choices.choices("aaé€", k=choices.randrange(7))) for _ in range(101)]
@@ -81,7 +81,7 @@ def test_bytes_are_no_texts(store: TimedStore) -> None:
 
 
 def test_texts_of_replaced_pairs_are_not_searched(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(column, "CODES_MAX", MANY // 2)
+    monkeypatch.setattr(arrays, "CODES_MAX", MANY // 2)
     store("UPDATE main SET name = 'old ' || key")
     question = "SELECT count(*), min(n) FROM main WHERE name LIKE 'old k1%'"
     store(question)
@@ -94,7 +94,7 @@ def test_texts_of_replaced_pairs_are_not_searched(store: TimedStore, monkeypatch
 
 def test_a_text_that_many_pairs_have_is_found_by_its_hash(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
     """All of these pairs are more than can be decoded at a time."""
-    monkeypatch.setattr(column, "CODES_MAX", MANY // 2)
+    monkeypatch.setattr(arrays, "CODES_MAX", MANY // 2)
     monkeypatch.setattr(masks, "BLOCK_ROWS", 8_000)
     monkeypatch.setattr(masks, "_CANDIDATES_MAX", 400)
     store("UPDATE main SET source = CASE WHEN n = 3 THEN 'direct' ELSE key END")

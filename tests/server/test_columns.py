@@ -12,12 +12,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.auth import LOCAL
-from kvql_server.engines.hashtable import column, frames
-from kvql_server.engines.hashtable import frame as frame_module
-from kvql_server.engines.hashtable.decoding import LENGTH_MAX
-from kvql_server.engines.hashtable.frame import PAGE
-from kvql_server.engines.hashtable.frames import BUSY, PAUSE_US, RECENT_US, UNUSED_US
+from kvql_server.access.auth import LOCAL
+from kvql_server.engines.columns import arrays
+from kvql_server.engines.columns import frame as frame_module
+from kvql_server.engines.columns.decoding import LENGTH_MAX
+from kvql_server.engines.columns.frame import PAGE
+from kvql_server.engines.hashtable import frame_cache
+from kvql_server.engines.hashtable.frame_cache import BUSY, PAUSE_US, RECENT_US, UNUSED_US
 from kvql_server.engines.hashtable.snapshots import Snapshot
 from kvql_server.executor import Lane, Pages, step
 from kvql_server.query import columnar
@@ -254,7 +255,7 @@ def test_the_upkeep_reaches_the_columns_while_others_write(store: TimedStore) ->
 @pytest.fixture
 def answers(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
     """Collect for each GROUP BY whether columns have answered it."""
-    monkeypatch.setattr("kvql_server.engines.hashtable.frame._KEPT_S", WAIT_S)
+    monkeypatch.setattr("kvql_server.engines.columns.frame._KEPT_S", WAIT_S)
     found: list[bool] = []
     ask = columnar.Columns.groups
 
@@ -414,10 +415,10 @@ def test_a_server_waits_for_numpy_instead_of_reading_all_pairs(
     store: TimedStore, answers: list[bool], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A thread imports it. Meanwhile, the other statements go on."""
-    may_end, load = threading.Event(), frames._import
-    monkeypatch.setattr(frames, "_import", lambda: may_end.wait(WAIT_S) and load())
+    may_end, load = threading.Event(), frame_cache._import
+    monkeypatch.setattr(frame_cache, "_import", lambda: may_end.wait(WAIT_S) and load())
     for name, value in {"in_thread": True, "has_begun": False, "has_ended": False, "made": None}.items():
-        monkeypatch.setattr(frames._Import, name, value)
+        monkeypatch.setattr(frame_cache._Import, name, value)
 
     async def count() -> Any:
         waiting = asyncio.create_task(_begin(store, COUNT))
@@ -435,7 +436,7 @@ def test_a_server_waits_for_numpy_instead_of_reading_all_pairs(
 @pytest.mark.long
 def test_columns_are_renewed_in_idle_time(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
     """After many changes, most rows are dead. No statement must then decode all pairs again."""
-    monkeypatch.setattr(column, "CODES_MAX", MANY // 2)
+    monkeypatch.setattr(arrays, "CODES_MAX", MANY // 2)
     monkeypatch.setattr(frame_module, "_STALE", 1_000)
     store("UPDATE main SET name = key || '-'")
     question = "SELECT count(*), min(n) FROM main WHERE name LIKE '%1%-' AND city <> 'c1'"

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.statements.sample import BYTES_MAX, FIELDS_MAX, PAIRS_MAX, described
+from kvql_server.statements.admin.sample import BYTES_MAX, FIELDS_MAX, PAIRS_MAX, described
 
 import kvql
 

@@ -18,12 +18,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server import exits
+from kvql_server.access.tokens import Tokens
 from kvql_server.engines.base import Put, Transaction
 from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.executor import Executor
 from kvql_server.service import Service, calls
-from kvql_server.tokens import Tokens
+from kvql_server.system import exits
 
 import kvql
 from kvql.transport import repeats

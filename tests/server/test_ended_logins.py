@@ -8,10 +8,10 @@ from typing import Any
 
 import grpc
 import pytest
-from kvql_server.catalog import USER
+from kvql_server.access.catalog import USER
 from kvql_server.engines.base import SYSTEM_NAMESPACE
-from kvql_server.records import change
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.records import change
 
 from kvql.v1 import kvql_pb2 as pb
 from tests.server.here import Here, metadata_of

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from kvql_server.clock import SystemClock
+from kvql_server.system.clock import SystemClock
 
 import kvql
 

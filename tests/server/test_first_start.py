@@ -14,8 +14,9 @@ from typing import Any
 
 import pexpect
 import pytest
-from kvql_server import certs, exits, first_start, private_file
-from kvql_server.settings import Settings
+from kvql_server.access import first_start
+from kvql_server.system import certs, exits, private_file
+from kvql_server.system.settings import Settings
 
 import kvql
 from tests.engine.oracle import Oracle

@@ -11,7 +11,7 @@ import grpc
 import pytest
 from kvql_server.service.forwarding import Forwarder
 from kvql_server.service.urls import advertised_url
-from kvql_server.settings import Settings
+from kvql_server.system.settings import Settings
 
 from tests.servers import WAIT_S
 

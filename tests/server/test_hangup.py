@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from kvql_server import certs
+from kvql_server.system import certs
 
 from tests.servers import Server, wait_until
 

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.engines.index import END, PART
+from kvql_server.engines.index_entries import END, PART
 from kvql_server.expressions import terms
 from kvql_server.expressions.library.ordering import group_key, order_key
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from kvql_server.accounts import Account, Held
-from kvql_server.auth import LOCAL
+from kvql_server.access.auth import LOCAL
 from kvql_server.executor import Lane, step
-from kvql_server.settings import Settings
+from kvql_server.system.accounts import Account, Held
+from kvql_server.system.settings import Settings
 
 from kvql.compiler import compile_statement
 from kvql.parser import parse

@@ -7,13 +7,13 @@ import logging
 
 import grpc
 import pytest
+from kvql_server.access.passwords import hash_password
+from kvql_server.access.tokens import Tokens
+from kvql_server.access.users import Listed, apply
 from kvql_server.executor import Executor
-from kvql_server.passwords import hash_password
 from kvql_server.service import Service
-from kvql_server.service.entrance import Entrance
-from kvql_server.settings import Settings
-from kvql_server.tokens import Tokens
-from kvql_server.users import Listed, apply
+from kvql_server.service.reception import Reception
+from kvql_server.system.settings import Settings
 
 from kvql.codec import decode_error
 from kvql.errors import Error
@@ -43,7 +43,7 @@ async def converse() -> list[Error]:
     tokens = Tokens(engine, executor.catalog, 900, 3600)
     await tokens.load()
     service = Service(engine, executor, tokens, settings)
-    server = grpc.aio.server(interceptors=[Entrance(service)])
+    server = grpc.aio.server(interceptors=[Reception(service)])
     kvql_pb2_grpc.add_KvqlServicer_to_server(service, server)
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from kvql_server.engines.base import WholeSnapshot
-from kvql_server.engines.hashtable.os_files import OsFile
+from kvql_server.engines.disk.os_files import OsFile
 from kvql_server.local import open_folder
 from kvql_server.local.session import LocalSession
 

@@ -8,14 +8,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.auth import LOCAL
-from kvql_server.clock import ManualClock
+from kvql_server.access.auth import LOCAL
 from kvql_server.engines.base import Put, Transaction
 from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.engines.hashtable.store import EXPIRE_STEP
 from kvql_server.executor import Executor, Lane, Pages, step
 from kvql_server.request import scheduler
 from kvql_server.request.scheduler import Scheduler
+from kvql_server.system.clock import ManualClock
 
 from kvql import errors
 from kvql.compiler import compile_statement

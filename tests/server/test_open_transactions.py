@@ -14,16 +14,16 @@ from typing import Any
 
 import grpc
 import pytest
-from kvql_server.clock import ManualClock
+from kvql_server.access.passwords import hash_password
+from kvql_server.access.tokens import Tokens
+from kvql_server.access.users import Listed, apply
 from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.executor import Executor
 from kvql_server.local import LocalStore, Shared
-from kvql_server.passwords import hash_password
 from kvql_server.service import Service
-from kvql_server.service.entrance import Entrance
-from kvql_server.settings import Settings
-from kvql_server.tokens import Tokens
-from kvql_server.users import Listed, apply
+from kvql_server.service.reception import Reception
+from kvql_server.system.clock import ManualClock
+from kvql_server.system.settings import Settings
 
 import kvql
 from kvql.client.drive import step
@@ -237,7 +237,7 @@ async def served(engine: Any) -> AsyncIterator[tuple[Service, str]]:
     tokens = Tokens(engine, executor.catalog, 900, 3600)
     await tokens.load()
     service = Service(engine, executor, tokens, settings)
-    server = grpc.aio.server(interceptors=[Entrance(service)])
+    server = grpc.aio.server(interceptors=[Reception(service)])
     kvql_pb2_grpc.add_KvqlServicer_to_server(service, server)
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()

@@ -11,11 +11,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from kvql_server import exits
-from kvql_server.clock import ManualClock
 from kvql_server.engines.base import Put
+from kvql_server.engines.disk.files import SEE
 from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.engines.hashtable.files import SEE
+from kvql_server.system import exits
+from kvql_server.system.clock import ManualClock
 
 from tests.docs import operations
 from tests.hash_tables import commit, ends, log_of

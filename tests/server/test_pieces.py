@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 from google.protobuf.message import DecodeError
-from kvql_server.service import pieces
+from kvql_server.service import large_messages
 
 from kvql.codec import encode_values
 from kvql.errors import Error
@@ -19,7 +19,7 @@ from tests.servers import Server
 
 def merged(data: bytes) -> pb.ClientBatch:
     batch = pb.ClientBatch()
-    for _ in pieces.merge(batch, data):
+    for _ in large_messages.merge(batch, data):
         pass
     return batch
 
@@ -27,7 +27,7 @@ def merged(data: bytes) -> pb.ClientBatch:
 def joined(data: bytes) -> pb.ClientBatch:
     """Return all requests of a session's message in one batch again."""
     batch = pb.ClientBatch()
-    for one in pieces.batches(data):
+    for one in large_messages.batches(data):
         if one is not None:
             batch.MergeFrom(one)
     return batch
@@ -46,9 +46,9 @@ def answer(parse: Callable[[bytes], pb.ClientBatch], data: bytes) -> bytes | Non
 
 @pytest.fixture
 def _small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pieces, "AT_ONCE_BYTES", 0)
-    monkeypatch.setattr(pieces, "PIECE_BYTES", 8)
-    monkeypatch.setattr(pieces, "_TINY_BYTES", 0)
+    monkeypatch.setattr(large_messages, "AT_ONCE_BYTES", 0)
+    monkeypatch.setattr(large_messages, "PIECE_BYTES", 8)
+    monkeypatch.setattr(large_messages, "_TINY_BYTES", 0)
 
 
 @pytest.mark.usefixtures("_small_pieces")
@@ -94,9 +94,9 @@ TINY: dict[str, Callable[[int], pb.ClientBatch]] = {
 def test_a_message_of_many_tiny_parts(build: Callable[[int], pb.ClientBatch]) -> None:
     few = build(100_000).SerializeToString()
     assert joined(few) == pb.ClientBatch.FromString(few)
-    assert sum(1 for _ in pieces.batches(few)) >= 20, "others can run between two pieces"
+    assert sum(1 for _ in large_messages.batches(few)) >= 20, "others can run between two pieces"
     with pytest.raises(Error, match="a request has at most 500,000 keys, values and other parts"):
-        joined(build(pieces.FIELDS_MAX + 10_000).SerializeToString())
+        joined(build(large_messages.FIELDS_MAX + 10_000).SerializeToString())
 
 
 def test_a_session_gets_all_answers_to_a_large_message(server: Server) -> None:

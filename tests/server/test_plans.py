@@ -15,14 +15,14 @@ from typing import Any
 
 import pytest
 from google.protobuf.message import Message
-from kvql_server import clock
-from kvql_server.auth import LOCAL
+from kvql_server.access.auth import LOCAL
 from kvql_server.executor import Executor, Lane, step
-from kvql_server.expressions.known import Known
+from kvql_server.expressions.constants import Known
 from kvql_server.expressions.reuse import Reusable
 from kvql_server.request.context import Call, Work
-from kvql_server.statements import plans
-from kvql_server.statements.plans import SHARE_BYTES
+from kvql_server.statements.read import plans
+from kvql_server.statements.read.plans import SHARE_BYTES
+from kvql_server.system import clock
 from kvql_server.transaction import Transaction
 
 import kvql

@@ -12,7 +12,8 @@ from pathlib import Path
 
 import grpc
 import pytest
-from kvql_server import exits, passwords, private_file
+from kvql_server.access import passwords
+from kvql_server.system import exits, private_file
 
 from kvql.v1 import kvql_pb2 as pb
 from tests import needs

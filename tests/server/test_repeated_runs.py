@@ -8,12 +8,12 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
-from kvql_server.auth import LOCAL
-from kvql_server.clock import ManualClock
+from kvql_server.access.auth import LOCAL
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, Transaction
 from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.executor import Executor, Lane, step
-from kvql_server.statements import runs
+from kvql_server.statements.write import runs
+from kvql_server.system.clock import ManualClock
 
 from kvql import errors
 from kvql.errors import Error

@@ -216,7 +216,7 @@ def test_declared_fields_are_restored(store: TimedStore) -> None:
 
 
 def test_a_statement_that_is_too_large_is_refused_whole(store: TimedStore) -> None:
-    from kvql_server.settings import Settings
+    from kvql_server.system.settings import Settings
 
     store("PUT a 1, b 2")
     store.executor.settings = Settings(statement_bytes_max=2_000)

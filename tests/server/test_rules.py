@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from kvql_server import rules
+from kvql_server.model import rules
 
 from kvql.codec import encode_values
 from kvql.v1 import kvql_pb2 as pb

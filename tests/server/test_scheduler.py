@@ -12,8 +12,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from kvql_server.auth import LOCAL
-from kvql_server.clock import ManualClock
+from kvql_server.access.auth import LOCAL
 from kvql_server.engines.base import Delete, Order, Page, Put, Transaction
 from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.engines.hashtable.history import PAGE_CHANGES
@@ -21,12 +20,13 @@ from kvql_server.engines.hashtable.snapshots import KEYED_PAGE_PAIRS
 from kvql_server.engines.hashtable.store import EXPIRE_STEP
 from kvql_server.engines.undo import PAGE_CHANGES as PAGE_UNDONE
 from kvql_server.executor import Executor, Lane, Pages, Watching, Work, step
+from kvql_server.protocols.text import in_turns
 from kvql_server.request import scheduler
 from kvql_server.request.scheduler import FREE_ROUNDS, Scheduler
 from kvql_server.service.lanes import needs_turns
-from kvql_server.text import in_turns
+from kvql_server.system.clock import ManualClock
+from kvql_server.transaction.write_set import PAGE_WRITES
 from kvql_server.watching.events import SORTED
-from kvql_server.write_set import PAGE_WRITES
 
 from kvql.compiler import compile_statement
 from kvql.parser import parse

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.executor import Executor, step
-from kvql_server.settings import Settings
+from kvql_server.system.settings import Settings
 
 import kvql
 from kvql.errors import Error

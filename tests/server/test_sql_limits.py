@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 
 import pytest
-from kvql_server.settings import MEBIBYTE, Settings
+from kvql_server.system.settings import MEBIBYTE, Settings
 
 from kvql.compiler import compile_statement
 from kvql.errors import Error

@@ -9,7 +9,7 @@ from decimal import Decimal
 from typing import Any, Final
 
 import pytest
-from kvql_server.auth import LOCAL
+from kvql_server.access.auth import LOCAL
 from kvql_server.executor import Executor, Lane, step
 from kvql_server.expressions.builder import operands
 

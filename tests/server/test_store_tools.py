@@ -20,12 +20,12 @@ from unittest.mock import Mock
 import pexpect
 import pytest
 from click.testing import CliRunner, Result
-from kvql_server import exits
+from kvql_server.engines.disk.os_files import lock_holder
 from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.engines.hashtable.os_files import lock_holder
 from kvql_server.executor import Executor, step
 from kvql_server.main import main
 from kvql_server.service import urls
+from kvql_server.system import exits
 
 import kvql
 from kvql.transport.target import parse_target

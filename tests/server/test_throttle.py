@@ -9,8 +9,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from kvql_server import audit
-from kvql_server.throttle import Throttle, address_of
+from kvql_server.access.throttle import Throttle, address_of
+from kvql_server.system import audit
 
 from kvql import errors
 from kvql.errors import Error

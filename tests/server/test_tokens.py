@@ -14,11 +14,11 @@ import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-from kvql_server import users
-from kvql_server.catalog import Catalog, User
+from kvql_server.access import users
+from kvql_server.access.catalog import Catalog, User
+from kvql_server.access.passwords import hash_password
+from kvql_server.access.tokens import Revocations, Tokens
 from kvql_server.engines.base import SYSTEM_NAMESPACE
-from kvql_server.passwords import hash_password
-from kvql_server.tokens import Revocations, Tokens
 from kvql_server.transaction import Transaction
 
 from kvql.errors import Error

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from kvql_server import exits
+from kvql_server.system import exits
 
 import kvql
 from kvql.v1 import kvql_pb2 as pb

@@ -9,15 +9,15 @@ from typing import Any
 
 import grpc
 import pytest
-from kvql_server import passwords
-from kvql_server.auth import LOCAL, Principal
-from kvql_server.catalog import USER, Catalog, User, decode
+from kvql_server.access import passwords
+from kvql_server.access.auth import LOCAL, Principal
+from kvql_server.access.catalog import USER, Catalog, User, decode
+from kvql_server.access.passwords import hash_password
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.executor import Lane, step
-from kvql_server.passwords import hash_password
-from kvql_server.reach import prefix_end
+from kvql_server.model.key_ranges import prefix_end
+from kvql_server.protocols.text import requests
 from kvql_server.request.idempotency import OUTCOME
-from kvql_server.text import requests
 from kvql_server.transaction import Transaction
 
 from kvql.errors import Error

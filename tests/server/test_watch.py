@@ -10,13 +10,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.auth import LOCAL
-from kvql_server.catalog import Namespace
-from kvql_server.clock import ManualClock
+from kvql_server.access.auth import LOCAL
+from kvql_server.access.catalog import Namespace
 from kvql_server.executor import Executor, Lane, Watching, step
 from kvql_server.request.scheduler import Scheduler
-from kvql_server.settings import Settings
-from kvql_server.watching.watches import may_rest
+from kvql_server.system.clock import ManualClock
+from kvql_server.system.settings import Settings
+from kvql_server.watching.running_watches import may_rest
 
 import kvql
 from kvql.client.events import Event

@@ -10,14 +10,14 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from kvql_server.accounts import Account, Held
 from kvql_server.engines import base, garbage
 from kvql_server.engines.base import Clear, Delete, Put, Write, at_once
 from kvql_server.engines.hashtable.large import LargeCommit
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.executor import step
+from kvql_server.system.accounts import Account, Held
 from kvql_server.transaction import Transaction
-from kvql_server.write_set import WriteSet
+from kvql_server.transaction.write_set import WriteSet
 
 from kvql.errors import Error
 from tests.engine.oracle import Oracle

@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 
 import pytest
-from kvql_server.expressions.absence import TRUE, mentions
+from kvql_server.expressions.misspelt_names import TRUE, mentions
 
 import kvql
 from kvql.compiler import compile_statement
@@ -110,7 +110,7 @@ def test_one_pair_with_the_field_is_enough(wide: BusyStore, read: str) -> None:
 
 def test_few_names_are_compared_with_those_of_new_fields(monkeypatch: pytest.MonkeyPatch) -> None:
     compared: list[str] = []
-    monkeypatch.setattr("kvql_server.statements.new_fields.is_slip", lambda name, known: compared.append(known))
+    monkeypatch.setattr("kvql_server.statements.write.new_fields.is_slip", lambda name, known: compared.append(known))
     with kvql.connect(":memory:", autocommit=True) as connection:
         connection.executemany("PUT ? ?", [(f"k{n}", {f"name{n}": n for n in range(200)}) for n in range(20)])
         connection.execute(f"UPDATE main SET {', '.join(f'new{n} = 1' for n in range(100))}")

@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from kvql_server import text
-from kvql_server.auth import LOCAL, Principal
-from kvql_server.clock import ManualClock
+from kvql_server.access.auth import LOCAL, Principal
 from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.executor import Executor, Lane, Pages, step
+from kvql_server.protocols import text
+from kvql_server.system.clock import ManualClock
 from kvql_server.transaction import Transaction
 
 from kvql.codec import encode_values

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
-from kvql_server.clock import ManualClock
 from kvql_server.local import LocalStore, Shared, open_folder
+from kvql_server.system.clock import ManualClock
 from kvql_server.watching import positions
 
 from kvql._sync import Connection

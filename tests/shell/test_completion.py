@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from typing import Any
 
 import pytest
-from kvql_shell.completion import KvqlCompleter
-from kvql_shell.fields import Field
-from kvql_shell.highlight import Highlighter
+from kvql_shell.prompt.completion import KvqlCompleter
+from kvql_shell.prompt.fields import Field
+from kvql_shell.prompt.highlight import Highlighter
 from prompt_toolkit.completion import CompleteEvent
 from prompt_toolkit.document import Document
 

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from kvql_shell.commands import Shell
+from kvql_shell.commands.dispatch import Shell
 from kvql_shell.config import Target
-from kvql_shell.output import Output
+from kvql_shell.display.output import Output
 from kvql_shell.render import Format, Style
 from kvql_shell.session import Access, Session
 

@@ -191,7 +191,7 @@ def test_no_escape_sequences_and_no_prompt_toolkit_in_a_pipe(kvql: Kvql) -> None
     done = kvql(":memory:", "-c", "PUT a e'\\u001b[31m'; GET a; GET b", env={"PYTHONPROFILEIMPORTTIME": "1"})
     assert "\x1b[0m" not in done.stdout + done.stderr
     assert "prompt_toolkit" not in done.stderr
-    assert "kvql_shell.script" in done.stderr
+    assert "kvql_shell.scripts.script" in done.stderr
 
 
 def test_the_option_c_imports_little(environ: Environ) -> None:

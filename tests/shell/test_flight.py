@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_shell import flight, script
-from kvql_shell.output import Output
-from kvql_shell.progress import Progress
+from kvql_shell.display.output import Output
+from kvql_shell.display.progress import Progress
 from kvql_shell.render import Format, Style
+from kvql_shell.scripts import in_flight, script
 
 from kvql.client import Client
 from kvql.files.text import decoded
@@ -43,12 +43,12 @@ def carried_out(data: bytes, rng: random.Random, monkeypatch: pytest.MonkeyPatch
     """Run a script, and return its output, its outcome and the data."""
     taken: list[int] = []
 
-    class Flight(flight.Flight):
+    class Flight(in_flight.Flight):
         def __init__(self, *arguments: Any, **options: Any) -> None:
             assert options.pop("columnar")
             super().__init__(*arguments, **options, columnar=columnar)
 
-        def answered(self, result: Any) -> flight.Answered:
+        def answered(self, result: Any) -> in_flight.Answered:
             found = super().answered(result)
             taken.append(found.size)
             return found
@@ -111,7 +111,7 @@ def test_the_position_of_an_error_in_the_file(mark: str, monkeypatch: pytest.Mon
 def test_statements_with_messages_are_not_sent_as_columns(monkeypatch: pytest.MonkeyPatch) -> None:
     seen: list[bool] = []
 
-    class Flight(flight.Flight):
+    class Flight(in_flight.Flight):
         def __init__(self, *arguments: Any, **options: Any) -> None:
             seen.append(options["columnar"])
             super().__init__(*arguments, **options)

@@ -7,7 +7,7 @@ import stat
 from pathlib import Path
 
 import pytest
-from kvql_shell.history import History
+from kvql_shell.prompt.history import History
 
 from kvql.errors import Error
 from kvql.parser import parse

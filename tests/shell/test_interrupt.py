@@ -11,11 +11,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_shell import exits, waiting
+from kvql_shell import exits
+from kvql_shell.display.output import Output
 from kvql_shell.interrupt import Interrupt
-from kvql_shell.output import Output
+from kvql_shell.prompt import waiting
 from kvql_shell.render import Format, Style
-from kvql_shell.script import Outcome, Runner, Text, summary
+from kvql_shell.scripts.script import Outcome, Runner, Text, summary
 
 from kvql.client import connect
 from kvql.client.sync import Client

@@ -9,12 +9,12 @@ from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
 from typing import Any
 
 import pytest
-from kvql_shell.commands import Shell
-from kvql_shell.completion import KvqlCompleter
+from kvql_shell.commands.dispatch import Shell
 from kvql_shell.config import Target
-from kvql_shell.output import Output
+from kvql_shell.display.output import Output
+from kvql_shell.prompt.completion import KvqlCompleter
+from kvql_shell.prompt.repl import make_prompt, read
 from kvql_shell.render import Format, Style
-from kvql_shell.repl import make_prompt, read
 from kvql_shell.session import Access, Session
 from prompt_toolkit.buffer import Buffer
 from prompt_toolkit.completion import CompleteEvent, Completer, Completion

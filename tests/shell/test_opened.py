@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from kvql_shell.opened import namespace_of
+from kvql_shell.scripts.data_file import namespace_of
 
 from tests.shell.conftest import Kvql
 from tests.shell.terminal import Terminal

@@ -6,11 +6,11 @@ import io
 from pathlib import Path
 
 import pytest
-from kvql_shell import paths
-from kvql_shell.commands import Shell, _path
-from kvql_shell.completion import KvqlCompleter
+from kvql_shell.commands import paths
+from kvql_shell.commands.dispatch import Shell, _path
 from kvql_shell.config import Target
-from kvql_shell.output import Output
+from kvql_shell.display.output import Output
+from kvql_shell.prompt.completion import KvqlCompleter
 from kvql_shell.render import Format, Style
 from kvql_shell.session import Access, Session
 from prompt_toolkit.completion import CompleteEvent

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from kvql_shell.programs import split
+from kvql_shell.commands.programs import split
 
 from tests.servers import wait_until
 from tests.shell.terminal import Terminal

@@ -7,7 +7,7 @@ import os
 import pty
 import termios
 
-from kvql_shell.progress import Progress, changes, show
+from kvql_shell.display.progress import Progress, changes, show
 
 from tests.servers import wait_until
 

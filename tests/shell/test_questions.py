@@ -8,14 +8,14 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 
 import pytest
-from kvql_shell.commands import Shell
+from kvql_shell.commands.dispatch import Shell
 from kvql_shell.config import Target
-from kvql_shell.output import Output
-from kvql_shell.questions import lacks_end
+from kvql_shell.display.output import Output
 from kvql_shell.render import Format, Style
-from kvql_shell.script import Runner, Text
+from kvql_shell.scripts.questions import lacks_end
+from kvql_shell.scripts.script import Runner, Text
+from kvql_shell.scripts.undo import revision_before, undoing
 from kvql_shell.session import Access, Session
-from kvql_shell.undo import revision_before, undoing
 
 from kvql.client import connect
 from kvql.parser import parse

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from kvql_shell.output import Escaped, Output
+from kvql_shell.display.output import Escaped, Output
 from kvql_shell.render import Format, Style, plural, screen, write_rows
 from wcwidth import wcswidth
 

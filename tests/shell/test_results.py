@@ -12,10 +12,10 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from kvql_shell import results
-from kvql_shell.commands import Shell
+from kvql_shell.commands.dispatch import Shell
 from kvql_shell.config import Target
-from kvql_shell.output import Output
+from kvql_shell.display import results
+from kvql_shell.display.output import Output
 from kvql_shell.render import Format, Style
 from kvql_shell.session import Access, Session
 

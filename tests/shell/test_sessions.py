@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 from kvql_server import local
-from kvql_server.clock import SystemClock
+from kvql_server.system.clock import SystemClock
 
 import kvql
 from tests.servers import Server

@@ -11,10 +11,11 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from kvql_shell import exits, skipping
-from kvql_shell.output import Output
+from kvql_shell import exits
+from kvql_shell.display.output import Output
 from kvql_shell.render import Format, Style
-from kvql_shell.script import Outcome, Runner, Text
+from kvql_shell.scripts import skipping
+from kvql_shell.scripts.script import Outcome, Runner, Text
 
 from kvql.client import connect
 from kvql.client.sync import Client

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from kvql_server.expressions.library.aggregates import AGGREGATES
 from kvql_server.expressions.library.functions import FUNCTIONS
-from kvql_shell.tools import formatted_text
+from kvql_shell.subcommands.tools import formatted_text
 
 from kvql.errors import Error
 

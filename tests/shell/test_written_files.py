@@ -7,9 +7,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from kvql_shell import tools
-from kvql_shell.output import Output
+from kvql_shell.display.output import Output
 from kvql_shell.render import Format, Style, write_rows
+from kvql_shell.subcommands import tools
 
 from tests.shell.conftest import Kvql
 from tests.shell.terminal import Terminal

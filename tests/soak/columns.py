@@ -14,15 +14,15 @@ from contextlib import contextmanager, nullcontext
 from typing import Any
 
 from kvql_server import local
-from kvql_server.engines.hashtable import column, decoding, frame, row_index
-from kvql_server.engines.hashtable.frames import Frames
+from kvql_server.engines.columns import arrays, decoding, frame, row_index
+from kvql_server.engines.hashtable.frame_cache import Frames
 from kvql_server.query import columnar, masks, totals
-from kvql_server.request import scheduling
+from kvql_server.request import time_slices
 
 import kvql
 
 SMALL: dict[Any, dict[str, Any]] = {
-    column: {"CODES_MAX": 25, "PAGE_BYTES_MAX": 400, "_SEARCHED": 15, "_REPEATED_MIN": 20},
+    arrays: {"CODES_MAX": 25, "PAGE_BYTES_MAX": 400, "_SEARCHED": 15, "_REPEATED_MIN": 20},
     decoding: {"LENGTH_MAX": 300},
     frame: {"PAGE": 7, "_TIDIED": 3, "CHANGES": 5, "STEP": 9, "_CHECKED": 10, "_COPIED": 40, "_STALE": 60},
     row_index: {"STEP": 9},
@@ -30,7 +30,7 @@ SMALL: dict[Any, dict[str, Any]] = {
     totals: {"_SMALL": 2_000},
     columnar: {"_MOST": 1, "_FEW_READ": 0, "ROWS_AT_ONCE": 11, "_KEYS_AT_ONCE": 13},
     # the speed of the machine must not decide where pages are cut, and so which of two errors an aggregate finds first
-    scheduling: {"PIECE_S": 1e9},
+    time_slices: {"PIECE_S": 1e9},
 }
 
 

@@ -49,8 +49,8 @@ from kvql_server.engines.index_guards import NoDuplicates as NoDuplicates
 
 if TYPE_CHECKING:
     from kvql.result import Notice
-    from kvql_server.engines.hashtable.frame import Frame
-    from kvql_server.engines.index import Found, Search
+    from kvql_server.engines.columns.frame import Frame
+    from kvql_server.engines.index_entries import Found, Search
     from kvql_server.engines.indexes import Indexes
 
 HISTORY_US = 3_600_000_000

@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol
 
 from kvql_server.engines import base
 from kvql_server.engines.base import Clear, Duplicate, IndexUnchanged, NoDuplicates, Write
-from kvql_server.engines.index import END, Definition, Found, Index, Search, is_null
+from kvql_server.engines.index_entries import END, Definition, Found, Index, Search, is_null
 from kvql_server.engines.sorted_texts import SortedTexts
 from kvql_server.engines.unique import Check
 

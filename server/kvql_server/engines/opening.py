@@ -9,12 +9,12 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kvql import errors
-from kvql_server.clock import Clock
 from kvql_server.engines import base
+from kvql_server.system.clock import Clock
 
 if TYPE_CHECKING:
+    from kvql_server.engines.disk.files import Lock
     from kvql_server.engines.foreign import ForeignStore
-    from kvql_server.engines.hashtable.files import Lock
 
 FOREIGN_STORES: Final = dict.fromkeys(
     ("redis", "rediss", "redis+unix"), ("kvql_server.engines.foreign.redis", "RedisStore")
@@ -75,6 +75,6 @@ def in_foreign_store(address: str, clock: Clock) -> tuple[base.Engine, ForeignSt
 
 def import_columns_in_thread(*others: str) -> None:
     """Let a thread import numpy, and the modules ``others``, when the first query needs columns."""
-    from kvql_server.engines.hashtable import frames
+    from kvql_server.engines.hashtable import frame_cache
 
-    frames.import_in_thread(*others)
+    frame_cache.import_in_thread(*others)

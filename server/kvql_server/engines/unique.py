@@ -6,7 +6,7 @@ from collections.abc import Callable, Container
 from typing import TYPE_CHECKING
 
 from kvql_server.engines.base import Duplicate, Put, Write
-from kvql_server.engines.index import Index, is_null, term_of
+from kvql_server.engines.index_entries import Index, is_null, term_of
 
 if TYPE_CHECKING:
     from kvql_server.engines.indexes import Indexes

@@ -23,7 +23,7 @@ from kvql_server.request import idempotency
 from kvql_server.request.context import Call, Changed
 from kvql_server.request.errors import engine_error
 from kvql_server.request.idempotency import BatchStep, Key, Overtaken
-from kvql_server.statements.batches import Batches
+from kvql_server.statements.write.batches import Batches
 
 Statement = Callable[..., Awaitable[Result]]
 

@@ -15,50 +15,41 @@ from kvql.commands import COMMANDS
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server import rules
-from kvql_server.auth import Access, Principal
-from kvql_server.catalog import Catalog
-from kvql_server.clock import Clock, SystemClock
-from kvql_server.conflicts import conflict_error
+from kvql_server.access.auth import Access, Principal
+from kvql_server.access.catalog import Catalog
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict, Engine
 from kvql_server.executor import batches, modes, transactions
-from kvql_server.executor.hold import LOOK_S, Hold
 from kvql_server.executor.space import Space
+from kvql_server.executor.write_block import LOOK_S, Hold
 from kvql_server.expressions.generated import placed
 from kvql_server.history import as_of, retention
-from kvql_server.request import idempotency, scheduling
+from kvql_server.model import rules
+from kvql_server.request import idempotency, time_slices
 from kvql_server.request.context import Call, Lane, Pages, Work
 from kvql_server.request.errors import engine_error
 from kvql_server.request.idempotency import Key, Overtaken, Progress, Remembered, Step, progress
 from kvql_server.request.sessions import Sessions
-from kvql_server.settings import Settings
-from kvql_server.statements import (
+from kvql_server.statements import keys, lists
+from kvql_server.statements.admin import (
     access_lists,
-    assertions,
     check_access,
     dropped,
     grants,
     indexes,
-    insert,
-    keys,
-    lists,
     namespaces,
-    repeated_runs,
-    restore,
     roles,
-    runs,
-    select,
     sessions,
-    single,
-    update_delete,
     users,
-    watch,
-    writes,
 )
-from kvql_server.statements.plans import Plans
+from kvql_server.statements.read import assertions, select, watch
+from kvql_server.statements.read.plans import Plans
+from kvql_server.statements.write import insert, repeated_runs, restore, runs, single, update_delete, writes
+from kvql_server.system.clock import Clock, SystemClock
+from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
-from kvql_server.watching.watches import Watches
+from kvql_server.transaction.conflicts import conflict_error
+from kvql_server.watching.running_watches import Watches
 
 Statement = Callable[[Transaction, Call], Awaitable[Result]]
 
@@ -247,7 +238,7 @@ class Executor:
                 raise
         if command is not None and COMMANDS[command].as_of and as_of.is_asked(call.request, command):
             # remove expired pairs before a query of an earlier state, which could still show them
-            await scheduling.expiry(call)
+            await time_slices.expiry(call)
         if transaction is not None:
             return await self._inside(transaction, call, command, steps)
         if steps is not None:
@@ -383,7 +374,7 @@ class Executor:
             # Remove expired pairs before the statement begins. If another request removed them later, the statement
             # could not commit.
             if call.work.yields:
-                await scheduling.expiry(call)
+                await time_slices.expiry(call)
             call.work.free()  # stop counting the memory of the previous attempt to run this statement
             transaction = Transaction(self.engine, call.principal.name)
             transaction.writes.bytes_max = self.settings.statement_bytes_max
@@ -419,7 +410,7 @@ class Executor:
                 raise conflict_error(outcome, transaction)
             tried = self.settings.conflict_retries_max - tries
             if tried >= TRIES_ALONE:  # run the statement alone: without a scheduler, it never lets other requests run
-                await scheduling.expiry(call)
+                await time_slices.expiry(call)
                 call.work.scheduler = None
             elif call.work.yields and (tried >= TRIES_FREE or time.monotonic() > call.work.begun_s + FREE_S):
                 self.hold.take(call, transaction, outcome)

@@ -9,16 +9,16 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server import rules
-from kvql_server.accounts import Held
-from kvql_server.conflicts import conflict_error
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Conflict, Guard, Unchanged
 from kvql_server.history import retention
-from kvql_server.request import scheduling
+from kvql_server.model import rules
+from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.idempotency import Key, fence, refused_inside
-from kvql_server.statements import dropped
+from kvql_server.statements.admin import dropped
+from kvql_server.system.accounts import Held
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.conflicts import conflict_error
 
 NONE_OPEN: Final = Notice("there is no transaction in progress", sqlstate=errors.NO_TRANSACTION)
 TRANSACTION_BYTES: Final = 4096
@@ -63,7 +63,7 @@ async def _begin(call: Call, read_only: bool) -> Result:
         )
     if not read_only:
         # remove expired pairs before the transaction begins; if they were removed while it is open, it could not commit
-        await scheduling.expiry(call)
+        await time_slices.expiry(call)
     held = None if call.lane.account is None else Held(call.lane.account)
     if held is not None:
         held.take(TRANSACTION_BYTES)
@@ -116,7 +116,7 @@ async def _commit(call: Call) -> Result:
     call.work.check()
     # remove expired pairs in small steps now; otherwise, the commit would remove all of them at once
     if transaction.reads_ranges:
-        await scheduling.expiry(call)
+        await time_slices.expiry(call)
     catalog = list(transaction.writes.of(SYSTEM_NAMESPACE).values())
     try:
         if key is not None and transaction.writes:

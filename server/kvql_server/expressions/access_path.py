@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from kvql_server.reach import prefix_end
+from kvql_server.model.key_ranges import prefix_end
 
 
 class Path(NamedTuple):

@@ -23,6 +23,7 @@ from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NESTING_MAX, Type, from_micros, type_of
 from kvql_server.expressions import conditions, runtime, values
+from kvql_server.expressions.constants import Constants, Known
 from kvql_server.expressions.fields import MISSING, Decoder, FieldPath, present
 from kvql_server.expressions.grouping import Grouping
 from kvql_server.expressions.items import (
@@ -36,7 +37,6 @@ from kvql_server.expressions.items import (
     malformed,
     names_of,
 )
-from kvql_server.expressions.known import Constants, Known
 from kvql_server.expressions.library import operators
 from kvql_server.expressions.library.aggregates import AGGREGATES
 from kvql_server.expressions.library.functions import FUNCTIONS, date_trunc

@@ -14,9 +14,9 @@ from kvql.values import Json, Type
 from kvql.values.texts import shorten
 from kvql_server.expressions import access_path
 from kvql_server.expressions.access_path import FULL, Path
+from kvql_server.expressions.constants import EVERYWHERE, Known
 from kvql_server.expressions.items import HAS_ESCAPE, INSENSITIVE, NEGATED, PIECE, WIDE, Item, deepest, malformed
 from kvql_server.expressions.items import negated as _negated
-from kvql_server.expressions.known import EVERYWHERE, Known
 from kvql_server.expressions.library import operators
 from kvql_server.expressions.library.like import Like
 from kvql_server.expressions.library.match import compiled_regex

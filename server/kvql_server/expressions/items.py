@@ -13,7 +13,7 @@ from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.expressions.access_path import Path
-from kvql_server.expressions.known import EVERYWHERE, Known
+from kvql_server.expressions.constants import EVERYWHERE, Known
 from kvql_server.expressions.library.readings import ANY, Types
 
 NEGATED, INSENSITIVE, DISTINCT, FILTER, HAS_OPERAND, HAS_ELSE, HAS_ESCAPE, PLACE = (1 << bit for bit in range(8))

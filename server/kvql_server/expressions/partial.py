@@ -17,7 +17,7 @@ from kvql import errors
 from kvql.codec import decode_values
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog import Field
+from kvql_server.access.catalog import Field
 from kvql_server.expressions import text as sql
 from kvql_server.expressions.builder import Builder
 from kvql_server.expressions.items import NEGATED, names_of

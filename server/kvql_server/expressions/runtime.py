@@ -9,7 +9,6 @@ from functools import lru_cache
 from typing import Any, Final
 
 from kvql.values import Json, encoded_size, from_micros, interval_of, type_of
-from kvql_server import rules
 from kvql_server.engines.base import Removed
 from kvql_server.engines.foreign import ForeignEntry, without
 from kvql_server.expressions import fields
@@ -18,6 +17,7 @@ from kvql_server.expressions.library.like import Like
 from kvql_server.expressions.library.match import compiled_regex
 from kvql_server.expressions.library.operators import Skipped
 from kvql_server.expressions.library.ordering import Descending, group_key, order_key
+from kvql_server.model import rules
 
 
 def type_name(value: Any) -> str:

@@ -18,7 +18,7 @@ from kvql.errors import Error
 from kvql.names import CLOCKS, RESERVED, listed, nearest, short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
-from kvql_server.catalog import Field
+from kvql_server.access.catalog import Field
 from kvql_server.expressions.items import names_of
 from kvql_server.expressions.library.casts import ALIASES
 from kvql_server.expressions.library.readings import OF_FIELD, OF_VALUE, Types

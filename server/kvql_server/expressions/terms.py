@@ -21,13 +21,13 @@ from kvql.errors import Error
 from kvql.names import short
 from kvql.values import Json, Type, display, to_micros
 from kvql.values.texts import shorten
-from kvql_server.catalog import Field, Index
-from kvql_server.engines.index import NULL, PART, Definition
+from kvql_server.access.catalog import Field, Index
+from kvql_server.engines.index_entries import NULL, PART, Definition
 from kvql_server.expressions.fields import MISSING, kvql, reach, shown
 from kvql_server.expressions.library import casts
 from kvql_server.expressions.library.ordering import group_key, json_python, narrow_decoder
 from kvql_server.expressions.partial import test
-from kvql_server.reach import prefix_end
+from kvql_server.model.key_ranges import prefix_end
 
 Paths: TypeAlias = tuple[tuple[str, ...], ...]
 TermOf: TypeAlias = Callable[[str, Any], str | None]

@@ -11,7 +11,7 @@ from kvql import errors
 from kvql.names import nearest
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
-from kvql_server.catalog import Field
+from kvql_server.access.catalog import Field
 from kvql_server.expressions import meetings
 from kvql_server.expressions.items import HAS_ELSE, HAS_OPERAND, PIECE, WIDE, Item, deepest, malformed, only, types_of
 from kvql_server.expressions.library import casts

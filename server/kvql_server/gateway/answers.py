@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import unquote_to_bytes
 from zlib import crc32
 
-from kvql_server.content_types import TEXT, by_ending
 from kvql_server.gateway.copies import Copy, Pair, Public, ServerClock
+from kvql_server.model.content_types import TEXT, by_ending
 
 if TYPE_CHECKING:
     from kvql_server.gateway.memcached import Memcached

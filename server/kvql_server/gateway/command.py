@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from kvql_server import audit, config, event_loop, hangup
-from kvql_server.exits import FAILED, PORT_IN_USE, USAGE, fail
+from kvql_server.system import audit, config, event_loop, hangup
+from kvql_server.system.exits import FAILED, PORT_IN_USE, USAGE, fail
 
 if TYPE_CHECKING:
     from uvicorn import Server

@@ -11,7 +11,7 @@ import msgspec
 
 from kvql.transport.following import PairEvent
 from kvql.values import to_micros
-from kvql_server.content_types import encoded
+from kvql_server.model.content_types import encoded
 
 PAIR_BYTES: Final = 400
 """The approximate memory of a pair in addition to its key and value."""

@@ -19,9 +19,9 @@ import socket
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
-from kvql_server.content_types import JSON, TEXT
 from kvql_server.gateway.copies import Pair
 from kvql_server.gateway.ring import Ring
+from kvql_server.model.content_types import JSON, TEXT
 
 _LOG: Final = logging.getLogger("kvql.gateway")
 CACHED: Final = re.compile(r"[A-Za-z0-9_~:/-]{1,200}")

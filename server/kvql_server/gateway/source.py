@@ -16,7 +16,7 @@ from kvql.errors import Error
 from kvql.transport.following import Following
 from kvql.transport.wire import Access, WireTransport
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog import GATEWAY
+from kvql_server.access.catalog import GATEWAY
 from kvql_server.gateway.answers import Answers
 from kvql_server.gateway.copies import Copy, Full, Memory, Public, ServerClock, changed_keys
 

@@ -18,19 +18,19 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import display, from_micros, parse_past, timestamp_text, to_micros, type_of
-from kvql_server.catalog import NAMESPACE, Namespace, decode
+from kvql_server.access.catalog import NAMESPACE, Namespace, decode
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted, Entry, Order, Page, Removed, Snapshot
 from kvql_server.expressions import Builder, Scope, costs
 from kvql_server.expressions.access_path import Path
 from kvql_server.history import retention
+from kvql_server.model.key_ranges import Reach
 from kvql_server.query import pairs
 from kvql_server.query.pairs import Visible
-from kvql_server.reach import Reach
-from kvql_server.request import scheduling
+from kvql_server.request import time_slices
 from kvql_server.request.context import SUBQUERIES_MAX, Call
 from kvql_server.transaction import Transaction
-from kvql_server.transaction_types import SharedSnapshot
+from kvql_server.transaction.interfaces import SharedSnapshot
 
 _AS_COMMITTED: Final = -(2**63)
 """AS OF REVISION compares expiry times with this time instead of the current time. It is so early that no pair counts
@@ -231,7 +231,7 @@ async def as_of(
     if kind is None:
         raise errors.error(errors.INVALID, "AS OF needs a revision or a time")
     program = getattr(clause, kind)
-    value = await scheduling.aside(call.work, costs([program]), lambda: _value(transaction, call, program, base))
+    value = await time_slices.aside(call.work, costs([program]), lambda: _value(transaction, call, program, base))
     try:
         if kind == "revision":
             revision, time = _revision(transaction, call, namespace, record, value), _AS_COMMITTED

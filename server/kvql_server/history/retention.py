@@ -11,11 +11,11 @@ from collections.abc import Iterable
 from heapq import heapify, heappush
 from typing import TYPE_CHECKING, Any, Final
 
-from kvql_server.catalog import DROPPED, NAMESPACE, ROLE, STORAGE, USER, Catalog, Dropped, Namespace, decode
+from kvql_server.access.catalog import DROPPED, NAMESPACE, ROLE, STORAGE, USER, Catalog, Dropped, Namespace, decode
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Engine, Put, Write
 from kvql_server.expressions.terms import definition
-from kvql_server.reach import prefix_end
+from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call, step
 from kvql_server.transaction import Transaction
 

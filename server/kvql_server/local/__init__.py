@@ -16,17 +16,17 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
 from kvql import errors
-from kvql_server.cached import cached
-from kvql_server.clock import SystemClock
 from kvql_server.engines import base, opening
 from kvql_server.local.lock import StoreLock
+from kvql_server.system.cached import cached
+from kvql_server.system.clock import SystemClock
 
 if TYPE_CHECKING:
     from kvql_server.executor import Executor
     from kvql_server.local.session import LocalSession
     from kvql_server.local.sharing import Sharing
     from kvql_server.request.scheduler import Scheduler
-    from kvql_server.settings import Settings
+    from kvql_server.system.settings import Settings
 
 MEMORY: Final = ":memory:"
 START_NAMESPACE: Final = "main"
@@ -95,12 +95,12 @@ class Shared:
 def settings() -> Settings:
     """Return the settings for a store without a server. All have their defaults, except that an environment variable
     can set ``keys``."""
-    from kvql_server.settings import Settings
+    from kvql_server.system.settings import Settings
 
     given = {name: value for name, value in os.environ.items() if name == KEYS_VARIABLE}
     if not given:
         return Settings()
-    from kvql_server import config
+    from kvql_server.system import config
 
     try:
         return config.load({}, given)
@@ -175,7 +175,7 @@ def _open_engine(place: str, clock: SystemClock, files: Any = None) -> base.Engi
     except base.Locked as e:
         import shlex
 
-        from kvql_server.programs import command
+        from kvql_server.system.programs import command
 
         start = f"{shlex.quote(command('kvql-server'))} start --data {shlex.quote(place)}"
         hint = f"to use it from several programs, open the store in a shell first, or start a server: {start}"

@@ -18,10 +18,10 @@ from kvql import errors, sockets
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.answers import chunks, fill_done, fill_error, fill_progress, fill_rows, header
 from kvql_server.executor import Work
 from kvql_server.local import Shared
 from kvql_server.local.session import LocalSession
+from kvql_server.protocols.answers import chunks, fill_done, fill_error, fill_progress, fill_rows, header
 from kvql_server.request.context import Changed
 
 _log: Final = logging.getLogger("kvql.server")

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any, Final
 
-from kvql_server.cached import cached
-from kvql_server.clock import SystemClock
 from kvql_server.engines import opening
 from kvql_server.local import Shared, settings
+from kvql_server.system.cached import cached
+from kvql_server.system.clock import SystemClock
 
 _TIMEOUT_S: Final = 86_400.0
 
@@ -18,8 +18,8 @@ class ForeignShared(Shared):
 
     @cached
     def executor(self) -> Any:
-        from kvql_server.auth import LOCAL
-        from kvql_server.catalog import NAMESPACE, Namespace, encode
+        from kvql_server.access.auth import LOCAL
+        from kvql_server.access.catalog import NAMESPACE, Namespace, encode
         from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, Transaction
         from kvql_server.executor import step
         from kvql_server.executor.foreign import ForeignExecutor

@@ -15,10 +15,10 @@ from kvql import errors
 from kvql.commands import COMMANDS
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server import text
-from kvql_server.auth import LOCAL
+from kvql_server.access.auth import LOCAL
 from kvql_server.executor import Lane, Pages, Watching, Work, step
 from kvql_server.local import START_NAMESPACE, Shared
+from kvql_server.protocols import text
 from kvql_server.request.context import Changed
 from kvql_server.watching.watcher import Shown, Watcher
 

@@ -16,7 +16,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from kvql import sockets
-from kvql_server.engines.hashtable.os_files import OsFiles, OsLock
+from kvql_server.engines.disk.os_files import OsFiles, OsLock
 from kvql_server.local import Shared
 
 if TYPE_CHECKING:

@@ -1,2 +1,2 @@
-"""Run queries as pipelines of stages, such as reading, filtering and sorting. ``statements.planner`` decides which
+"""Run queries as pipelines of stages, such as reading, filtering and sorting. ``statements.read.planner`` decides which
 stages a query needs."""

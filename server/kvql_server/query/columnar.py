@@ -1,4 +1,4 @@
-"""Answer statements from the columns of a namespace (see ``engines.hashtable.frame``), instead of reading all pairs.
+"""Answer statements from the columns of a namespace (see ``engines.columns.frame``), instead of reading all pairs.
 
 The result is the same, with its order and notices. If columns cannot give it, the functions here return None, and the
 statement reads the pairs.
@@ -14,9 +14,9 @@ import numpy as np
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import Order, Page
-from kvql_server.engines.hashtable.column import NO_FIELD, Array, Numbers
-from kvql_server.engines.hashtable.decoding import Path
-from kvql_server.engines.hashtable.frame import Frame, View
+from kvql_server.engines.columns.arrays import NO_FIELD, Array, Numbers
+from kvql_server.engines.columns.decoding import Path
+from kvql_server.engines.columns.frame import Frame, View
 from kvql_server.expressions import Builder, Grouping, Item
 from kvql_server.expressions.fields import shown
 from kvql_server.expressions.library.ordering import order_key

@@ -15,7 +15,7 @@ from kvql_server.expressions.library.aggregates import Accumulator, make
 from kvql_server.expressions.library.ordering import order_key
 from kvql_server.query.pipeline import PAGE_ROWS, Memory, ordered
 from kvql_server.request.context import Work
-from kvql_server.request.scheduling import computed
+from kvql_server.request.time_slices import computed
 
 if TYPE_CHECKING:
     from kvql_server.query.columnar import Columns

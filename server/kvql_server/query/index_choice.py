@@ -8,8 +8,8 @@ from math import prod
 from typing import Any, Final, Literal, NamedTuple, Protocol
 
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog import Index, Namespace
-from kvql_server.engines.index import PART, Search, entries_of
+from kvql_server.access.catalog import Index, Namespace
+from kvql_server.engines.index_entries import PART, Search, entries_of
 from kvql_server.expressions import Item, Scope, partial, terms
 from kvql_server.expressions.access_path import Path
 from kvql_server.expressions.fields import shown

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Sequence
 from typing import Final
 
 from kvql_server.engines.base import Order, Page
-from kvql_server.engines.index import AFTER_NULL, Search
+from kvql_server.engines.index_entries import AFTER_NULL, Search
 from kvql_server.engines.indexes import BUILD_PAIRS
 from kvql_server.expressions.access_path import Path
 from kvql_server.query import pairs

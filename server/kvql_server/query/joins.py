@@ -17,7 +17,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, type_of
 from kvql.values.limits import KEY_BYTES_MAX
 from kvql_server import expressions
-from kvql_server.catalog import Field
+from kvql_server.access.catalog import Field
 from kvql_server.engines.base import Entry, Page
 from kvql_server.expressions import Builder, Item, Scope, meetings
 from kvql_server.expressions import text as sql
@@ -27,7 +27,7 @@ from kvql_server.expressions.joined import JoinedScope
 from kvql_server.expressions.steps import begins
 from kvql_server.query.explain import counted
 from kvql_server.query.pipeline import Stage
-from kvql_server.request import scheduling
+from kvql_server.request import time_slices
 from kvql_server.request.context import Call, Work
 from kvql_server.transaction import Transaction
 
@@ -150,7 +150,7 @@ class Joins:
 
         async def run(pages: AsyncIterator[Page]) -> AsyncIterator[Page]:
             async for page in pages:
-                yield Page.of(await scheduling.computed(work, rows, page))
+                yield Page.of(await time_slices.computed(work, rows, page))
 
         return run
 
@@ -285,7 +285,7 @@ def _joining(
 
     async def looked_up(pages: AsyncIterator[Page]) -> AsyncIterator[Page]:
         async for page in pages:
-            keys = await scheduling.computed(work, keys_of, page)
+            keys = await time_slices.computed(work, keys_of, page)
             numbers.add(keys)
             async for rows in work.pieces(list(zip(page, keys, strict=True))):
                 # a longer text cannot be a key, and to guard many long texts would take much memory
@@ -303,14 +303,14 @@ def _joining(
     async def tested(pages: AsyncIterator[Page]) -> AsyncIterator[Page]:
         assert test is not None
         async for page in pages:
-            passed = zip(page, await scheduling.computed(work, test, page), strict=True)
+            passed = zip(page, await time_slices.computed(work, test, page), strict=True)
             if join.left:
                 yield _page((k, e) if passes else ((*k[:-1], None), (*e[:-1], None)) for (k, e), passes in passed)
             else:
                 yield _page(row for row, passes in passed if passes)
 
     def run(pages: AsyncIterator[Page]) -> AsyncIterator[Page]:
-        joined = scheduling.in_turns(looked_up(pages), work, builder, None)
+        joined = time_slices.in_turns(looked_up(pages), work, builder, None)
         return joined if test is None else tested(joined)
 
     return run

@@ -22,7 +22,7 @@ from kvql.codec import decode_values
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
-from kvql_server.engines.hashtable.column import (
+from kvql_server.engines.columns.arrays import (
     ABSENT,
     HASH_NO_FIELD,
     HASH_NULL,
@@ -40,8 +40,8 @@ from kvql_server.engines.hashtable.column import (
     Unfit,
     hashes_of,
 )
-from kvql_server.engines.hashtable.decoding import Path, decoded
-from kvql_server.engines.hashtable.frame import PAGE, View
+from kvql_server.engines.columns.decoding import Path, decoded
+from kvql_server.engines.columns.frame import PAGE, View
 from kvql_server.expressions import Builder
 from kvql_server.expressions.fields import MISSING, kvql
 from kvql_server.expressions.items import NEGATED, WIDE

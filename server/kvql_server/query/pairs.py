@@ -9,7 +9,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import Entry, Order, Page, Snapshot
 from kvql_server.expressions import Builder
 from kvql_server.expressions.access_path import Path
-from kvql_server.reach import Range, Reach
+from kvql_server.model.key_ranges import Range, Reach
 from kvql_server.request.context import Work
 from kvql_server.transaction import Transaction
 

@@ -18,10 +18,10 @@ from operator import itemgetter
 from typing import Any, Final, TypeAlias
 
 from kvql import errors
-from kvql_server.accounts import Held
 from kvql_server.expressions.library.ordering import group_key
 from kvql_server.expressions.runtime import weight
 from kvql_server.request.context import Work
+from kvql_server.system.accounts import Held
 
 Rows: TypeAlias = list[Any]
 Stream: TypeAlias = AsyncIterator[Rows]

@@ -15,7 +15,7 @@ from typing import Any, Final, TypeAlias
 import numpy as np
 
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.engines.hashtable.column import Array, Texts
+from kvql_server.engines.columns.arrays import Array, Texts
 from kvql_server.expressions.items import INSENSITIVE
 from kvql_server.expressions.library.like import ESCAPE, split
 

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 
 from kvql.values import check_decimal
-from kvql_server.engines.hashtable.column import (
+from kvql_server.engines.columns.arrays import (
     ABSENT,
     HASH_NO_FIELD,
     HASH_ODD,
@@ -26,7 +26,7 @@ from kvql_server.engines.hashtable.column import (
     Hashes,
     Numbers,
 )
-from kvql_server.engines.hashtable.decoding import Path
+from kvql_server.engines.columns.decoding import Path
 from kvql_server.expressions.fields import present
 from kvql_server.expressions.grouping import Aggregate
 from kvql_server.expressions.library.aggregates import make

@@ -7,7 +7,7 @@ import time
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
-from kvql_server import rules
+from kvql_server.model import rules
 from kvql_server.redis.glob import matcher
 from kvql_server.redis.replies import OK, Refusal, Status
 from kvql_server.redis.strings import SYNTAX

@@ -8,18 +8,18 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvql.errors import Error
-from kvql_server import audit
-from kvql_server.backend import unforeseen
-from kvql_server.redis import multi, others
-from kvql_server.redis.begun import begin
+from kvql_server.protocols.backend import unforeseen
+from kvql_server.redis import multi, unsupported
 from kvql_server.redis.channels import Channels
 from kvql_server.redis.commands import COMMANDS, SUBSCRIBED, WITHOUT_LOGIN, Command
+from kvql_server.redis.eager import begin
 from kvql_server.redis.listener import Client
 from kvql_server.redis.replies import Refusal, encode
 from kvql_server.redis.requests import Malformed, Requests
 from kvql_server.redis.session import RUN_MAX, Session
 from kvql_server.request.scheduler import TURN_S
 from kvql_server.request.sessions import FORCE_S
+from kvql_server.system import audit
 
 if TYPE_CHECKING:
     from kvql_server.redis.server import RedisServer
@@ -222,7 +222,7 @@ class Connection(Client, asyncio.BufferedProtocol):
             replies = [Refusal("NOAUTH Authentication required.")]
         elif command is None or not command.accepts(len(request)):
             wrong = f"ERR wrong number of arguments for '{name.decode(errors='replace').lower()}' command"
-            replies = [others.refusal(request[0]) if command is None else Refusal(wrong)]
+            replies = [unsupported.refusal(request[0]) if command is None else Refusal(wrong)]
             if session is not None:
                 session.multi.failed = True
         elif session is not None and session.multi.steps is not None and name not in multi.AT_ONCE:

@@ -13,12 +13,12 @@ from typing import Any, Final, TypeVar
 from kvql import errors
 from kvql.values import Json
 from kvql_server.engines.base import Entry
+from kvql_server.model.redis_texts import bytes_of_field
 from kvql_server.redis.glob import LENGTH_MAX, TOGETHER, matcher
 from kvql_server.redis.pairs import Pairs
 from kvql_server.redis.replies import OK, Refusal
 from kvql_server.redis.strings import SYNTAX, decimal_sum, sum_of
 from kvql_server.redis.values import WRONG_TYPE, integer_of, is_hash, key_of, value_of
-from kvql_server.redis_texts import bytes_of_field
 from kvql_server.statements.keys import AT_ONCE_MAX
 
 T = TypeVar("T")

@@ -18,9 +18,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, Generic, TypeVar
 
-from kvql_server.config import is_loopback
-from kvql_server.settings import Settings
-from kvql_server.throttle import address_of
+from kvql_server.access.throttle import address_of
+from kvql_server.system.config import is_loopback
+from kvql_server.system.settings import Settings
 
 _LOG: Final = logging.getLogger("kvql.server")
 STRANGERS_MAX: Final = 256

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import errors
 from kvql.errors import Error
 from kvql.result import Result
-from kvql_server.accounts import Held
 from kvql_server.redis import client
 from kvql_server.redis.replies import NO_ARRAY, OK, Refusal, Status, error_text
 from kvql_server.redis.requests import ARGUMENT_BYTES
 from kvql_server.redis.values import key_of
 from kvql_server.request.context import Call
+from kvql_server.system.accounts import Held
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:

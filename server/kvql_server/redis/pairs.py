@@ -6,14 +6,14 @@ from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server import rules
-from kvql_server.auth import WRITE
+from kvql_server.access.auth import WRITE
 from kvql_server.engines.base import Entry, Page
+from kvql_server.model import rules
 from kvql_server.redis.values import key_of
 from kvql_server.request.context import Call
-from kvql_server.statements import writes
 from kvql_server.statements.keys import AT_ONCE_MAX
-from kvql_server.statements.runs import Run
+from kvql_server.statements.write import writes
+from kvql_server.statements.write.runs import Run
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:

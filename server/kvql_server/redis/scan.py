@@ -11,7 +11,7 @@ from collections import OrderedDict
 from hashlib import blake2b
 from typing import Any, Final
 
-from kvql_server.reach import prefix_end
+from kvql_server.model.key_ranges import prefix_end
 from kvql_server.redis.glob import TOGETHER, matcher, prefix_of
 from kvql_server.redis.keys import type_of
 from kvql_server.redis.pairs import Pairs

@@ -6,7 +6,7 @@ import socket
 import ssl
 from typing import Final
 
-from kvql_server.backend import Backend
+from kvql_server.protocols.backend import Backend
 from kvql_server.redis.connection import Connection
 from kvql_server.redis.listener import Listener
 from kvql_server.redis.scan import CursorsOfUsers

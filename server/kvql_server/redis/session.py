@@ -15,14 +15,14 @@ from kvql.codec import encode_values
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server import audited, text
-from kvql_server.accounts import Held
-from kvql_server.auth import Principal
-from kvql_server.backend import Backend
-from kvql_server.catalog import User
+from kvql_server.access.auth import Principal
+from kvql_server.access.catalog import User
+from kvql_server.access.throttle import host_of
 from kvql_server.engines.base import EngineError
 from kvql_server.executor import Lane, Steps, Watching, Work, engine_error
 from kvql_server.executor.executor import Statement
+from kvql_server.protocols import audited, text
+from kvql_server.protocols.backend import Backend
 from kvql_server.redis.commands import COMMANDS, Command
 from kvql_server.redis.language import shown
 from kvql_server.redis.multi import Multi
@@ -34,7 +34,7 @@ from kvql_server.request.context import Call
 from kvql_server.request.scheduler import TURN_S
 from kvql_server.request.sessions import STOPPED, OpenSession
 from kvql_server.statements.keys import AT_ONCE_MAX
-from kvql_server.throttle import host_of
+from kvql_server.system.accounts import Held
 from kvql_server.transaction import Transaction
 
 START_NAMESPACE: Final = "main"

@@ -7,9 +7,9 @@ from typing import Any, Final
 from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
+from kvql_server.model.redis_texts import bytes_of as bytes_of
+from kvql_server.model.redis_texts import value_of as value_of
 from kvql_server.redis.replies import Refusal
-from kvql_server.redis_texts import bytes_of as bytes_of
-from kvql_server.redis_texts import value_of as value_of
 
 NOT_INTEGER: Final = "ERR value is not an integer or out of range"
 WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"

@@ -12,19 +12,19 @@ from kvql import errors
 from kvql.codec import encode_rows
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.accounts import Account, Held
-from kvql_server.auth import Access, Principal
-from kvql_server.clock import Clock
+from kvql_server.access.auth import Access, Principal
 from kvql_server.engines.base import Engine
 from kvql_server.request.scheduler import Scheduler
-from kvql_server.settings import Settings
+from kvql_server.system.accounts import Account, Held
+from kvql_server.system.clock import Clock
+from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
-from kvql_server.transaction_types import Space
+from kvql_server.transaction.interfaces import Space
 
 if TYPE_CHECKING:
     from kvql_server.request.sessions import Sessions
-    from kvql_server.statements.plans import Plans
-    from kvql_server.watching.watches import Watches
+    from kvql_server.statements.read.plans import Plans
+    from kvql_server.watching.running_watches import Watches
 
 T = TypeVar("T")
 
@@ -92,7 +92,7 @@ class Work:
         """Counts the memory that the request holds for its user. None for short requests, and in a store without a
         server."""
         self.computed_s = 0.0
-        """The CPU time, in seconds, that the request has spent on rows so far. The module ``scheduling`` uses it to
+        """The CPU time, in seconds, that the request has spent on rows so far. The module ``time_slices`` uses it to
         decide how many rows to compute at a time."""
 
     def share(self, scheduler: Scheduler, account: Account) -> None:

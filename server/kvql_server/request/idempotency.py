@@ -39,10 +39,10 @@ from kvql.codec import (
 from kvql.errors import Error
 from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server import rules
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Engine, Entry, Put
 from kvql_server.engines.sizes import pair_bytes
-from kvql_server.reach import prefix_end
+from kvql_server.model import rules
+from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.request.sessions import Sessions
 from kvql_server.transaction import Transaction

@@ -8,10 +8,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from kvql.errors import Error
-from kvql_server.accounts import Account, Pace
-from kvql_server.auth import Principal
-from kvql_server.gateways import Gateways
+from kvql_server.access.auth import Principal
 from kvql_server.request.context import Lane, Work
+from kvql_server.system.accounts import Account, Pace
+from kvql_server.system.gateway_reports import Gateways
 
 STOPPED: Final = "the session was cancelled, and the transaction has been rolled back"
 """The error message for later statements of a transaction that CANCEL has rolled back."""

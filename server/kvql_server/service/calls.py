@@ -17,21 +17,21 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.v1 import kvql_pb2_grpc
-from kvql_server import audit
-from kvql_server.auth import check_login
-from kvql_server.backend import Backend
-from kvql_server.catalog import User
+from kvql_server.access.auth import check_login
+from kvql_server.access.catalog import User
+from kvql_server.access.tokens import Claims, Tokens, invalid
 from kvql_server.engines import base, garbage
 from kvql_server.engines.base import Engine
-from kvql_server.engines.hashtable.files import Lock, NoLock
+from kvql_server.engines.disk.files import Lock, NoLock
 from kvql_server.executor import Executor
-from kvql_server.gateways import EVERY_S
+from kvql_server.protocols.backend import Backend
 from kvql_server.service.messages import Budget
 from kvql_server.service.session import Session
 from kvql_server.service.single import SingleCall
 from kvql_server.service.watches import WatchCall
-from kvql_server.settings import Settings
-from kvql_server.tokens import Claims, Tokens, invalid
+from kvql_server.system import audit
+from kvql_server.system.gateway_reports import EVERY_S
+from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
 
 _LOG: Final = logging.getLogger("kvql.server")

@@ -19,10 +19,10 @@ import grpc
 
 from kvql import errors
 from kvql.errors import Error
-from kvql_server import certs
+from kvql_server.access.throttle import address_of
 from kvql_server.service.status import DETAILS, Status, status_of
-from kvql_server.settings import Settings
-from kvql_server.throttle import address_of
+from kvql_server.system import certs
+from kvql_server.system.settings import Settings
 
 Context = grpc.aio.ServicerContext
 ORIGIN: Final = "kvql-origin"

@@ -16,7 +16,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.executor import Lane, Work
 from kvql_server.request.sessions import OpenSession
 from kvql_server.statements.keys import AT_ONCE_MAX, PUTS_AT_ONCE_MAX
-from kvql_server.statements.runs import PUT
+from kvql_server.statements.write.runs import PUT
 
 _AT_ONCE_BYTES_MAX: Final = 16 * 1024
 """The size of a request, in bytes, above which some writes must let other requests run in between. These are INSERT,

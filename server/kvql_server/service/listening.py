@@ -13,12 +13,12 @@ from typing import Final
 
 import grpc
 
-from kvql_server import certs, exits, hangup
-from kvql_server.config import address
-from kvql_server.exits import StartError
 from kvql_server.redis.listener import listen
-from kvql_server.service.certificates import Certificates
-from kvql_server.settings import Settings
+from kvql_server.service.certificate_reload import Certificates
+from kvql_server.system import certs, exits, hangup
+from kvql_server.system.config import address
+from kvql_server.system.exits import StartError
+from kvql_server.system.settings import Settings
 
 INT_MAX: Final = 2**31 - 1
 _OWN_FILES: Final = 128

@@ -18,7 +18,7 @@ from kvql_server.redis.listener import Client, Listener
 from kvql_server.redis.server import RedisServer
 from kvql_server.request.sessions import FORCE_S
 from kvql_server.service.forwarding import Forwarder, with_origin
-from kvql_server.settings import Settings
+from kvql_server.system.settings import Settings
 
 METHOD: Final = "/kvql.cluster.Redis/Connect"
 NOBODY_LEADS: Final = b"-LOADING no server leads the store at the moment; connect again in some seconds\r\n"
@@ -26,7 +26,7 @@ NOBODY_LEADS: Final = b"-LOADING no server leads the store at the moment; connec
 _PIECE_BYTES: Final = 64 * 1024
 
 
-class RedisEntrance(grpc.GenericRpcHandler):
+class RedisReception(grpc.GenericRpcHandler):
     """On the leader, receives the clients of the other servers."""
 
     def __init__(self, redis: RedisServer) -> None:

@@ -16,8 +16,8 @@ from kvql.codec import decode_error, decode_rows, encode_values
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.v1 import kvql_pb2_grpc
-from kvql_server import certs
 from kvql_server.service.status import DETAILS
+from kvql_server.system import certs
 
 _TIMEOUT_S: Final = 30.0
 

@@ -25,26 +25,27 @@ import grpc
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
 from kvql.v1 import kvql_pb2, kvql_pb2_grpc
-from kvql_server import audit, certs, exits, first_start, hangup, passwords, private_file, users
-from kvql_server.catalog import Catalog
-from kvql_server.clock import SystemClock
-from kvql_server.config import address, is_loopback
+from kvql_server.access import first_start, passwords, users
+from kvql_server.access.catalog import Catalog
+from kvql_server.access.tokens import Tokens
 from kvql_server.engines import base, opening
 from kvql_server.engines.opening import LockedEngine
 from kvql_server.executor import Executor
-from kvql_server.exits import StartError
 from kvql_server.history import retention
 from kvql_server.redis.server import RedisServer
 from kvql_server.request.idempotency import count_stored
 from kvql_server.service import listening
 from kvql_server.service.calls import Service
-from kvql_server.service.certificates import Certificates
-from kvql_server.service.entrance import Entrance
+from kvql_server.service.certificate_reload import Certificates
 from kvql_server.service.forwarding import Forwarder
-from kvql_server.service.redis_clients import RedisEntrance, RedisForwarder
+from kvql_server.service.reception import Reception
+from kvql_server.service.redis_clients import RedisForwarder, RedisReception
 from kvql_server.service.urls import advertised_url, announce, local_url
-from kvql_server.settings import Settings
-from kvql_server.tokens import Tokens
+from kvql_server.system import audit, certs, exits, hangup, private_file
+from kvql_server.system.clock import SystemClock
+from kvql_server.system.config import address, is_loopback
+from kvql_server.system.exits import StartError
+from kvql_server.system.settings import Settings
 
 _LOG: Final = logging.getLogger("kvql.server")
 _NAME: Final = "kvql.v1.Kvql"
@@ -256,7 +257,7 @@ async def _serve_engine(settings: Settings, engine: LockedEngine, clock: SystemC
     redis = None
     if settings.redis or engine.lock.secret:  # a store in etcd can have clients that other servers forward
         redis = RedisServer(service, *listening.for_redis(settings, certificates, ports.sockets))
-        server.add_generic_rpc_handlers((RedisEntrance(redis),))
+        server.add_generic_rpc_handlers((RedisReception(redis),))
     await server.start()
     maintenance = [asyncio.create_task(work) for work in (service.tick(), service.show_gateways())]
     place = f"unix:{host}" if port < 0 else f"{host}:{bound}"
@@ -333,7 +334,7 @@ async def _refuse_known_passwords(engine: Any) -> None:
 def _grpc_server(
     settings: Settings, service: Service, host: str, port: int
 ) -> tuple[grpc.aio.Server, health.aio.HealthServicer]:
-    server = listening.listener(settings, host, port, [Entrance(service)])
+    server = listening.listener(settings, host, port, [Reception(service)])
     kvql_pb2_grpc.add_KvqlServicer_to_server(service, server)
     healthy = health.aio.HealthServicer()
     health_pb2_grpc.add_HealthServicer_to_server(healthy, server)

@@ -24,20 +24,20 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server import text
-from kvql_server.accounts import Held
-from kvql_server.answers import chunks, fill_done, fill_error, fill_progress, fill_rows, header, skipped
-from kvql_server.backend import unforeseen
+from kvql_server.access.throttle import host_of
+from kvql_server.access.tokens import Claims
 from kvql_server.engines import base
 from kvql_server.executor import Lane, Pages, Watching, Work, engine_error
+from kvql_server.protocols import text
+from kvql_server.protocols.answers import chunks, fill_done, fill_error, fill_progress, fill_rows, header, skipped
+from kvql_server.protocols.backend import unforeseen
 from kvql_server.request.context import Changed
 from kvql_server.request.scheduler import TURN_S
 from kvql_server.request.sessions import STOPPED, OpenSession
 from kvql_server.service.lanes import LaneState, forget_many, forget_one, is_long, needs_turns, not_in_flight, stop
+from kvql_server.service.large_messages import AT_ONCE_BYTES, batches
 from kvql_server.service.messages import Unfinished
-from kvql_server.service.pieces import AT_ONCE_BYTES, batches
-from kvql_server.throttle import host_of
-from kvql_server.tokens import Claims
+from kvql_server.system.accounts import Held
 from kvql_server.watching.positions import Progress
 
 if TYPE_CHECKING:

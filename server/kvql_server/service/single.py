@@ -14,8 +14,11 @@ from kvql.commands import COMMANDS
 from kvql.errors import Error
 from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server import text
-from kvql_server.answers import (
+from kvql_server.access.throttle import host_of
+from kvql_server.access.tokens import Claims
+from kvql_server.executor import Lane, Pages, Watching, Work
+from kvql_server.protocols import text
+from kvql_server.protocols.answers import (
     ANSWER_BYTES,
     COPIES,
     LARGE_BYTES,
@@ -26,10 +29,7 @@ from kvql_server.answers import (
     header,
     write_in_time,
 )
-from kvql_server.executor import Lane, Pages, Watching, Work
 from kvql_server.request.sessions import FORCE_S, OpenSession
-from kvql_server.throttle import host_of
-from kvql_server.tokens import Claims
 
 if TYPE_CHECKING:
     from kvql_server.service.calls import Service

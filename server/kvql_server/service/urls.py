@@ -8,9 +8,9 @@ import socket
 from typing import Final
 from urllib.parse import quote
 
-from kvql_server.config import is_loopback
-from kvql_server.engines.hashtable.files import Lock
-from kvql_server.settings import Settings
+from kvql_server.engines.disk.files import Lock
+from kvql_server.system.config import is_loopback
+from kvql_server.system.settings import Settings
 
 _LOG: Final = logging.getLogger("kvql.server")
 

@@ -13,13 +13,13 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server import text
-from kvql_server.accounts import Held
-from kvql_server.answers import COPIES, LARGE_BYTES, chunks, fill_progress, fill_rows, header, write_in_time
+from kvql_server.access.throttle import host_of
+from kvql_server.access.tokens import Claims
 from kvql_server.executor import Lane, Watching, Work
+from kvql_server.protocols import text
+from kvql_server.protocols.answers import COPIES, LARGE_BYTES, chunks, fill_progress, fill_rows, header, write_in_time
 from kvql_server.request.sessions import FORCE_S, OpenSession
-from kvql_server.throttle import host_of
-from kvql_server.tokens import Claims
+from kvql_server.system.accounts import Held
 from kvql_server.watching.events import Rows
 from kvql_server.watching.positions import Progress
 

@@ -1,5 +1,5 @@
-"""Carry out the statements of the language. Each module holds related statements: ``keys`` has GET and DELETE,
-``insert`` has INSERT INTO.
+"""Carry out the statements of the language. ``keys`` has those that name their keys, such as GET, and ``lists`` has
+COUNT and SHOW. The others are in ``read``, ``write`` and ``admin``.
 
 Each statement has a function such as ``async def get(transaction, call) -> Result``. The function reads the client's
 command in ``call.request``, and checks the access rights and the rules of the language. It reads and writes pairs only

@@ -12,10 +12,10 @@ from typing import Final
 from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import quote
-from kvql_server import rules
-from kvql_server.catalog import Namespace
+from kvql_server.access.catalog import Namespace
+from kvql_server.model import rules
+from kvql_server.model.rules import KeyRule
 from kvql_server.request.context import Call
-from kvql_server.rules import KeyRule
 from kvql_server.transaction import Transaction
 
 KEYS: Final = "keys"

@@ -11,13 +11,13 @@ from kvql.errors import Error
 from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
-from kvql_server import rules
-from kvql_server.auth import WRITE
+from kvql_server.access.auth import WRITE
 from kvql_server.engines.base import Entry
 from kvql_server.expressions.runtime import time_of
+from kvql_server.model import rules
+from kvql_server.model.rules import KeyRule
 from kvql_server.request import expiry
 from kvql_server.request.context import Call
-from kvql_server.rules import KeyRule
 from kvql_server.statements.key_rule import check_keys, rule_of
 from kvql_server.transaction import Transaction
 

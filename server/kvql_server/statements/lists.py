@@ -10,7 +10,7 @@ from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server import expressions
-from kvql_server.catalog import PUBLIC, Namespace
+from kvql_server.access.catalog import PUBLIC, Namespace
 from kvql_server.engines.base import Page
 from kvql_server.expressions.access_path import FULL, Path
 from kvql_server.expressions.runtime import time_of
@@ -18,7 +18,7 @@ from kvql_server.query.pairs import read
 from kvql_server.query.pipeline import limited
 from kvql_server.request import expiry
 from kvql_server.request.context import Call, Pages
-from kvql_server.statements import dropped
+from kvql_server.statements.admin import dropped
 from kvql_server.statements.keys import KEY_VALUE
 from kvql_server.transaction import Transaction
 

@@ -8,7 +8,7 @@ The module ``commands`` has their options and output. The other modules do the w
 - ``backup`` copies a store that may be in use, and examines the copy.
 - ``status`` shows the size and age of a store. It reads only the log and the beginning of the other files.
 - ``reset_time`` writes a store again if its time is ahead of the system's clock.
-- ``contents`` loads all pairs of a store, and ``content`` computes their hash.
+- ``stored_pairs`` loads all pairs of a store, and ``content_hash`` computes their hash.
 
 All of them read the files with the engine's own modules. Only ``reset_time`` opens the store.
 """

@@ -21,10 +21,11 @@ from typing import Final
 
 import msgspec
 
-from kvql_server.engines.hashtable import checkpoint, manifest, record
-from kvql_server.engines.hashtable.files import File, Files, Reader
-from kvql_server.engines.hashtable.manifest import Manifest, Segment
-from kvql_server.engines.hashtable.record import SEGMENT_HEADER_BYTES
+from kvql_server.engines.disk import manifest, record
+from kvql_server.engines.disk.files import File, Files, Reader
+from kvql_server.engines.disk.manifest import Manifest, Segment
+from kvql_server.engines.disk.record import SEGMENT_HEADER_BYTES
+from kvql_server.engines.hashtable import checkpoint_file
 from kvql_server.engines.hashtable.recovery import not_a_crash
 from kvql_server.tools.copying import copy_bytes, write_all
 from kvql_server.tools.examine import Examination, examine
@@ -219,12 +220,12 @@ def _copy_segment(files: Files, file: File, to: str, listed: Segment, store: str
 def _copy_checkpoint(files: Files, file: File, path: str, to: str, store: str, progress: _Progress) -> None:
     """Copy a checkpoint (a file with all pairs at one revision), and write the id of the new store into it. This
     changes all its checksums. The copy is compressed if it is in etcd."""
-    header, crc = checkpoint.read_header(file, path)
+    header, crc = checkpoint_file.read_header(file, path)
     copy = files.create(to)
     try:
-        writer = checkpoint.Writer(copy, header._replace(store=bytes.fromhex(store), compressed=files.compresses))
+        writer = checkpoint_file.Writer(copy, header._replace(store=bytes.fromhex(store), compressed=files.compresses))
         copied = 0
-        for block in checkpoint.read_blocks(file, path, header, crc):
+        for block in checkpoint_file.read_blocks(file, path, header, crc):
             writer.add_payload(block.kind, block.payload, block.members)
             progress.add(block.offset - copied)
             copied = block.offset

@@ -10,10 +10,10 @@ from typing import Any, Final
 
 from kvql.values import Json, Type
 from kvql_server.engines import base
-from kvql_server.engines.hashtable import checkpoint
-from kvql_server.engines.hashtable.checkpoint import Block, Columns, Damaged, Header
-from kvql_server.engines.hashtable.columns import numbers_of
-from kvql_server.engines.hashtable.files import Reader
+from kvql_server.engines.disk.files import Reader
+from kvql_server.engines.hashtable import checkpoint_file
+from kvql_server.engines.hashtable.checkpoint_columns import numbers_of
+from kvql_server.engines.hashtable.checkpoint_file import Block, Columns, Damaged, Header
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.tools.findings import Effect, FileLine, Finding, count
 from kvql_server.tools.values import why_no_value
@@ -61,26 +61,26 @@ class CheckpointCheck:
         file = files.open(path)
         try:
             self.size = file.size()
-            self.header, crc = checkpoint.read_header(file, path)
-            for block in checkpoint.read_blocks(file, path, self.header, crc):
+            self.header, crc = checkpoint_file.read_header(file, path)
+            for block in checkpoint_file.read_blocks(file, path, self.header, crc):
                 self.blocks += 1
-                if block.kind == checkpoint.PAIRS:
+                if block.kind == checkpoint_file.PAIRS:
                     self._block(block, self.header.revision)
                     self.pairs += block.members
-                elif block.kind == checkpoint.HISTORY:
+                elif block.kind == checkpoint_file.HISTORY:
                     self.steps += block.members
         finally:
             file.close()
         # load the whole checkpoint too, because only this shows whether its parts fit together
-        checkpoint.load(files, path, Store())
+        checkpoint_file.load(files, path, Store())
 
     def _block(self, block: Block, newest: int) -> None:
         """Check some pairs of a checkpoint for mistakes that the server does not notice when it loads the file."""
         try:
-            columns = checkpoint.decode_block(block.payload)
+            columns = checkpoint_file.decode_block(block.payload)
             why = self._why_out_of_order(columns) or _why_wrong(columns, block.members, newest)
             self._last = (columns.namespace, columns.keys[-1]) if columns.keys else self._last
-        except checkpoint.UNREADABLE as e:
+        except checkpoint_file.UNREADABLE as e:
             why = f"a block cannot be read ({e})"
         if why is not None and self.finding is None:
             self.finding = Finding(self.name, block.offset, why, Effect.UNSEEN)

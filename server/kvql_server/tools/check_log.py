@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 
 from kvql_server.engines import base
-from kvql_server.engines.hashtable import record
-from kvql_server.engines.hashtable.files import SEE, File, Reader
-from kvql_server.engines.hashtable.manifest import Manifest, Segment
-from kvql_server.engines.hashtable.record import SEGMENT_HEADER_BYTES, Record
+from kvql_server.engines.disk import record
+from kvql_server.engines.disk.files import SEE, File, Reader
+from kvql_server.engines.disk.manifest import Manifest, Segment
+from kvql_server.engines.disk.record import SEGMENT_HEADER_BYTES, Record
 from kvql_server.engines.hashtable.recovery import not_a_crash
 from kvql_server.tools.findings import Effect, FileLine, Finding, count, revisions
 from kvql_server.tools.sequence import Sequence

@@ -18,13 +18,13 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 import msgspec
 
-from kvql_server import config
 from kvql_server.engines import base
-from kvql_server.exits import DAMAGED, FAILED, FOLDER, LOCKED, TORN, USAGE, fail
+from kvql_server.system import config
+from kvql_server.system.exits import DAMAGED, FAILED, FOLDER, LOCKED, TORN, USAGE, fail
 from kvql_server.tools.findings import Effect, count
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.files import Reader
+    from kvql_server.engines.disk.files import Reader
     from kvql_server.tools.examine import Examination
     from kvql_server.tools.places import Place
     from kvql_server.tools.repair import Plan
@@ -77,7 +77,7 @@ def verify(target: str, repair: bool, hashed: bool, yes: bool) -> None:
 
     A store in a folder must be stopped. One in etcd (etcd://HOST:PORT/PREFIX) may be in use.
     """
-    from kvql_server.engines.hashtable.os_files import OsSharedLock
+    from kvql_server.engines.disk.os_files import OsSharedLock
     from kvql_server.tools.examine import examine
 
     with _reported(target) as place:
@@ -146,7 +146,7 @@ def _verdict(done: Examination) -> str:
 
 
 def _print_hash(reader: Reader, done: Examination) -> None:
-    from kvql_server.tools.contents import contents
+    from kvql_server.tools.stored_pairs import contents
 
     if done.effect not in (None, Effect.CUT) or done.manifest is None:
         click.echo("no hash: the store is damaged")

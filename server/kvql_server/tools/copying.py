@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from kvql_server.engines.hashtable.files import File, Files
+from kvql_server.engines.disk.files import File, Files
 
 PIECE_BYTES: Final = 4 << 20
 

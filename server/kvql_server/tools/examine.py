@@ -7,10 +7,10 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 
 from kvql_server.engines import base
-from kvql_server.engines.hashtable import manifest, record
-from kvql_server.engines.hashtable.checkpoint import checkpoint_name
-from kvql_server.engines.hashtable.files import SEE, Reader
-from kvql_server.engines.hashtable.manifest import Manifest
+from kvql_server.engines.disk import manifest, record
+from kvql_server.engines.disk.files import SEE, Reader
+from kvql_server.engines.disk.manifest import Manifest
+from kvql_server.engines.hashtable.checkpoint_file import checkpoint_name
 from kvql_server.engines.hashtable.recovery import OURS, why_unknown
 from kvql_server.tools.check_checkpoint import CheckpointCheck
 from kvql_server.tools.check_log import LogCheck

@@ -8,9 +8,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
-from kvql_server import gateways
-from kvql_server.engines.hashtable.files import Files, Lock, Reader
-from kvql_server.engines.hashtable.os_files import GATEWAYS, OsFiles, OsReader, OsSharedLock, lock_holder
+from kvql_server.engines.disk.files import Files, Lock, Reader
+from kvql_server.engines.disk.os_files import GATEWAYS, OsFiles, OsReader, OsSharedLock, lock_holder
+from kvql_server.system import gateway_reports
 from kvql_server.tools.examine import NoStore
 from kvql_server.tools.targets import EtcdTarget, FolderTarget, Target
 
@@ -59,7 +59,7 @@ class _Folder:
             reports = Path(self.folder, GATEWAYS).read_bytes()
         except FileNotFoundError:
             reports = b""
-        shown = gateways.shown(reports)
+        shown = gateway_reports.shown(reports)
         return {"state": "running", "process": holder.process, "url": holder.url, "gateways": shown}
 
 
@@ -89,7 +89,7 @@ class _InEtcd:
             "state": "running" if leader.token else "stopped",
             "process": None,
             "url": leader.url or None,
-            "gateways": gateways.shown(self._etcd.gateways()),
+            "gateways": gateway_reports.shown(self._etcd.gateways()),
             "standbys": [
                 {"url": each.url, "revision": each.revision, "behind_s": round(each.behind_s)}
                 for each in self._etcd.standbys()

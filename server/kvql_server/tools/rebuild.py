@@ -13,9 +13,10 @@ from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 from kvql_server.engines import base
-from kvql_server.engines.hashtable import checkpoint, record
-from kvql_server.engines.hashtable.files import File, Reader
-from kvql_server.engines.hashtable.manifest import Checkpoint, Manifest, Segment
+from kvql_server.engines.disk import record
+from kvql_server.engines.disk.files import File, Reader
+from kvql_server.engines.disk.manifest import Checkpoint, Manifest, Segment
+from kvql_server.engines.hashtable import checkpoint_file
 from kvql_server.engines.hashtable.recovery import OURS
 from kvql_server.tools.examine import Examination, examine
 from kvql_server.tools.findings import Effect
@@ -91,8 +92,8 @@ def _segment(file: File, path: str) -> _Found | None:
 
 
 def _point(file: File, path: str) -> _Found | None:
-    header, _ = checkpoint.read_header(file, path)
-    return _Found(checkpoint.checkpoint_name(header.revision), header.store.hex(), header.epoch, header.revision)
+    header, _ = checkpoint_file.read_header(file, path)
+    return _Found(checkpoint_file.checkpoint_name(header.revision), header.store.hex(), header.epoch, header.revision)
 
 
 def _candidates(

@@ -15,9 +15,9 @@ from typing import Final
 
 import msgspec
 
-from kvql_server.engines.hashtable import manifest, record
-from kvql_server.engines.hashtable.files import Files, Reader
-from kvql_server.engines.hashtable.manifest import Manifest, Segment
+from kvql_server.engines.disk import manifest, record
+from kvql_server.engines.disk.files import Files, Reader
+from kvql_server.engines.disk.manifest import Manifest, Segment
 from kvql_server.tools.check_log import LogCheck, SegmentCheck
 from kvql_server.tools.copying import copy_file
 from kvql_server.tools.examine import Examination

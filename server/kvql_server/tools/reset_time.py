@@ -17,15 +17,16 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from kvql_server import catalog
-from kvql_server.clock import ManualClock
+from kvql_server.access import catalog
 from kvql_server.engines.base import SYSTEM_NAMESPACE
-from kvql_server.engines.hashtable import HashTableEngine, checkpoint, checkpoint_history, manifest, recovery
+from kvql_server.engines.disk import manifest
+from kvql_server.engines.disk.files import File, Files, Reader
+from kvql_server.engines.disk.manifest import Manifest
+from kvql_server.engines.hashtable import HashTableEngine, checkpoint_file, checkpoint_history, recovery
+from kvql_server.engines.hashtable.checkpoint_columns import MetaRow, numbers_of
 from kvql_server.engines.hashtable.checkpoint_history import JournalRow, StateColumns
-from kvql_server.engines.hashtable.columns import MetaRow, numbers_of
-from kvql_server.engines.hashtable.files import File, Files, Reader
-from kvql_server.engines.hashtable.manifest import Manifest
 from kvql_server.engines.hashtable.store import Store
+from kvql_server.system.clock import ManualClock
 from kvql_server.tools.repair import copy_all
 from kvql_server.tools.status import read_manifest
 
@@ -66,14 +67,14 @@ def reset(files: Files, folder: str, now: int) -> list[str]:
 
 def _replace(files: Files, found: Found) -> list[str]:
     folder, before = found.folder, found.manifest
-    path = checkpoint.path_of(folder, found.revision)
+    path = checkpoint_file.path_of(folder, found.revision)
     beside = path + ".tmp"
     old = [segment.file for segment in before.segments]
     if before.checkpoint is not None:
         old.append(before.checkpoint.file)
     try:
         _write(files.create(beside), found)
-        checkpoint.verify(files, beside)
+        checkpoint_file.verify(files, beside)
         copies = copy_all(files, folder, [manifest.NAME, *old])
         # the new checkpoint may replace an old one of the same name, because both have the same revision and the same
         # pairs
@@ -96,7 +97,7 @@ def _write(file: File, found: Found) -> None:
     """Write a checkpoint, which is a file with all pairs of the store. Times in the future are moved back."""
     store, revision = found.store, found.revision
     right = max((time for time in _times(store) if time <= found.now), default=0)
-    header = checkpoint.Header(found.manifest.epoch, bytes.fromhex(found.manifest.store), revision, found.now)
+    header = checkpoint_file.Header(found.manifest.epoch, bytes.fromhex(found.manifest.store), revision, found.now)
     try:
         writer = _Writer(file, header, _Moved(found.now, found.time - found.now, right))
         for namespace in sorted(store.tables):
@@ -104,8 +105,8 @@ def _write(file: File, found: Found) -> None:
         kept = checkpoint_history.keep(list(store.journals.values()), found.now, revision)
         for journal in kept:
             for payload, steps in checkpoint_history.step_blocks(journal):
-                writer.add_payload(checkpoint.HISTORY, payload, steps)
-        writer.add_payload(checkpoint.JOURNALS, checkpoint_history.journals_payload(kept), len(kept))
+                writer.add_payload(checkpoint_file.HISTORY, payload, steps)
+        writer.add_payload(checkpoint_file.JOURNALS, checkpoint_history.journals_payload(kept), len(kept))
         writer.finish()
     finally:
         file.close()
@@ -138,21 +139,21 @@ class _Moved(NamedTuple):
         return time if time <= self.now else max(time - self.by, self.right)
 
 
-class _Writer(checkpoint.Writer):
+class _Writer(checkpoint_file.Writer):
     """Writes a checkpoint, which is a file with all pairs of a store, and moves times in the future back."""
 
-    def __init__(self, file: File, header: checkpoint.Header, moved: _Moved) -> None:
+    def __init__(self, file: File, header: checkpoint_file.Header, moved: _Moved) -> None:
         super().__init__(file, header)
         self._moved = moved
 
     def add_payload(self, kind: bytes, payload: bytes, count: int) -> None:
         new: Any
-        if kind == checkpoint.PAIRS:
-            new = checkpoint.decode_block(payload)
+        if kind == checkpoint_file.PAIRS:
+            new = checkpoint_file.decode_block(payload)
             self._move_states(new)
             if new.namespace == SYSTEM_NAMESPACE:
                 new.values = list(map(self._record, new.keys, new.values))
-        elif kind == checkpoint.HISTORY:
+        elif kind == checkpoint_file.HISTORY:
             steps = checkpoint_history.decode_steps(payload)
             self._move_states(steps.states)
             new = msgspec.structs.replace(steps, metas=self._metas(steps.metas))
@@ -166,7 +167,7 @@ class _Writer(checkpoint.Writer):
     def _metas(self, metas: list[MetaRow]) -> list[MetaRow]:
         return [MetaRow(self._moved(meta.time), meta.user, meta.comment) for meta in metas]
 
-    def _move_states(self, states: checkpoint.Columns | StateColumns) -> None:
+    def _move_states(self, states: checkpoint_file.Columns | StateColumns) -> None:
         """Move the times of some pairs back. The time to live of a pair does not change: its expiry time moves back as
         far as the time of the commit that set it."""
         moved, which, metas = self._moved, numbers_of("H", states.which), states.metas

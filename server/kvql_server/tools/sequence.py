@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from kvql_server.engines.base import Put, Write
-from kvql_server.engines.hashtable import record
-from kvql_server.engines.hashtable.record import Record
+from kvql_server.engines.disk import record
+from kvql_server.engines.disk.record import Record
 from kvql_server.tools.values import why_no_writes
 
 

@@ -8,9 +8,10 @@ import time
 from typing import Any, Final
 
 from kvql_server.engines import base
-from kvql_server.engines.hashtable import checkpoint, manifest, record
-from kvql_server.engines.hashtable.files import SEE, Reader
-from kvql_server.engines.hashtable.manifest import Manifest
+from kvql_server.engines.disk import manifest, record
+from kvql_server.engines.disk.files import SEE, Reader
+from kvql_server.engines.disk.manifest import Manifest
+from kvql_server.engines.hashtable import checkpoint_file
 from kvql_server.tools.examine import NoStore
 
 AGAIN: Final = 20
@@ -86,15 +87,15 @@ def _checkpoint(reader: Reader, folder: str, found: Manifest, now: float) -> dic
     path = os.path.join(folder, found.checkpoint.file)
     file = reader.open(path)
     try:
-        header, _ = checkpoint.read_header(file, path)
+        header, _ = checkpoint_file.read_header(file, path)
         return {
             "checkpoint": found.checkpoint.file,
             "checkpoint_revision": header.revision,
             "checkpoint_bytes": file.size(),
-            "checkpoint_pairs": checkpoint.read_pairs(file),
+            "checkpoint_pairs": checkpoint_file.read_pairs(file),
             "checkpoint_time": header.time,
             "checkpoint_age_s": max(0, round(now - header.time / 1_000_000)),
-            "history": checkpoint.read_history(file, header),
+            "history": checkpoint_file.read_history(file, header),
         }
     finally:
         file.close()

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Protocol
 
 from kvql_server.engines.base import Nested
-from kvql_server.engines.hashtable.files import Files, Lock, Reader
-from kvql_server.engines.hashtable.manifest import refuse_nested
+from kvql_server.engines.disk.files import Files, Lock, Reader
+from kvql_server.engines.disk.manifest import refuse_nested
 
 if TYPE_CHECKING:
     from kvql_server.engines.etcd import NewStore

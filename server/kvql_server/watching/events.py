@@ -18,14 +18,14 @@ from kvql.result import ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server import expressions
-from kvql_server.catalog import Namespace
+from kvql_server.access.catalog import Namespace
 from kvql_server.engines.base import Change, Commit, Page, WholeEntry
 from kvql_server.engines.sizes import run_bytes
 from kvql_server.expressions import Builder, Scope
 from kvql_server.expressions.access_path import FULL, Path
 from kvql_server.expressions.runtime import time_of
-from kvql_server.reach import Keys, Reach
-from kvql_server.request import expiry, scheduling
+from kvql_server.model.key_ranges import Keys, Reach
+from kvql_server.request import expiry, time_slices
 from kvql_server.request.context import Call, Work
 
 COLUMNS: Final = (
@@ -133,8 +133,8 @@ class Condition:
         if function is None:
             return [True] * len(page)
         out: list[bool] = []
-        async for piece in scheduling.in_turns(scheduling.single(page), work, self._builder, None):
-            out += await scheduling.computed(work, function, piece)
+        async for piece in time_slices.in_turns(time_slices.single(page), work, self._builder, None):
+            out += await time_slices.computed(work, function, piece)
         return out
 
 

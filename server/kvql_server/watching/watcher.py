@@ -24,15 +24,15 @@ from kvql.errors import Error
 from kvql_server.engines import base
 from kvql_server.engines.base import Page, Snapshot
 from kvql_server.expressions.generated import placed
+from kvql_server.model.key_ranges import Reach
 from kvql_server.query import pairs
-from kvql_server.reach import Reach
 from kvql_server.request.context import Call, Pages
 from kvql_server.request.errors import engine_error
 from kvql_server.transaction import Transaction
 from kvql_server.watching import events
 from kvql_server.watching.commits import Commits
 from kvql_server.watching.positions import Progress
-from kvql_server.watching.watches import Batch, may_rest
+from kvql_server.watching.running_watches import Batch, may_rest
 
 CHECK_S: Final = 1.0
 """The time between two checks of the user's rights while a watch has no events to send, in seconds."""

@@ -5,7 +5,7 @@
 - ``metrics`` reads the size of etcd's database where the usual call is only for the user root.
 - ``leadership`` makes sure that only one server writes to the store, and that each write is carried out once.
 - ``space`` refuses writes before etcd is full.
-- ``files`` implements the operations of ``hashtable.files``. ``docs/format/etcd.md`` describes the keys.
+- ``files`` implements the operations of ``disk.files``. ``docs/format/etcd.md`` describes the keys.
 - ``extents`` compresses the parts of the log.
 - ``new_store`` writes a copy of another store.
 - ``presence`` publishes which servers stand by.
@@ -19,7 +19,6 @@ import time
 from collections.abc import Callable
 from typing import Any, Final
 
-from kvql_server.clock import Clock
 from kvql_server.engines import base
 from kvql_server.engines.etcd import advice
 from kvql_server.engines.etcd.address import Address, AddressError, read
@@ -31,6 +30,7 @@ from kvql_server.engines.etcd.presence import Standby
 from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.engines.hashtable.follower import Follower
 from kvql_server.engines.hashtable.store import Store
+from kvql_server.system.clock import Clock
 
 __all__ = [
     "Address",

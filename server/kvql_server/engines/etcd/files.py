@@ -1,4 +1,4 @@
-"""Implement the operations on the files of a store (``hashtable.files``) with keys in etcd.
+"""Implement the operations on the files of a store (``disk.files``) with keys in etcd.
 
 A file consists of extents (``extents``). All offsets and sizes are those of the bytes before they are compressed.
 """
@@ -37,7 +37,7 @@ _DELETED: Final = 256
 
 
 class EtcdFiles:
-    """The files of one store. Implements ``hashtable.files.Files``; the folder in paths is ignored."""
+    """The files of one store. Implements ``disk.files.Files``; the folder in paths is ignored."""
 
     compresses = True
 
@@ -237,7 +237,7 @@ def is_checkpoint(path: str) -> bool:
 
 
 class EtcdFile:
-    """An open file in etcd. Implements ``hashtable.files.File``."""
+    """An open file in etcd. Implements ``disk.files.File``."""
 
     def __init__(self, files: EtcdFiles, file: bytes, path: str, size: int | None = None) -> None:
         self._files = files

@@ -60,7 +60,7 @@ class Leader(msgspec.Struct, frozen=True):
 
 
 class Leadership:
-    """The right of this server to write to the store. Implements ``hashtable.files.Lock``."""
+    """The right of this server to write to the store. Implements ``disk.files.Lock``."""
 
     def __init__(
         self,

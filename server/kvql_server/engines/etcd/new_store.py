@@ -11,10 +11,10 @@ import os
 from collections.abc import Iterator
 from typing import Any, Final
 
+from kvql_server.engines.disk import manifest
 from kvql_server.engines.etcd.cluster import Cluster, delete, put
 from kvql_server.engines.etcd.files import EtcdFile, EtcdFiles
 from kvql_server.engines.etcd.leadership import REST, Leadership
-from kvql_server.engines.hashtable import manifest
 
 _TOGETHER: Final = 60
 """The number of files that get their names at once. etcd accepts 128 operations in a transaction."""

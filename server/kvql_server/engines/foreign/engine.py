@@ -16,13 +16,13 @@ import msgspec
 from kvql import errors
 from kvql.errors import Error
 from kvql.result import Notice
-from kvql_server.clock import Clock
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Clear, Conflict, Entry, Order, Page, Unchanged
 from kvql_server.engines.foreign import EXPIRES_AT, PARTS, VALUE, ForeignStore
 from kvql_server.engines.hashtable.memory import MemoryEngine
-from kvql_server.engines.index import Found, Search
-from kvql_server.reach import prefix_end
+from kvql_server.engines.index_entries import Found, Search
+from kvql_server.model.key_ranges import prefix_end
+from kvql_server.system.clock import Clock
 
 WRITES_MAX: Final = 1_000
 """The maximum number of pairs that one commit can change, and half of the number that it can insert. A foreign store

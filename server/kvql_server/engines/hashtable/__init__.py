@@ -3,16 +3,17 @@
 These are its modules, in the order in which a commit passes through them:
 
 - ``engine`` has the methods that every engine must have (``engines/base.py``). ``large`` prepares large commits.
-- ``record`` encodes the commit; ``log`` reserves space for it, and later writes and syncs many commits at once.
+- ``disk.record`` encodes the commit; ``disk.log`` reserves space for it, and later writes and syncs many commits at
+  once.
 - ``store`` checks the commit's conditions (``guards``) and changes the ``table`` of each namespace. A table has the
   ``entries`` of the pairs, and their keys in ``order``. ``backlog`` holds the part of a large commit that is not in the
   tables yet, ``expiry`` the pairs that will expire.
 - ``snapshots`` reads the newest state, ``past`` an earlier one, and ``history`` all states that are kept.
-- ``checkpoints`` decides when to write a checkpoint, ``checkpointer`` writes it, and then removes old log segments.
-  ``checkpoint``, ``checkpoint_history`` and ``columns`` define its bytes.
+- ``checkpoint_schedule`` decides when to write a checkpoint, ``checkpoint_job`` writes it, and then removes old log
+  segments. ``checkpoint_file``, ``checkpoint_history`` and ``checkpoint_columns`` define its bytes.
 
-When a store is opened, ``recovery`` reads ``manifest``, checkpoint and log, and repairs what a crash left behind. All
-access to the disk goes through ``files``.
+When a store is opened, ``recovery`` reads MANIFEST, checkpoint and log, and repairs what a crash left behind. All
+access to the disk goes through ``disk.files``. ``memory`` is the same engine without files.
 """
 
 from kvql_server.engines.hashtable.engine import HashTableEngine

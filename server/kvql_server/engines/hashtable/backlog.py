@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvql_server.engines import base
 from kvql_server.engines.base import Clear, Put
-from kvql_server.engines.hashtable.entries import Entry, Meta, Tombstone
+from kvql_server.engines.entries import Entry, Meta, Tombstone
 from kvql_server.engines.hashtable.table import Owed, Table
 from kvql_server.engines.journal_records import Pending, Step
 

@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
-from kvql_server.engines.hashtable.columns import (
+from kvql_server.engines.entries import Entry, Meta
+from kvql_server.engines.hashtable.checkpoint_columns import (
     MetaRow,
     decode_states,
     encode_metas,
@@ -22,7 +23,6 @@ from kvql_server.engines.hashtable.columns import (
     numbers_bytes,
     numbers_of,
 )
-from kvql_server.engines.hashtable.entries import Entry, Meta
 from kvql_server.engines.journal import Journal
 from kvql_server.engines.journal_records import Record, Step, Sweep, state_bytes
 

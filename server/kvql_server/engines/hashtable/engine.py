@@ -11,25 +11,26 @@ from time import monotonic
 from typing import Any, Final
 from zlib import crc32
 
-from kvql_server.clock import Clock, SystemClock
 from kvql_server.engines import base
 from kvql_server.engines.base import Clear, CommitOutcome, Conflict, IndexUnchanged, NoDuplicates, RangeUnchanged
-from kvql_server.engines.hashtable import heap, manifest, record
+from kvql_server.engines.disk import manifest, record
+from kvql_server.engines.disk.files import Files, Lock, cannot_open
+from kvql_server.engines.disk.log import Log, SyncMode
+from kvql_server.engines.disk.manifest import refuse_nested
+from kvql_server.engines.entries import Meta
+from kvql_server.engines.hashtable import heap
 from kvql_server.engines.hashtable.backlog import PAGE_WRITES, Backlog
-from kvql_server.engines.hashtable.checkpointer import Folder, Job
-from kvql_server.engines.hashtable.checkpoints import Checkpoints
-from kvql_server.engines.hashtable.entries import Meta
+from kvql_server.engines.hashtable.checkpoint_job import Folder, Job
+from kvql_server.engines.hashtable.checkpoint_schedule import Checkpoints
 from kvql_server.engines.hashtable.expiry import touched
-from kvql_server.engines.hashtable.files import Files, Lock, cannot_open
+from kvql_server.engines.hashtable.fail_stop import FailStop
 from kvql_server.engines.hashtable.follower import Follower
 from kvql_server.engines.hashtable.group import Group
 from kvql_server.engines.hashtable.large import LargeCommit
-from kvql_server.engines.hashtable.log import Log, SyncMode
-from kvql_server.engines.hashtable.manifest import refuse_nested
 from kvql_server.engines.hashtable.recovery import Recovered, remove_leftovers
 from kvql_server.engines.hashtable.snapshots import TRIM_STEP
 from kvql_server.engines.hashtable.store import Store
-from kvql_server.engines.hashtable.whole import Whole
+from kvql_server.system.clock import Clock, SystemClock
 
 _log: Final = logging.getLogger(__name__)
 
@@ -67,7 +68,7 @@ class HashTableEngine:
         self._reserved = 0
         self._checkpoints = Checkpoints(folder, log, store, clock, interval_s, recovered, self._begin)
         self.broken: str | None = None
-        self._whole = Whole(self)
+        self._fail_stop = FailStop(self)
         self.together = Group(log, store, clock, self._reserve, self._append)
         self._closed = False
         self.warnings = recovered.warnings
@@ -89,7 +90,7 @@ class HashTableEngine:
 
         Raises :class:`base.Locked`, :class:`base.Corrupted`, :class:`base.StoreFull` or another ``EngineError``.
         """
-        from kvql_server.engines.hashtable.os_files import OsFiles  # Windows has stores in memory, but no fcntl
+        from kvql_server.engines.disk.os_files import OsFiles  # Windows has stores in memory, but no fcntl
 
         path, files = os.fspath(folder), files if follower is None else follower.files
         if files is None or isinstance(files, OsFiles):
@@ -190,7 +191,7 @@ class HashTableEngine:
             size = sum(map(len, payloads)) + record.RECORD_EXTRA_BYTES * len(payloads)
             self._reserve(size, len(payloads))
             try:
-                with self._whole:
+                with self._fail_stop:
                     return self._commit(transactions, payloads, now)
             finally:
                 store.readers.trim(TRIM_STEP)
@@ -218,7 +219,7 @@ class HashTableEngine:
                 return refusal
             self._reserve(commit.size + record.RECORD_EXTRA_BYTES, 1)
             revision = store.revision + 1
-            with self._whole:
+            with self._fail_stop:
                 log = self._log
                 pieces, log.crc = commit.frame(log.epoch, log.crc, revision, log.synced_revision, now)
                 log.append(pieces[0], revision, *pieces[1:])
@@ -229,7 +230,7 @@ class HashTableEngine:
         return revision
 
     async def _carry_out(self, backlog: Backlog, pause: base.Pause) -> None:
-        with self._whole:
+        with self._fail_stop:
             try:
                 while not self._closed and backlog.carry_out(PAGE_WRITES):
                     await pause()
@@ -249,7 +250,7 @@ class HashTableEngine:
             size = sum(len(payload) + record.RECORD_EXTRA_BYTES for payload, _ in payloads)
             self._reserve(size, len(run.keys))
             first, log = store.revision + 1, self._log
-            with self._whole:
+            with self._fail_stop:
                 data, crc, revision = b"", log.crc, first
                 for payload, size in payloads:
                     made, crc = record.frame(
@@ -352,7 +353,7 @@ class HashTableEngine:
                 expires_at = store.tables[delete.namespace].entries[delete.key].expires_at
                 store.wheel.add(delete.namespace, delete.key, expires_at)
             raise
-        with self._whole:
+        with self._fail_stop:
             store.apply(due, Meta(now, "", ""), store.revision + 1, expired=True)
             self._append(record.EXPIRY, payload, now)
             self._after_append()

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from kvql_server.engines import base
-from kvql_server.engines.hashtable.entries import Entry
+from kvql_server.engines.entries import Entry
 
 BUCKET_SHIFT: Final = 17
 """A bucket covers 2 to the power of this number of microseconds, which is about 131 milliseconds."""

@@ -11,8 +11,9 @@ import os
 from typing import Final
 
 from kvql_server.engines import base
-from kvql_server.engines.hashtable import manifest, record, recovery
-from kvql_server.engines.hashtable.files import File, Files
+from kvql_server.engines.disk import manifest, record
+from kvql_server.engines.disk.files import File, Files
+from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.recovery import Recovered, Scan
 from kvql_server.engines.hashtable.store import Store
 

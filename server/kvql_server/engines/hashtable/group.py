@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from kvql_server.engines.hashtable import record
+from kvql_server.engines.disk import record
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from kvql_server.clock import Clock
-    from kvql_server.engines.hashtable.log import Log
+    from kvql_server.engines.disk.log import Log
     from kvql_server.engines.hashtable.store import Store
+    from kvql_server.system.clock import Clock
 
 
 class Group:

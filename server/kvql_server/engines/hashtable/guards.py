@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, TypeAlias
 
 from kvql_server.engines.base import Absent, Guard, IndexUnchanged, NoDuplicates, RangeUnchanged, Unchanged
-from kvql_server.engines.hashtable.entries import Tombstone
+from kvql_server.engines.entries import Tombstone
 from kvql_server.engines.hashtable.table import Table
 from kvql_server.engines.journal import ChangedKeys, Journal
 

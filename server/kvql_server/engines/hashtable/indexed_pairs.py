@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from kvql_server.engines.hashtable.entries import Entry, Tombstone
+from kvql_server.engines.entries import Entry, Tombstone
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.store import Store

@@ -11,9 +11,9 @@ from zlib import crc32
 
 from kvql_server.engines import base, garbage
 from kvql_server.engines.base import Absent, Conflict, Duplicate, Guard, Pause, Put, Unchanged
-from kvql_server.engines.hashtable import record
+from kvql_server.engines.disk import record
+from kvql_server.engines.disk.crc import combine
 from kvql_server.engines.hashtable.backlog import PAGE_WRITES, Backlog
-from kvql_server.engines.hashtable.crc import combine
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.unique import Check
 

@@ -8,14 +8,14 @@ from __future__ import annotations
 import os
 from typing import Any, Final, cast
 
-from kvql_server.clock import Clock, SystemClock
-from kvql_server.engines.hashtable.checkpointer import Folder
+from kvql_server.engines.disk.files import File, Files, NoLock
+from kvql_server.engines.disk.log import Log, Segment
+from kvql_server.engines.disk.manifest import Manifest
+from kvql_server.engines.hashtable.checkpoint_job import Folder
 from kvql_server.engines.hashtable.engine import HashTableEngine
-from kvql_server.engines.hashtable.files import File, Files, NoLock
-from kvql_server.engines.hashtable.log import Log, Segment
-from kvql_server.engines.hashtable.manifest import Manifest
 from kvql_server.engines.hashtable.recovery import Recovered
 from kvql_server.engines.hashtable.store import Store
+from kvql_server.system.clock import Clock, SystemClock
 
 FREE_EVERY_US: Final = 300_000_000
 """The interval at which memory is freed that a store in a folder frees at its checkpoints."""

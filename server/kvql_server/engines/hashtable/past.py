@@ -17,7 +17,7 @@ from kvql_server.engines.base import Order, Page
 from kvql_server.engines.hashtable.order import KeyOrder
 from kvql_server.engines.hashtable.snapshots import KEYED_PAGE_PAIRS, Snapshot
 from kvql_server.engines.hashtable.table import ALWAYS
-from kvql_server.engines.index import Found, Search
+from kvql_server.engines.index_entries import Found, Search
 from kvql_server.engines.journal_records import Puts, Step
 from kvql_server.engines.undo import PAGE_CHANGES, Wanted, undo, within
 

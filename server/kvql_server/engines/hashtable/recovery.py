@@ -18,10 +18,11 @@ from typing import Final
 import msgspec
 
 from kvql_server.engines import base
-from kvql_server.engines.hashtable import checkpoint, manifest, record
-from kvql_server.engines.hashtable.entries import Meta
-from kvql_server.engines.hashtable.files import SEE, File, Files, Reader
-from kvql_server.engines.hashtable.manifest import Manifest, Segment
+from kvql_server.engines.disk import manifest, record
+from kvql_server.engines.disk.files import SEE, File, Files, Reader
+from kvql_server.engines.disk.manifest import Manifest, Segment
+from kvql_server.engines.entries import Meta
+from kvql_server.engines.hashtable import checkpoint_file
 from kvql_server.engines.hashtable.store import Store
 
 _log: Final = logging.getLogger(__name__)
@@ -95,7 +96,7 @@ def read_all(files: Reader, folder: str, state: Recovered, store: Store) -> None
     """Read the checkpoint and the log files that MANIFEST names into memory."""
     found = state.manifest
     if found.checkpoint is not None:
-        header = checkpoint.load(files, os.path.join(folder, found.checkpoint.file), store)
+        header = checkpoint_file.load(files, os.path.join(folder, found.checkpoint.file), store)
         if header.store.hex() != found.store or header.revision != found.checkpoint.revision:
             raise base.Corrupted(
                 f"{found.checkpoint.file} in {folder} is not the checkpoint that MANIFEST names; {SEE}"

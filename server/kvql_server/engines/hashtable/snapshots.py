@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, Final
 
 from kvql_server.engines import base
 from kvql_server.engines.base import Order, Page
-from kvql_server.engines.hashtable.entries import Entry, Tombstone, part, visible
+from kvql_server.engines.entries import Entry, Tombstone, part, visible
 from kvql_server.engines.hashtable.history import history
 from kvql_server.engines.hashtable.table import REVISION_MAX, Table, seen
-from kvql_server.engines.index import Found, Search
+from kvql_server.engines.index_entries import Found, Search
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.frame import Frame
+    from kvql_server.engines.columns.frame import Frame
     from kvql_server.engines.hashtable.store import Store
 
 PAGE_PAIRS: Final = 4096

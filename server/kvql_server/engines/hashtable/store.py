@@ -14,10 +14,11 @@ from typing import Any, Final
 from kvql.values import Json
 from kvql_server.engines import base
 from kvql_server.engines.base import Put
+from kvql_server.engines.commit_feed import Watchers
+from kvql_server.engines.entries import ChangedEntry, Entry, Meta, Tombstone, part
 from kvql_server.engines.hashtable.backlog import ALL, Backlog
-from kvql_server.engines.hashtable.entries import ChangedEntry, Entry, Meta, Tombstone, part
 from kvql_server.engines.hashtable.expiry import ExpiryWheel
-from kvql_server.engines.hashtable.frames import Frames
+from kvql_server.engines.hashtable.frame_cache import Frames
 from kvql_server.engines.hashtable.guards import Guards
 from kvql_server.engines.hashtable.indexed_pairs import IndexedPairs
 from kvql_server.engines.hashtable.past import PastSnapshot
@@ -27,7 +28,6 @@ from kvql_server.engines.indexes import Indexes
 from kvql_server.engines.journal import Journal
 from kvql_server.engines.journal_records import Puts, Step, Sweep
 from kvql_server.engines.sizes import pair_bytes, run_bytes
-from kvql_server.engines.watchers import Watchers
 
 EXPIRE_STEP: Final = 64
 """The maximum number of expired pairs that one commit removes. This takes about half a millisecond."""

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvql.values import Json
 from kvql_server.engines.base import Order, Page, Write
-from kvql_server.engines.hashtable.entries import Entry, Tombstone, part, visible
+from kvql_server.engines.entries import Entry, Tombstone, part, visible
 from kvql_server.engines.hashtable.order import KeyOrder
-from kvql_server.engines.index import Index
+from kvql_server.engines.index_entries import Index
 from kvql_server.engines.journal import Journal
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.frame import Frame
+    from kvql_server.engines.columns.frame import Frame
 
 REMOVED_MAX: Final = 10_000
 """The number of removed keys that a table remembers. It may remember more while an old snapshot is open."""

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.errors import Error
-from kvql_server import rules
+from kvql_server.model import rules
 
 _MEMORY_MAX: Final = 1024 * 1024
 """The maximum memory, in bytes, that the library RE2 may use for one regular expression."""

@@ -16,9 +16,9 @@ from kvql_server.engines.base import Absent, Delete, Page, Put, Unchanged
 from kvql_server.engines.foreign import EXPIRES_AT, VALUE, ForeignEntry
 from kvql_server.engines.foreign.redis import originals, writing
 from kvql_server.engines.foreign.redis.escapes import Escapes
+from kvql_server.engines.foreign.redis.large_values import Unreadable
 from kvql_server.engines.foreign.redis.link import BYTES_MAX, Address, Link
 from kvql_server.engines.foreign.redis.originals import Original
-from kvql_server.engines.foreign.redis.pieces import Unreadable
 from kvql_server.engines.foreign.redis.reading import Reader
 from kvql_server.engines.foreign.redis.texts import Values, bytes_of_text, pattern_of, text_of
 

@@ -11,7 +11,7 @@ from decimal import Decimal
 from typing import Any, Final, NamedTuple
 
 from kvql.values import Json, Value
-from kvql_server.redis_texts import bytes_of, bytes_of_field
+from kvql_server.model.redis_texts import bytes_of, bytes_of_field
 
 LOSES: Final = "a name occurs twice in the value, or it has other content that KVQL's JSON would lose"
 

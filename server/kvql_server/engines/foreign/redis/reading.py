@@ -1,6 +1,6 @@
 """Read pairs of a Redis by their keys: only the parts that are needed, in few round trips of a limited size.
 
-The size of each value is asked for before the value. ``pieces`` explains why, and reads those that are too large.
+The size of each value is asked for before the value. ``large_values`` explains why, and reads those that are too large.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from kvql.errors import Error
 from kvql.names import short
 from kvql.result import Notice
 from kvql_server.engines.foreign import EXPIRES_AT, SIZE, VALUE, ForeignEntry, entry_type
-from kvql_server.engines.foreign.redis import originals, pieces
+from kvql_server.engines.foreign.redis import large_values, originals
+from kvql_server.engines.foreign.redis.large_values import ITEM_BYTES, READS, Measured, Unreadable
 from kvql_server.engines.foreign.redis.link import BYTES_MAX, Link
-from kvql_server.engines.foreign.redis.pieces import ITEM_BYTES, READS, Measured, Unreadable
 from kvql_server.engines.foreign.redis.texts import Values, text_of
 
 ITEMS_MAX: Final = 10_000
@@ -67,7 +67,7 @@ class Reader:
         for at in range(0, len(keys), _KEYS_MAX):
             some = keys[at : at + _KEYS_MAX]
             sizes, others = self._measure(some) if VALUE in self._parts else ([0] * len(some), {})
-            for group in pieces.groups(sizes):
+            for group in large_values.groups(sizes):
                 yield self._page(some[group], others, following if at + group.stop == len(keys) else (), exist)
 
     # ── sizes ─────────────────────────────────────────────────────────────────────────────────────────────────
@@ -103,7 +103,7 @@ class Reader:
         wanted = [one for one in found.values() if one.items and not _unread(one)]
         usages: list[Any] = []
         # MEMORY USAGE looks at every item, and Redis answers nobody else meanwhile
-        for group in pieces.groups([one.items * BYTES_MAX // ITEMS_MAX for one in wanted]):
+        for group in large_values.groups([one.items * BYTES_MAX // ITEMS_MAX for one in wanted]):
             usages += link.ask([("MEMORY", "USAGE", one.key, "SAMPLES", 0) for one in wanted[group]])
         is_refused = any(isinstance(usage, ResponseError) for usage in usages)
         instead = 0 if is_refused and link.room() == math.inf else None
@@ -171,7 +171,7 @@ class Reader:
             try:
                 if why := _unread(one):
                     raise Unreadable(why)
-                reply = replies[one] if one in replies else pieces.read(self._link, one)
+                reply = replies[one] if one in replies else large_values.read(self._link, one)
                 if reply or (reply == [] and one.kind == b"stream" and not one.items):  # only a stream can be empty
                     state = reply if one.kind == b"string" else (one.kind, reply)
                     found[one.key] = state, self._values.of(one.kind, reply)
@@ -201,7 +201,7 @@ class Reader:
             commands += [("HPTTL", key, "FIELDS", len(part), *part) for part in some]
         found = set()
         try:
-            for group in pieces.groups([len(command) * ITEM_BYTES for command in commands]):
+            for group in large_values.groups([len(command) * ITEM_BYTES for command in commands]):
                 replies = zip(commands[group], link.typed(commands[group]), strict=True)
                 found |= {command[1] for command, left in replies if left and max(left) >= 0}
         except Error as e:

@@ -18,7 +18,7 @@ import msgspec
 
 from kvql import errors
 from kvql.values import Json, Value, bare_value, type_of
-from kvql_server import redis_texts
+from kvql_server.model import redis_texts
 
 _ESCAPED: Final = re.compile("[\x00-\x1f\x7f\udc80-\udcff]")
 _LIKE_ESCAPE: Final = re.compile(r"\\(?=x[0-9a-f]{2})")

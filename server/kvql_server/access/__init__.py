@@ -1,0 +1,1 @@
+"""Users, namespaces and rights: the catalog, logins and tokens."""

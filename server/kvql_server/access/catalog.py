@@ -1,0 +1,311 @@
+"""Read the catalog: the records of all users and namespaces. They are pairs of the internal system namespace. So they
+are transactional, durable and part of backups, like all data.
+
+The keys are ``namespace/NAME``, ``dropped/NAME/TIME`` (dropped namespaces that can be restored), ``storage/NAME``,
+``user/NAME``, ``key/KID`` (signing keys), ``token/…`` (refresh tokens and revocations) and ``known/NAME`` (users that
+were created from users.json). The values are JSON objects. If another commit changes a record that a transaction has
+read, the transaction cannot commit, because the user's rights may have changed.
+
+The engine keeps the pairs of a namespace under a name called its *storage*. At first this is the name of the namespace.
+It stays the same if the namespace is dropped, or restored under another name. If a new namespace then gets the old
+name, its pairs need another storage, which has a random name (ADR 24).
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import AsyncIterator, Callable
+from typing import Any, Final, NamedTuple, TypeVar
+
+import msgspec
+
+from kvql.values import Json
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Pause, at_once
+from kvql_server.model.key_ranges import prefix_end
+from kvql_server.transaction import Transaction
+
+NAMESPACE: Final = "namespace/"
+DROPPED: Final = "dropped/"
+STORAGE: Final = "storage/"
+"""The prefix of catalog keys that reserve a storage (the name under which the engine keeps a namespace's pairs). A new
+namespace must not use a reserved storage, because it still contains data of another namespace."""
+USER: Final = "user/"
+ROLE: Final = "role/"
+KNOWN: Final = "known/"
+"""The prefix of catalog keys that remember the names of all users and roles that ever existed."""
+ADMIN: Final = "ADMIN"
+MAX_KEYS: Final = "max_keys"
+MAX_BYTES: Final = "max_bytes"
+PUBLIC: Final = "public"
+"""The option of namespaces that everybody may read by HTTP, through a gateway."""
+GATEWAY: Final = "gateway"
+"""The name of the built-in role for gateways. Its users may read public namespaces."""
+
+
+class Grant(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Rights that were granted to the user or role ``to``. ``right`` is the highest of them: a number of ``pb.Right``.
+    If ``prefix`` is not empty, the rights cover only keys that begin with it."""
+
+    to: str
+    right: int
+    prefix: str = ""
+    id: int = 0
+    """The id of the user or role. A later user of the same name has another id, and so none of these rights."""
+
+
+class Field(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A field that CREATE NAMESPACE declares for the values. For ``varchar(20)``, ``type`` is ``varchar`` and
+    ``arguments`` is ``(20,)``."""
+
+    name: str
+    type: str
+    arguments: tuple[int, ...] = ()
+    not_null: bool = False
+
+
+class Index(msgspec.Struct, frozen=True, omit_defaults=True):
+    """An index that CREATE INDEX has declared. ``paths`` are the paths of the indexed fields in the JSON values:
+    ``address.city`` is ``("address", "city")``, and the whole value is ``()``."""
+
+    name: str
+    paths: tuple[tuple[str, ...], ...]
+    unique: bool = False
+    condition: str = ""
+    """The condition of a partial index, which contains only some of the pairs. ``expressions.partial`` encodes it."""
+
+
+class Namespace(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The record of a namespace. ``options`` are the options that CREATE NAMESPACE … WITH has set. If there are
+    ``fields``, each value of the namespace is a JSON object with these fields."""
+
+    owner: str
+    options: dict[str, Any] = {}
+    fields: tuple[Field, ...] = ()
+    since: int = 0
+    """The revision of the last commit before the namespace was created. Older history with the same name belongs to an
+    earlier namespace, perhaps of another owner, and must not be shown. Records of old releases have 0."""
+    storage: str = ""
+    """The name under which the engine keeps the pairs of this namespace. If it is empty, the engine uses the
+    namespace's name."""
+    owner_id: int = 0
+    """The id of the owner; see ``User.id``."""
+    grants: tuple[Grant, ...] = ()
+    """The rights of other users. They belong to the namespace, not to its name: they end when it is dropped, and come
+    back when it is restored."""
+    created_at: int = 0
+    """The time at which a restored namespace was first created, in microseconds since 1970; 0 if it was never
+    restored."""
+    indexes: tuple[Index, ...] = ()
+    published: int = 0
+    """The revision of the last commit before the namespace became public. Gateways do not see older states."""
+
+    def storage_of(self, name: str) -> str:
+        """Return the name under which the engine keeps the pairs of this namespace. ``name`` is the namespace's own
+        name."""
+        return self.storage or name
+
+
+class Quota(NamedTuple):
+    """The limits of a namespace for its pairs and their bytes. None means no limit."""
+
+    name: str
+    max_keys: int | None
+    max_bytes: int | None
+
+
+class Dropped(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The record of a dropped namespace. It can be restored until the time ``until`` (microseconds since 1970), and is
+    then deleted."""
+
+    namespace: Namespace
+    until: int
+
+
+class Role(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The record of a role. Its users have all its rights."""
+
+    perms: tuple[str, ...] = ()
+    """``("ADMIN",)`` for administrators, otherwise empty."""
+    id: int = 0
+    """Distinguishes users or roles that had the same name one after the other, so that none gets the rights of an
+    earlier one. It is 0 for the first, and otherwise the revision of the last commit before the user or role was
+    created."""
+    grants: tuple[Grant, ...] = ()
+    """The rights on all namespaces (``GRANT … ON NAMESPACE *``)."""
+
+
+class User(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The record of a user, with the Argon2id hash of the password. The other fields are those of ``Role``."""
+
+    hash: str
+    perms: tuple[str, ...] = ()
+    id: int = 0
+    grants: tuple[Grant, ...] = ()
+    roles: dict[str, int] = {}
+    """The names of the user's roles, each with the id of the role."""
+    generation: int = 0
+    """A random number that changes with the password. Access tokens contain it, and become invalid when it changes. It
+    is 0 for users from old releases and from users.json."""
+    login: str = ""
+    """The login with which the user has set this password. This login stays valid. All other logins of the user have
+    ended."""
+    limits: dict[str, Any] = {}
+    """The limits that ``ALTER USER u SET (…)`` has set."""
+
+    @property
+    def is_admin(self) -> bool:
+        """Whether the user is an administrator, not counting the user's roles."""
+        return ADMIN in self.perms
+
+
+BUILT_IN: Final = {GATEWAY: Role(id=-1)}
+"""The roles that always exist, and that nobody can change. They are not stored, and no stored role has their ids."""
+
+_Record = TypeVar("_Record", Namespace, Dropped, User, Role)
+_DECODERS: Final[dict[type, Callable[[str], Any]]] = {
+    kind: msgspec.json.Decoder(kind).decode for kind in (Namespace, Dropped, User, Role)
+}
+"""They are made at once, because msgspec cannot resolve annotations while Python exits, as in a ``__del__``."""
+
+
+def encode(record: Namespace | Dropped | User | Role) -> Json:
+    """Return the record of a user, role or namespace as a JSON value that can be stored."""
+    return Json.dump(msgspec.to_builtins(record))
+
+
+def decode(value: Any, kind: type[_Record]) -> _Record:
+    """Return the user, role or namespace that a stored JSON value describes."""
+    assert isinstance(value, Json)
+    record: _Record = _DECODERS[kind](value.text)
+    return record
+
+
+class Catalog:
+    """Reads the records of users and namespaces from the store. Keeps them in memory until they change."""
+
+    CACHE_MAX: Final = 10_000
+
+    def __init__(self) -> None:
+        self.ends: list[tuple[int, str]] = []
+        """A heap of dropped namespaces: the time until which each can be restored, and the key of its record. Some may
+        have been restored already."""
+        self.owners: dict[str, str] = {}
+        """The user who owns each storage (the engine's name for the pairs of a namespace), also if the namespace was
+        dropped."""
+        self.dropped_storages: dict[str, str] = {}
+        """Maps the storage of each dropped namespace (the engine's name for its pairs) to the key of the namespace's
+        record."""
+        self.quotas: dict[str, Quota] = {}
+        """Maps the storage of each namespace with the option ``max_keys`` or ``max_bytes`` to its limits."""
+        self.public: set[str] = set()
+        """The names of all public namespaces. Some may have been dropped already."""
+        self.newest = 0
+        """The revision of the newest record that was ever read. So no right that a statement has used is newer."""
+        self._decoded: dict[str, tuple[int, Any]] = {}
+
+    def follow_options(self, name: str, record: Namespace) -> None:
+        """Remember the limits of a namespace that was created, changed or restored, and whether it is public."""
+        storage, options = record.storage_of(name), record.options
+        self.quotas.pop(storage, None)
+        if MAX_KEYS in options or MAX_BYTES in options:
+            self.quotas[storage] = Quota(name, options.get(MAX_KEYS), options.get(MAX_BYTES))
+        self.public.discard(name)
+        if PUBLIC in options:
+            self.public.add(name)
+
+    async def namespace(self, transaction: Transaction, name: str) -> Namespace | None:
+        key = NAMESPACE + name
+        return self._decode(key, await transaction.get(SYSTEM_NAMESPACE, key), Namespace)
+
+    async def new(
+        self, transaction: Transaction, name: str, owner: str, options: dict[str, Any], owner_id: int = 0
+    ) -> Namespace:
+        """Return the record for a new namespace. The caller must write it into the store."""
+        is_taken = await transaction.get(SYSTEM_NAMESPACE, STORAGE + name) is not None
+        # the random name contains a dot, so it can never be the name of a namespace
+        storage = f"{name}.{secrets.token_hex(8)}" if is_taken else ""
+        return Namespace(owner, options, since=transaction.revision, storage=storage, owner_id=owner_id)
+
+    async def since(self, transaction: Transaction, name: str) -> int:
+        """Return the revision at which the history of this namespace begins; 0 if it does not exist. Older history
+        belongs to earlier namespaces of the same name."""
+        record = await self.namespace(transaction, name)
+        return 0 if record is None else record.since + 1
+
+    async def dropped(self, transaction: Transaction, name: str = "") -> AsyncIterator[tuple[str, Dropped]]:
+        """Yield the records of dropped namespaces, each with its key. If several had the same name, the newest comes
+        first.
+
+        If ``name`` is given, yield only the namespaces with this name. The transaction can commit even if another
+        request changes these records meanwhile.
+        """
+        prefix = f"{DROPPED}{name}/" if name else DROPPED
+        async for page in transaction.look(SYSTEM_NAMESPACE, prefix, prefix_end(prefix), "reverse"):
+            for key, entry in page:
+                record = self._decode(key, entry, Dropped)
+                if record is None or record.until <= transaction.time:
+                    continue
+                yield key, record
+
+    async def user(self, transaction: Transaction, name: str) -> User | None:
+        key = USER + name
+        return self._decode(key, await transaction.get(SYSTEM_NAMESPACE, key), User)
+
+    async def role(self, transaction: Transaction, name: str) -> Role | None:
+        key = ROLE + name
+        return self._decode(key, await transaction.get(SYSTEM_NAMESPACE, key), Role)
+
+    async def namespaces(self, transaction: Transaction) -> list[tuple[str, Namespace]]:
+        """Return the names and records of all namespaces, sorted by name."""
+        return await self._all(transaction, NAMESPACE, Namespace)
+
+    async def all_dropped(self, transaction: Transaction) -> list[tuple[str, Dropped]]:
+        """Return every dropped namespace as ("NAME/TIME", record), including those that can no longer be restored."""
+        return await self._all(transaction, DROPPED, Dropped)
+
+    async def names(
+        self, transaction: Transaction, shown: Callable[[Namespace], bool], most: int, pause: Pause = at_once
+    ) -> list[str]:
+        """Return at most ``most`` names of namespaces for whose records ``shown`` returns true. The transaction can
+        commit even if another request changes these namespaces meanwhile."""
+        out: list[str] = []
+        async for page in transaction.look(SYSTEM_NAMESPACE, NAMESPACE, prefix_end(NAMESPACE)):
+            await pause()
+            for key, entry in page:
+                record = self._decode(key, entry, Namespace)
+                if record is not None and shown(record):
+                    out.append(key[len(NAMESPACE) :])
+            if len(out) >= most:
+                break
+        return out[:most]
+
+    async def users(self, transaction: Transaction) -> list[tuple[str, User]]:
+        return await self._all(transaction, USER, User)
+
+    async def roles(self, transaction: Transaction) -> list[tuple[str, Role]]:
+        return await self._all(transaction, ROLE, Role)
+
+    async def _all(self, transaction: Transaction, prefix: str, kind: type[_Record]) -> list[tuple[str, _Record]]:
+        out: list[tuple[str, _Record]] = []
+        async for page in transaction.scan(SYSTEM_NAMESPACE, prefix, prefix_end(prefix)):
+            for key, entry in page:
+                record = self._decode(key, entry, kind)
+                if record is not None:
+                    out.append((key[len(prefix) :], record))
+        return out
+
+    def _decode(self, key: str, entry: Entry | None, kind: type[_Record]) -> _Record | None:
+        if entry is None:
+            return None
+        revision = entry.revision
+        known = self._decoded.get(key)
+        if known is not None and known[0] == revision and revision > 0:
+            record: _Record = known[1]
+            return record
+        record = decode(entry.value, kind)
+        if revision > 0:
+            self.newest = max(self.newest, revision)
+            if len(self._decoded) >= self.CACHE_MAX:
+                self._decoded.clear()
+            self._decoded[key] = (revision, record)
+        return record

@@ -1,0 +1,1 @@
+"""The commands of ``kvql-server`` that change users and keys."""

@@ -1,0 +1,378 @@
+"""Write commits to the log on the disk. They wait in a queue, so that one write and one sync make many durable.
+
+The engine's thread adds commits to the queue. The log's own thread, or a caller of :meth:`Log.flush`, writes them to
+the disk. After a failed write or sync, the log accepts no more commits: it is not known what is on the disk, and a
+second sync may report success for data that is lost (https://wiki.postgresql.org/wiki/Fsync_Errors).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import logging
+import os
+import threading
+import time
+from collections.abc import Callable
+from queue import Empty, SimpleQueue
+from typing import Final, Literal, NamedTuple, TypeAlias
+
+from kvql_server.engines import base
+from kvql_server.engines.disk.files import File, Lock
+from kvql_server.engines.disk.record import RECORD_EXTRA_BYTES
+
+_log: Final = logging.getLogger(__name__)
+
+SyncMode: TypeAlias = Literal["always", "interval", "checkpoint"]
+
+ALLOCATE_MIN: Final = 1 << 20
+ALLOCATE_MAX: Final = 1 << 24
+"""The smallest and the largest number of bytes by which the log file grows. This disk space is reserved before it is
+needed. So a write cannot fail because the disk is full, and syncs are faster."""
+SECTOR_BYTES: Final = 512
+WRITE_BYTES: Final = 1 << 20
+"""About how many bytes of the queue are written at once. Joining a whole large commit would block other threads."""
+_GROUP_SPARE: Final = 1 << 17
+"""The disk space, in bytes, that the first commit of a group must leave for the others."""
+INTERVAL_S: Final = 1.0
+_LOCK_AGAIN_S: Final = 0.01
+FULL: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+
+
+class Segment:
+    """An open file of the log. The next record starts at offset ``end``; disk space is reserved up to ``allocated``."""
+
+    __slots__ = ("allocated", "end", "file", "number", "path")
+
+    def __init__(self, file: File, path: str, number: int, end: int) -> None:
+        self.file = file
+        self.path = path
+        self.number = number
+        self.end = end
+        self.allocated = end
+
+    def reserve(self, length: int) -> None:
+        """Reserve disk space for ``length`` more bytes. Raises :class:`base.StoreFull` if there is not enough."""
+        if self.end + length <= self.allocated:
+            return
+        step = min(max(ALLOCATE_MIN, self.end), ALLOCATE_MAX)
+        want = max(length, step)
+        try:
+            self.file.allocate(self.end, want)
+        except OSError as e:
+            if e.errno not in FULL:
+                raise
+            if want > length + ALLOCATE_MIN // 16:
+                # if the disk has no space for the usual reservation, reserve only the bytes that are needed now
+                try:
+                    self.file.allocate(self.end, length)
+                except OSError as again:
+                    raise _full(self.path, again) from None
+                want = length
+            else:
+                raise _full(self.path, e) from None
+        self.allocated = self.end + want
+
+
+def _full(path: str, error: OSError) -> base.StoreFull:
+    folder = os.path.dirname(path)
+    return base.StoreFull(
+        f"no space left for the log in {folder} ({error.strerror}); free some space; reads still work"
+    )
+
+
+class _Batch(NamedTuple):
+    segment: Segment
+    offset: int
+    data: bytes
+    revision: int
+
+
+class _Waiter(NamedTuple):
+    revision: int
+    future: asyncio.Future[None]
+
+
+class Log:
+    """The queue of commits that are not on the disk yet, and the thread that writes them.
+
+    After each sync, the log calls ``on_synced`` with the newest revision that is on the disk. This can happen in any
+    thread.
+    """
+
+    def __init__(
+        self,
+        segment: Segment,
+        epoch: int,
+        crc: int,
+        revision: int,
+        mode: SyncMode,
+        lock: Lock,
+        on_synced: Callable[[int], None],
+    ) -> None:
+        self.segment = segment
+        self.epoch = epoch
+        self.crc = crc
+        self.synced_revision = revision
+        self.begun = revision
+        """The newest revision when the log began to use its present file, which has only later commits."""
+        self.failed: str | None = None
+        self._mode: SyncMode = mode
+        self._lock = lock
+        self._on_synced = on_synced
+        self._queue: list[_Batch] = []
+        self._group: list[bytes] | None = None
+        """The records that will be written as one. None if each is written alone."""
+        self._group_bytes = 0
+        self._queue_lock = threading.Lock()
+        self._io_lock = threading.Lock()
+        self._waiters: list[_Waiter] = []
+        self._wake: SimpleQueue[bool] = SimpleQueue()
+        self._unsynced: set[Segment] = set()
+        self._written_revision = revision
+        self._thread = threading.Thread(target=self._run, name="kvql-log", daemon=True)
+        self._started = False
+
+    # ── the engine's side ─────────────────────────────────────────────────────────────────────────────────────
+
+    def append(self, data: bytes, revision: int, *more: bytes) -> None:
+        """Add encoded records to the queue. ``revision`` is that of the last one. Reserve disk space for them first."""
+        if self._group is not None:
+            self._group += (data, *more)
+            self._group_bytes += sum(map(len, (data, *more)))
+            return
+        segment = self.segment
+        with self._queue_lock:
+            for piece in (data, *more):
+                self._queue.append(_Batch(segment, segment.end, piece, revision))
+                segment.end += len(piece)
+        if self._mode != "always" and not self._started:
+            self._start()
+
+    def reserve(self, size: int) -> None:
+        """Reserve disk space for ``size`` more bytes. Raises :class:`base.StoreFull` if there is not enough."""
+        spare = _GROUP_SPARE if self._group == [] else 0
+        self.segment.reserve(self._group_bytes + size + spare)
+
+    def begin_group(self) -> None:
+        """Collect all records until ``end_group``."""
+        assert self._group is None, "another request has begun a group"
+        self._group, self._group_bytes = [], RECORD_EXTRA_BYTES
+
+    def end_group(self) -> list[bytes]:
+        """Return the records that were collected."""
+        group, self._group, self._group_bytes = self._group, None, 0
+        assert group is not None
+        return group
+
+    def rotate(self, segment: Segment, revision: int) -> None:
+        """Write all commits after ``revision`` to a new log file."""
+        with self._queue_lock:
+            self.segment = segment
+            self.begun = revision
+
+    async def synced(self, revision: int) -> None:
+        """Wait until commits up to ``revision`` are on the disk, and no other server can have newer ones."""
+        await self._written(revision)
+        while time.monotonic() > self._lock.held_until:
+            try:
+                self._lock.check()
+            except OSError as e:
+                self.fail(e)
+            self.check()
+            await asyncio.sleep(_LOCK_AGAIN_S)
+
+    async def _written(self, revision: int) -> None:
+        self.check()
+        if self._mode != "always" or revision <= self.synced_revision:
+            return
+        future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        with self._queue_lock:
+            self.check()  # check again whether the log has failed: a failed log would never end the wait
+            self._waiters.append(_Waiter(revision, future))
+        self.poke()
+        await future
+
+    def sync(self, revision: int) -> None:
+        """Make all commits up to ``revision`` durable: write and sync the queue in the caller's thread."""
+        self.check()
+        if self._mode == "always" and revision > self.synced_revision:
+            self.flush()
+
+    def poke(self) -> None:
+        """Wake the log's thread, so that it writes the queue to the disk."""
+        if not self._started:
+            self._start()
+        self._wake.put(True)
+
+    @property
+    def has_queued(self) -> bool:
+        return bool(self._queue)
+
+    def check(self) -> None:
+        if self.failed is not None:
+            raise base.OutcomeUnknown(self.failed)
+
+    # ── the writing side ──────────────────────────────────────────────────────────────────────────────────────
+
+    def flush(self, *, sync: bool = True) -> None:
+        """Write the queue to the disk, and sync it unless ``sync`` is false.
+
+        Raises :class:`base.OutcomeUnknown` if this fails, or if the log has failed before.
+        """
+        with self._io_lock:
+            self.check()
+            with self._queue_lock:
+                batches, self._queue = self._queue, []
+            try:
+                self._lock.check()
+                self._write(batches)
+                if batches:
+                    self._written_revision = batches[-1].revision
+                if sync:
+                    self._sync()
+                # report an error if another process has opened the store, because it may have read the log without
+                # these commits
+                self._lock.check()
+            except BaseException as e:
+                # Some commits may be missing on the disk. Accept no later ones, because recovery ignores all commits
+                # after a gap.
+                self.fail(e)
+                if not isinstance(e, Exception):
+                    raise
+                raise base.OutcomeUnknown(self.failed) from None
+            revision = self._written_revision if sync else self.synced_revision
+            self.synced_revision = revision
+        self._on_synced(revision)
+        self._release(revision)
+
+    def _write(self, batches: list[_Batch]) -> None:
+        at, rest = 0, b""
+        while at < len(batches):
+            segment, offset = batches[at].segment, batches[at].offset - len(rest)
+            end, size = at, 0
+            while end < len(batches) and batches[end].segment is segment and size < WRITE_BYTES:
+                size += len(batches[end].data)
+                end += 1
+            if self._unsynced and segment not in self._unsynced:
+                # sync the old log file before anything is written to the next one, so that a crash can damage only the
+                # newest file
+                self._sync()
+            data, rest = b"".join([rest, *(batch.data for batch in batches[at:end])]), b""
+            at = end
+            if end < len(batches) and batches[end].segment is segment:
+                # End this write at the border of a disk sector. Otherwise, the next write would change a sector that
+                # contains earlier commits, and a crash could destroy them.
+                cut = max(0, len(data) - (offset + len(data)) % SECTOR_BYTES)
+                data, rest = data[:cut], data[cut:]
+                if not data:
+                    continue
+            self._unsynced.add(segment)
+            written = segment.file.write_at(data, offset)
+            if written != len(data):
+                raise OSError(errno.EIO, f"short write: {written} of {len(data)} bytes")
+
+    def _sync(self) -> None:
+        for segment in self._unsynced:
+            segment.file.sync()
+        self._unsynced.clear()
+
+    def fail(self, error: BaseException) -> None:
+        """Stop the log for good, and report the first error to all who wait for their commits."""
+        if self.failed is not None:
+            return
+        why = (error.strerror if isinstance(error, OSError) else None) or str(error) or type(error).__name__
+        # Log a traceback only for unexpected errors. An interrupt (Ctrl+C) needs none, because the caller raises it
+        # again.
+        unforeseen = error if isinstance(error, Exception) and not isinstance(error, OSError) else None
+        self.failed = (
+            f"writing the log {self.segment.path} failed ({why}): commits that were not confirmed "
+            "may be lost; nothing is written until the store is opened again"
+        )
+        _log.critical("%s", self.failed, exc_info=unforeseen)
+        with self._queue_lock:
+            waiters, self._waiters = self._waiters, []
+            self._queue.clear()
+        for waiter in waiters:
+            _call(waiter.future, _refuse, waiter.future, self.failed)
+
+    def _release(self, revision: int) -> None:
+        with self._queue_lock:
+            done = [waiter for waiter in self._waiters if waiter.revision <= revision]
+            if done:
+                self._waiters = [waiter for waiter in self._waiters if waiter.revision > revision]
+        by_loop: dict[asyncio.AbstractEventLoop, list[asyncio.Future[None]]] = {}
+        for waiter in done:
+            by_loop.setdefault(waiter.future.get_loop(), []).append(waiter.future)
+        for futures in by_loop.values():
+            _call(futures[0], _accept, futures)
+
+    # ── the thread ────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _start(self) -> None:
+        self._started = True
+        self._thread.start()
+
+    def _run(self) -> None:
+        timeout = None if self._mode == "always" else INTERVAL_S
+        while True:
+            go_on = True
+            with contextlib.suppress(Empty):
+                go_on = self._wake.get(timeout=timeout)
+                while go_on and not self._wake.empty():
+                    go_on = self._wake.get()
+            if not go_on:
+                return
+            if not self._queue and not self._waiters and not self._unsynced:
+                continue
+            try:
+                self.flush(sync=self._mode != "checkpoint")
+            except base.OutcomeUnknown:
+                return
+
+    def stop(self) -> None:
+        """End the log's thread without writing the queue. Tests use this to simulate a crash."""
+        if self._started:
+            self._wake.put(False)
+            self._thread.join()
+
+    def drain(self) -> None:
+        """End the log's thread, and write the queue unless the log has failed."""
+        self.stop()
+        if self.failed is None:
+            self.flush()
+
+    def close(self, final: bytes, revision: int) -> None:
+        """Write ``final``, the last record of the log, and close the file. Call :meth:`drain` before."""
+        if self.failed is None:
+            with contextlib.suppress(base.StoreFull):
+                self.segment.reserve(len(final))
+                self.append_final(final, revision)
+            self.flush()
+            # Remove the unused space at the end of the log file. If this fails, readers ignore the zeros there.
+            with contextlib.suppress(OSError):
+                self.segment.file.truncate(self.segment.end)
+        self.segment.file.close()
+
+    def append_final(self, final: bytes, revision: int) -> None:
+        """Add the last record of the log to the queue. The log's thread must have ended before."""
+        with self._queue_lock:
+            self._queue.append(_Batch(self.segment, self.segment.end, final, revision))
+            self.segment.end += len(final)
+
+
+def _call(future: asyncio.Future[None], callback: Callable[..., None], *arguments: object) -> None:
+    with contextlib.suppress(RuntimeError):  # a closed event loop raises RuntimeError, and nobody waits for its results
+        future.get_loop().call_soon_threadsafe(callback, *arguments)
+
+
+def _accept(futures: list[asyncio.Future[None]]) -> None:
+    for future in futures:
+        if not future.done():
+            future.set_result(None)
+
+
+def _refuse(future: asyncio.Future[None], message: str) -> None:
+    if not future.done():
+        future.set_exception(base.OutcomeUnknown(message))

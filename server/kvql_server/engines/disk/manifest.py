@@ -1,0 +1,138 @@
+"""Read and write MANIFEST, the list of a store's files. Each change replaces the whole file (docs/format/folder.md)."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from typing import Annotated, Final, TypeAlias
+from zlib import crc32
+
+import msgspec
+
+from kvql_server.engines import base
+from kvql_server.engines.disk.files import SEE, File, Files, Reader
+
+FORMAT: Final = 4
+"""The format of a store's files. It is increased when older releases would misread a new store. Since format 2, dropped
+namespaces keep their pairs under another name. Since format 3, data in the log may be escaped (``record.escape``).
+Since format 4, namespaces can have indexes: an older release would let pairs violate the unique ones."""
+COMPRESSED: Final = 5
+"""The format in etcd, where the log is compressed. This release reads up to this one."""
+NAME: Final = "MANIFEST"
+
+
+_Number: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=10**8)]
+"""The number of a log file. The name of the file contains it with eight digits."""
+_Epoch: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=2**32 - 1)]
+"""The number of times that a store was opened. It must fit into 32 bits, also after the next opening."""
+
+
+class Segment(msgspec.Struct, frozen=True):
+    """A file of the log, as MANIFEST lists it. When a store is opened, these files are read in this order."""
+
+    file: Annotated[str, msgspec.Meta(pattern=r"^log-[0-9]{8}\.kvl$")]
+    number: _Number
+    epoch: _Epoch
+
+
+class Checkpoint(msgspec.Struct, frozen=True):
+    """The file with all pairs at one revision. It is read first when a store is opened; the log has later commits."""
+
+    file: Annotated[str, msgspec.Meta(pattern=r"^checkpoint-[0-9]{16}\.kvc$")]
+    revision: Annotated[int, msgspec.Meta(ge=0, lt=10**16)]
+
+
+class Manifest(msgspec.Struct, frozen=True, kw_only=True):
+    format: int = FORMAT
+    store: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{16}$")]
+    """The random id of the store: sixteen hexadecimal digits. A file with the id of another store is refused."""
+    epoch: _Epoch = 0
+    """The number of times that the store was opened."""
+    next_number: _Number = 1
+    """The number of the next log file. A number is never used twice."""
+    checkpoint: Checkpoint | None = None
+    segments: tuple[Segment, ...] = ()
+
+
+class _Format(msgspec.Struct):
+    format: int
+
+
+def encode(manifest: Manifest) -> bytes:
+    body = msgspec.json.format(msgspec.json.encode(manifest), indent=1)
+    return body + b"\n" + f"{crc32(body):08x}\n".encode()
+
+
+def decode(data: bytes, path: str) -> Manifest:
+    """Decode the content of MANIFEST. Raises :class:`base.Corrupted` if it is damaged, or :class:`base.NewerFormat`."""
+    body, _, tail = data.rstrip(b"\n").rpartition(b"\n")
+    if not body:
+        raise base.Corrupted(f"{path} is empty or cut short; {SEE}")
+    if tail != f"{crc32(body):08x}".encode():
+        raise base.Corrupted(f"{path} is damaged: its checksum does not match; {SEE}")
+    try:
+        version = msgspec.json.decode(body, type=_Format).format
+        if version > COMPRESSED:
+            raise base.NewerFormat(
+                f"{path} has format {version}, this release reads up to {COMPRESSED}; use a newer release"
+            )
+        return msgspec.json.decode(body, type=Manifest)
+    except (msgspec.DecodeError, RecursionError) as e:
+        raise base.Corrupted(f"{path} is damaged: {e}; {SEE}") from None
+
+
+def read(files: Reader, folder: str) -> Manifest:
+    """Read MANIFEST, the list of the store's files. Raises FileNotFoundError, or the errors of :func:`decode`."""
+    path = os.path.join(folder, NAME)
+    file = files.open(path)
+    try:
+        return decode(file.read_at(file.size(), 0), path)
+    finally:
+        file.close()
+
+
+def refuse_nested(folder: str) -> None:
+    """Raise :class:`base.Nested` if ``folder`` is inside another store, and has no store yet.
+
+    Other programs also have files called MANIFEST. These are ignored, because they do not begin like JSON.
+    """
+    if os.path.exists(os.path.join(folder, NAME)):
+        return
+    outer = os.path.realpath(folder)
+    while outer != os.path.dirname(outer):
+        outer = os.path.dirname(outer)
+        with contextlib.suppress(OSError), open(os.path.join(outer, NAME), "rb") as file:
+            if file.read(1) == b"{":
+                raise base.Nested(
+                    f"cannot create a store in {folder}: it is inside the store in {outer}; choose a folder outside it",
+                    outer,
+                )
+
+
+def opened_again(manifest: Manifest) -> Manifest:
+    """Return the new MANIFEST (the list of files) for an opening of the store. It counts this opening."""
+    return msgspec.structs.replace(manifest, format=FORMAT, epoch=manifest.epoch + 1)
+
+
+def write(files: Files, folder: str, manifest: Manifest) -> None:
+    """Replace the file MANIFEST, the list of the store's files. The new one is on the disk when this returns."""
+    path = os.path.join(folder, NAME)
+    newest = COMPRESSED if files.compresses else min(manifest.format, FORMAT)  # a copy may be in another place
+    write_whole(files, path + ".tmp", encode(msgspec.structs.replace(manifest, format=newest)))
+    files.rename(path + ".tmp", path)
+    files.sync_folder(folder)
+
+
+def write_whole(files: Files, path: str, data: bytes) -> None:
+    """Create a file with these bytes, and sync it. Then call ``sync_folder``, or a power loss may remove the file."""
+    write_start(files.create(path), path, data)
+
+
+def write_start(file: File, path: str, data: bytes) -> None:
+    """Write the first bytes of a new file, then sync and close it."""
+    try:
+        if file.write_at(data, 0) != len(data):
+            raise OSError(f"short write to {path}")
+        file.sync()
+    finally:
+        file.close()

@@ -1,0 +1,433 @@
+"""Encode and decode the files of the log, and the records in them. ``docs/format/log.md`` describes every byte."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Iterator, Sequence
+from decimal import Decimal
+from typing import Any, Final, NamedTuple
+from zlib import crc32
+
+import msgspec
+
+from kvql.values import Json, Type
+from kvql_server.engines import base
+from kvql_server.engines.base import Clear, Delete, Put, Write
+from kvql_server.engines.disk.crc import combine
+from kvql_server.engines.disk.files import SEE, File
+
+FORMAT: Final = 3
+"""The newest format of a record that this release reads."""
+PLAIN_FORMAT: Final = 1
+"""The format of the log files, and of all records in them except bulk loads (``PUTS``, 2) and groups (``GROUP``, 3)."""
+
+SEGMENT_MAGIC: Final = b"KVQLlog\n"
+_SEGMENT: Final = struct.Struct("<8sHHI8sI")
+_CRC: Final = struct.Struct("<I")
+SEGMENT_HEADER_BYTES: Final = _SEGMENT.size + _CRC.size
+
+RECORD_MAGIC: Final = b"KVQr"
+_RECORD: Final = struct.Struct("<4sBBHIIQQqI")
+_LENGTH: Final = struct.Struct("<I")
+_LENGTH_OFFSET: Final = _RECORD.size - _LENGTH.size
+_PREFIX: Final = struct.Struct("<4sBBHI")
+_REST: Final = struct.Struct("<IQQqI")
+RECORD_HEADER_BYTES: Final = _RECORD.size + _CRC.size
+RECORD_EXTRA_BYTES: Final = RECORD_HEADER_BYTES + _CRC.size
+WINDOW_BYTES: Final = 4 << 20
+
+COMMIT: Final = 0
+EXPIRY: Final = 1
+RESERVE: Final = 2
+CLOSED: Final = 3
+PUTS: Final = 4
+GROUP: Final = 5
+COMMITS: Final = (COMMIT, EXPIRY, PUTS, GROUP)
+KINDS: Final = (COMMIT, EXPIRY, RESERVE, CLOSED, PUTS, GROUP)
+_FORMATS: Final = {PUTS: 2, GROUP: 3}
+_MEMBER_MAGIC: Final = b"KVQg"
+"""The first bytes of a record in a group, so that recovery does not take it for a record of its own."""
+RUN_MAX: Final = 0xFFFF
+"""The maximum number of commits of a bulk load that one record of the log contains."""
+REVISION_MAX: Final = 2**62 - 1
+"""The highest revision that the files can contain. It is so high that no store reaches it."""
+
+_JSON: Final = int(Type.JSON)
+_DECIMAL: Final = int(Type.DECIMAL)
+
+pack_rest: Final = _REST.pack
+pack_crc: Final = _CRC.pack
+
+
+# ── payloads ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def _encode_other(value: Any) -> msgspec.msgpack.Ext:
+    if type(value) is Json:
+        return msgspec.msgpack.Ext(_JSON, value.text.encode())
+    raise TypeError(f"not a KVQL value: {type(value).__name__}")
+
+
+def _decode_other(code: int, data: memoryview) -> Any:
+    if code == _JSON:
+        return Json(str(data, "utf-8"))
+    if code == _DECIMAL:
+        return Decimal(str(data, "ascii"))
+    raise ValueError(f"unknown type code {code}")
+
+
+ESCAPED: Final = b"\xc1"
+"""The first byte of data that :func:`escape` has changed. MessagePack, its encoding, never uses this byte."""
+_ZEROS: Final = bytes(256)
+_MAGIC_BEGUN: Final = RECORD_MAGIC[:3]
+
+
+def escape(data: bytes) -> bytes:
+    """Insert a byte 0xFF after every 256 zeros and after each ``KVQ``, so that recovery does not misread the data.
+
+    After a crash, recovery takes many zeros for data that was lost, and ``KVQr`` for the beginning of a record.
+    """
+    return data.replace(_ZEROS, _ZEROS + b"\xff").replace(_MAGIC_BEGUN, _MAGIC_BEGUN + b"\xff")
+
+
+def _plain(payload: bytes | memoryview) -> bytes | memoryview:
+    """Return the original data of a record, without the bytes that :func:`escape` may have inserted."""
+    if payload[:1] != ESCAPED:
+        return payload
+    data = bytes(payload[1:]).replace(_MAGIC_BEGUN + b"\xff", _MAGIC_BEGUN)
+    return data.replace(_ZEROS + b"\xff", _ZEROS)
+
+
+def _escape_some(payloads: list[bytes]) -> list[bytes]:
+    """Escape the data of those records that recovery could misread after a crash. Most need no change."""
+    together = b"".join(payloads)
+    if RECORD_MAGIC not in together and _ZEROS not in together:
+        return payloads
+    return [ESCAPED + escape(data) if RECORD_MAGIC in data or _ZEROS in data else data for data in payloads]
+
+
+_UNREADABLE: Final = (msgspec.DecodeError, TypeError, ValueError, ArithmeticError, RecursionError)
+"""The exceptions that Python can raise when the invalid data of a record is decoded."""
+_encode: Final = msgspec.msgpack.Encoder(enc_hook=_encode_other).encode
+_decode: Final = msgspec.msgpack.Decoder(ext_hook=_decode_other).decode
+_decode_run: Final = msgspec.msgpack.Decoder(tuple[str, str, str, list[str], list[Any]], ext_hook=_decode_other).decode
+
+
+def _decimal_ext(value: Decimal) -> msgspec.msgpack.Ext:
+    return msgspec.msgpack.Ext(_DECIMAL, str(value).encode())
+
+
+def _plain_decimal(write: Write) -> Write:
+    """Mark the value of a write if it is a decimal. Decimals are stored as text, so without the mark the value would be
+    a TEXT when the log is read."""
+    if type(write) is Put and type(write.value) is Decimal:
+        return Put(write.namespace, write.key, _decimal_ext(write.value), write.expires_at)
+    return write
+
+
+def encode_transactions(transactions: Iterable[base.Transaction]) -> list[bytes]:
+    """Encode the user, comment and writes of each transaction for the log."""
+    out: list[bytes] = []
+    for t in transactions:
+        writes = t.writes
+        for write in writes:
+            if type(write) is Put and type(write.value) is Decimal:
+                writes = [_plain_decimal(each) for each in writes]
+                break
+        out.append(_encode((t.user, t.comment, t.idempotency_key, writes)))
+    return _escape_some(out)
+
+
+def encode_head(transaction: base.Transaction, writes: int) -> bytes:
+    """Encode the user and comment of a large commit, and the number of its writes. In the log, the writes follow."""
+    fields = (transaction.user, transaction.comment, transaction.idempotency_key)
+    return ESCAPED + escape(b"".join((b"\x94", *map(_encode, fields), b"\xdd", writes.to_bytes(4, "big"))))
+
+
+def encode_writes(writes: Sequence[Write]) -> bytes:
+    """Encode some writes of a large commit, at most 65,535. The log contains the results in the order of the calls.
+
+    Each result is escaped alone. This is safe, because no write begins with a zero or a letter: so nothing that must be
+    escaped begins in one result and ends in the next.
+    """
+    data = _encode([_plain_decimal(write) for write in writes])
+    # remove the first 1 or 3 bytes, which contain the length of the list: the log stores only the writes themselves
+    return escape(data[1 if len(writes) < 16 else 3 :])
+
+
+def encode_puts(run: base.PutRun) -> list[tuple[bytes, int]]:
+    """Encode the pairs of a bulk load. Return the data for each record of the log, with its number of commits.
+
+    A record has a list of all keys, then a list of all values. This takes a third of the time and a fifth of the bytes
+    that one record for each pair would need.
+    """
+    values: Sequence[Any] = run.values
+    if Decimal in set(map(type, values)):
+        values = [_decimal_ext(v) if type(v) is Decimal else v for v in values]
+    pages = [(run.keys[at : at + RUN_MAX], values[at : at + RUN_MAX]) for at in range(0, len(run.keys), RUN_MAX)]
+    payloads = _escape_some([_encode((run.user, run.comment, run.namespace, *page)) for page in pages])
+    return [(payload, len(keys)) for payload, (keys, _) in zip(payloads, pages, strict=True)]
+
+
+def decode_puts(data: bytes | memoryview) -> base.PutRun:
+    """Decode the pairs of a bulk load in a record of the log. Raises ``ValueError`` if they cannot be read.
+
+    A key that occurs twice is not noticed here; :func:`check_distinct` finds it.
+    """
+    try:
+        user, comment, namespace, keys, values = _decode_run(_plain(data))
+    except _UNREADABLE as e:
+        raise ValueError(f"the payload cannot be read: {e}") from None
+    if not 0 < len(keys) == len(values):
+        raise ValueError("a run of puts needs as many values as keys")
+    return base.PutRun(namespace, keys, values, user, comment)
+
+
+def check_distinct(run: base.PutRun) -> None:
+    """Raise ``ValueError`` if a key occurs twice in a bulk load."""
+    if len(set(run.keys)) != len(run.keys):
+        raise ValueError("a run of puts contains a key twice")
+
+
+class Payload(NamedTuple):
+    user: str
+    comment: str
+    idempotency_key: bytes
+    writes: Sequence[Write]
+
+
+def decode_payload(data: bytes | memoryview) -> Payload:
+    """Decode the commit in a record of the log. Raises ``ValueError`` if it cannot be read."""
+    try:
+        user, comment, key, writes = _decode(_plain(data))
+        return Payload(user, comment, key, [_write(fields) for fields in writes])
+    except _UNREADABLE as e:
+        raise ValueError(f"the payload cannot be read: {e}") from None
+
+
+def _write(fields: list[Any]) -> Write:
+    if len(fields) == 4:
+        namespace, key, value, expires_at = fields
+        if type(namespace) is type(key) is str and (expires_at is None or type(expires_at) is int):
+            return Put(namespace, key, value, expires_at)
+    elif len(fields) == 2:
+        namespace, key = fields
+        if type(namespace) is type(key) is str:
+            return Delete(namespace, key)
+    elif len(fields) == 1 and type(fields[0]) is str:
+        return Clear(fields[0])
+    raise ValueError("a field of a write has the wrong type")
+
+
+def encode_reserve(until: int) -> bytes:
+    return _encode(until)
+
+
+def decode_reserve(data: bytes | memoryview) -> int:
+    try:
+        until = _decode(data)
+    except _UNREADABLE as e:
+        raise ValueError(f"the payload cannot be read: {e}") from None
+    if type(until) is not int or not 0 <= until <= REVISION_MAX:
+        raise ValueError("the reserved revision is invalid")
+    return until
+
+
+# ── records ───────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+class Record(NamedTuple):
+    """A valid record of the log, which ends at offset ``end``.
+
+    ``previous`` is the checksum of the record before it. It shows whether records are missing in between.
+    """
+
+    kind: int
+    size: int
+    """The number of commits in a record of a bulk load or a group; 0 for all other kinds of records."""
+    epoch: int
+    previous: int
+    revision: int
+    durable: int
+    time: int
+    payload: bytes
+    crc: int
+    end: int
+
+    @property
+    def last(self) -> int:
+        """The revision of the last commit in this record."""
+        return self.revision + self.size - 1 if self.size else self.revision
+
+
+def prefix(kind: int, epoch: int, size: int = 0) -> bytes:
+    """Return the first bytes of a record's header, which many records share. ``pack_rest`` returns the rest of the
+    header."""
+    return _PREFIX.pack(RECORD_MAGIC, _FORMATS.get(kind, PLAIN_FORMAT), kind, size, epoch)
+
+
+def frame(
+    kind: int, epoch: int, previous: int, revision: int, durable: int, time: int, payload: bytes, size: int = 0
+) -> tuple[bytes, int]:
+    """Return the bytes of a whole record for the log, and its checksum."""
+    head = prefix(kind, epoch, size)
+    rest = pack_rest(previous, revision, durable, time, len(payload))
+    header_crc = crc32(rest, crc32(head))
+    crc = crc32(payload, header_crc)
+    return b"".join((head, rest, pack_crc(header_crc), payload, pack_crc(crc))), crc
+
+
+def frame_large(
+    epoch: int,
+    previous: int,
+    revision: int,
+    durable: int,
+    time: int,
+    payload: Sequence[bytes],
+    size: int,
+    payload_crc: int,
+) -> tuple[list[bytes], int]:
+    """Return the bytes of a large commit's record in several pieces, and its checksum.
+
+    ``payload`` has ``size`` bytes and the checksum ``payload_crc``, so its bytes need not be read again.
+    """
+    head = prefix(COMMIT, epoch)
+    rest = pack_rest(previous, revision, durable, time, size)
+    header_crc = crc32(rest, crc32(head))
+    crc = combine(header_crc, payload_crc, size)
+    return [b"".join((head, rest, pack_crc(header_crc))), *payload, pack_crc(crc)], crc
+
+
+def encode_group(records: Iterable[bytes]) -> bytes:
+    """Return the payload of a record that contains whole other records."""
+    data, at = bytearray().join(records), 0
+    end, length, last = len(data), _LENGTH.unpack_from, _MEMBER_MAGIC[-1]
+    while at < end:
+        data[at + 3] = last  # the two magics differ only in their last byte, and to replace all four takes much longer
+        at += RECORD_EXTRA_BYTES + length(data, at + _LENGTH_OFFSET)[0]
+    return bytes(data)
+
+
+def members(group: Record) -> Iterator[Record]:
+    """Yield the records in a group. Raises ``ValueError`` if they cannot be read."""
+    data, at, next_revision = bytearray(group.payload), 0, group.revision
+    while at < len(data):
+        if not data.startswith(_MEMBER_MAGIC, at):
+            raise ValueError("a group contains something else than records")
+        data[at : at + len(_MEMBER_MAGIC)] = RECORD_MAGIC
+        read = read_record(data, at)
+        if read is None or read.kind not in (COMMIT, EXPIRY, PUTS) or read.revision != next_revision:
+            raise ValueError("a record in a group is damaged")
+        yield read
+        at, next_revision = read.end, read.last + 1
+    if next_revision != group.last + 1:
+        raise ValueError(f"a group of {group.size} commits contains {next_revision - group.revision}")
+
+
+def read_record(data: bytes | bytearray, offset: int) -> Record | None:
+    """Return the record that begins at ``offset``, or None if it is incomplete or a checksum is wrong.
+
+    The caller must check that the record follows the one before it. Raises :class:`base.NewerFormat` if a newer release
+    has written the record.
+    """
+    start = offset + RECORD_HEADER_BYTES
+    if len(data) < start:
+        return None
+    magic, version, kind, size, epoch, previous, revision, durable, time, length = _RECORD.unpack_from(data, offset)
+    if magic != RECORD_MAGIC:
+        return None
+    (header_crc,) = _CRC.unpack_from(data, start - 4)
+    if crc32(data[offset : start - 4]) != header_crc:
+        return None
+    if version > FORMAT:
+        raise base.NewerFormat(
+            f"a record at offset {offset} has format {version}, this release reads up to {FORMAT}; use a newer release"
+        )
+    end = start + length + 4
+    if len(data) < end:
+        return None
+    payload = bytes(data[start : end - 4])
+    (crc,) = _CRC.unpack_from(data, end - 4)
+    if crc32(payload, header_crc) != crc:
+        return None
+    return Record(kind, size, epoch, previous, revision, durable, time, payload, crc, end)
+
+
+def why_not(data: bytes, offset: int, rest: int) -> str:
+    """Return the reason why there is no valid record at ``offset``, where the file has ``rest`` more bytes."""
+    head = data[offset : offset + RECORD_HEADER_BYTES]
+    if head[:4] != RECORD_MAGIC[: len(head)]:
+        return f"expected a record, found {bytes(head[:4])!r}"
+    if len(head) < RECORD_HEADER_BYTES:
+        return f"the header of a record is cut short ({len(head)} of {RECORD_HEADER_BYTES} bytes)"
+    if crc32(head[:-4]) != _CRC.unpack_from(head, RECORD_HEADER_BYTES - 4)[0]:
+        return "the checksum of a record's header does not match"
+    whole = _whole_length(head, 0)
+    if whole is not None and whole > rest:
+        return f"a record is cut short ({rest} of {whole} bytes)"
+    return "the checksum of a record does not match"
+
+
+def _whole_length(data: bytes, offset: int) -> int | None:
+    """Return the length in bytes of the record at ``offset``, or None if its header is damaged."""
+    head = data[offset : offset + RECORD_HEADER_BYTES]
+    if len(head) < RECORD_HEADER_BYTES or head[:4] != RECORD_MAGIC:
+        return None
+    if crc32(head[:-4]) != _CRC.unpack_from(head, RECORD_HEADER_BYTES - 4)[0]:
+        return None
+    length: int = _RECORD.unpack_from(head)[-1]
+    return RECORD_EXTRA_BYTES + length
+
+
+def read_records(file: File, offset: int) -> Iterator[tuple[int, Record]]:
+    """Return the valid records of a log file from ``offset`` on, each with the offset at which it ends.
+
+    This stops at the first invalid record. The file is read in portions, because a log may be larger than the memory.
+    """
+    # ``data`` is the part of the log file that is in memory, and ``start`` is its offset in the file
+    data, start = b"", offset
+    while True:
+        read = read_record(data, offset - start)
+        if read is None:
+            wanted = _whole_length(data, offset - start) or 0
+            fresh = file.read_at(max(WINDOW_BYTES, wanted), offset)
+            if start == offset and len(fresh) <= len(data):
+                return
+            data, start = fresh, offset
+            continue
+        offset = start + read.end
+        yield offset, read
+
+
+# ── segments ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+class SegmentHeader(NamedTuple):
+    epoch: int
+    store: bytes
+    number: int
+
+
+def encode_segment_header(header: SegmentHeader) -> bytes:
+    data = _SEGMENT.pack(SEGMENT_MAGIC, PLAIN_FORMAT, 0, header.epoch, header.store, header.number)
+    return data + pack_crc(crc32(data))
+
+
+def decode_segment_header(data: bytes, path: str) -> SegmentHeader:
+    """Decode the header of the log file ``path``. Raises :class:`base.Corrupted` if it is invalid, or too new."""
+    if len(data) < SEGMENT_HEADER_BYTES:
+        raise base.Corrupted(f"{path} is too short for a log segment ({len(data)} bytes); {SEE}")
+    magic, version, _, epoch, store, number = _SEGMENT.unpack_from(data)
+    if magic != SEGMENT_MAGIC:
+        raise base.Corrupted(f"{path} is not a log segment: it starts with {data[:8]!r}; {SEE}")
+    if version > PLAIN_FORMAT:
+        raise base.NewerFormat(
+            f"{path} has format {version}, this release reads up to {PLAIN_FORMAT}; use a newer release"
+        )
+    if _CRC.unpack_from(data, _SEGMENT.size)[0] != crc32(data[: _SEGMENT.size]):
+        raise base.Corrupted(f"{path} is damaged at offset 0: the header's checksum does not match; {SEE}")
+    return SegmentHeader(epoch, store, number)
+
+
+def segment_name(number: int) -> str:
+    return f"log-{number:08d}.kvl"

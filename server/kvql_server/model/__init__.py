@@ -1,0 +1,1 @@
+"""Rules for keys, names and values that need no store."""

@@ -1,0 +1,114 @@
+"""Decide which requests go into the audit log, and describe them there.
+
+An entry contains names, rights and settings. It never contains a password or the value of a pair.
+"""
+
+from __future__ import annotations
+
+import secrets
+from contextlib import suppress
+from typing import Any, Final
+
+from kvql import errors
+from kvql.codec import decode_values
+from kvql.commands import COMMANDS
+from kvql.errors import Error
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import display
+from kvql_server.executor import Lane
+from kvql_server.system import audit
+
+WITHOUT_WHERE: Final = ("delete_rows", "update_rows")
+"""The commands that are logged only if they have no condition, and so change all pairs."""
+_WRITE_NOTHING: Final = (pb.MODE_EXPLAIN, pb.MODE_DRY_RUN)
+_NAMES: Final = ("owner", "user", "role", "grantee", "session")
+
+
+def note(user: str, peer: str, request: pb.Request, error: Error | None, lane: Lane) -> None:
+    """Log a request if it is audited or was denied. Call this after each request of the lane, because the end of a
+    transaction with audited requests is logged too."""
+    name = request.WhichOneof("command")
+    if name is not None and _is_audited(request, name):
+        command = getattr(request, name)
+        what = _what(name, command, request.namespace or lane.namespace)
+        action = "revoke" if name == "grant" and command.revoke else name
+        record(action, _result(error), user, peer, lane, what, _detail(name, command, is_done=error is None))
+    elif error is not None and error.sqlstate == errors.PERMISSION_DENIED:
+        named = "" if name is None else getattr(getattr(request, name), "namespace", "")
+        what = named or request.namespace or lane.namespace
+        audit.event(name or "request", "denied", actor=user, peer=peer, what=what)
+    if lane.audited:
+        _note_transaction(user, peer, request.transaction, error, lane)
+
+
+def record(action: str, result: str, user: str, peer: str, lane: Lane, what: str, detail: str = "") -> None:
+    """Log a change. Inside a transaction, add an id that the entry for its COMMIT will have too."""
+    if lane.transaction is not None and not lane.audited:
+        lane.audited = secrets.token_hex(4)
+    audit.event(action, result, actor=user, peer=peer, what=what, detail=detail, transaction=lane.audited)
+
+
+def _note_transaction(user: str, peer: str, command: pb.TransactionCommand, error: Error | None, lane: Lane) -> None:
+    if lane.transaction is None:
+        if command.action == command.COMMIT:
+            record("commit", _result(error), user, peer, lane, "")
+        else:
+            record("rollback", "ok", user, peer, lane, "")
+        lane.audited = ""
+    elif error is None and command.action in (command.SAVEPOINT, command.ROLLBACK_TO):
+        record(command.Action.Name(command.action).lower(), "ok", user, peer, lane, command.name)
+
+
+def _is_audited(request: pb.Request, name: str) -> bool:
+    is_listed = COMMANDS[name].audit or (name in WITHOUT_WHERE and not getattr(request, name).HasField("where"))
+    return is_listed and request.mode not in _WRITE_NOTHING
+
+
+def _result(error: Error | None) -> str:
+    return "ok" if error is None else f"failed {error.sqlstate}"
+
+
+def _what(name: str, command: Any, in_use: str) -> str:
+    """Return the names of all that a command changes. ``in_use`` is the namespace in use."""
+    names = [getattr(command, field, "") for field in _NAMES]
+    if hasattr(command, "namespace"):
+        unnamed = in_use if name != "grant" else "" if command.role else "*"
+        names.insert(0, command.namespace or unnamed)
+    return " ".join(filter(None, names))
+
+
+def _detail(name: str, command: Any, *, is_done: bool) -> str:
+    """Return how a command changes it."""
+    parts: list[str] = []
+    match name:
+        case "grant" if command.role:
+            parts = [f"role {command.role}"]
+        case "grant":
+            known = {number: right.removeprefix("RIGHT_") for right, number in pb.Right.items()}
+            rights = ", ".join(dict.fromkeys(known.get(right, "?") for right in command.rights))
+            keys = f" where key like {command.pattern!r}" if command.HasField("pattern") else ""
+            parts = [f"{rights} on {command.namespace or '*'}{keys}"]
+        case "drop_namespace" if command.purge:
+            parts = ["purge"]
+        case "restore_namespace" if command.name:
+            parts = [f"as {command.name}"]
+        case "create_index" | "drop_index" if command.name:
+            parts = [f"index {command.name}"]
+        case "alter_namespace" if command.owner:
+            parts = [f"owner {command.owner}"]
+        case "alter_user" if command.HasField("password"):
+            parts = ["password"]
+        case "restore" | "delete_rows" | "update_rows":
+            parts = ["some pairs" if command.HasField("where") or getattr(command, "keys", ()) else "all pairs"]
+    return ", ".join(parts + _options(command, is_done=is_done))
+
+
+def _options(command: Any, *, is_done: bool) -> list[str]:
+    """Return the settings in a command. Their values are shown only if it has succeeded: a refused one may be a
+    password in the wrong place."""
+    names = list(getattr(command, "option_names", ()))
+    if names and is_done:
+        with suppress(Error, ValueError):  # with IF NOT EXISTS, the statement may not have read them
+            values = decode_values(command.option_values, intervals=True)
+            return [f"{name} = {display(value)}" for name, value in zip(names, values, strict=True)]
+    return names

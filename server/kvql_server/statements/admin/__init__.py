@@ -1,0 +1,1 @@
+"""Statements about namespaces, indexes, users, roles and rights."""

@@ -1,0 +1,141 @@
+"""Carry out SHOW USERS, SHOW ROLES and SHOW GRANTS. Administrators see all users, roles and rights. Others see only
+their own, and those on the namespaces that they administer.
+
+A transaction that has read a list cannot commit after the list has changed."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
+from typing import Final, TypeVar
+
+from kvql import errors
+from kvql.result import Result, ResultColumn
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Type
+from kvql_server.access.auth import ADMIN, NAMES, Subject, rights_on
+from kvql_server.access.catalog import Grant, Role, User
+from kvql_server.request.context import Call
+from kvql_server.statements.admin import roles, sessions
+from kvql_server.statements.admin.grants import pattern_of
+from kvql_server.transaction import Transaction
+
+USERS: Final = (
+    ResultColumn("user", Type.TEXT), ResultColumn("administrator", Type.BOOLEAN), ResultColumn("roles", Type.TEXT),
+)  # fmt: skip
+ROLES: Final = (ResultColumn("role", Type.TEXT), ResultColumn("users", Type.TEXT))
+GRANTS: Final = (
+    ResultColumn("namespace", Type.TEXT), ResultColumn("grantee", Type.TEXT), ResultColumn("right", Type.TEXT),
+    ResultColumn("keys", Type.TEXT),
+)  # fmt: skip
+
+T = TypeVar("T")
+_Rows = list[tuple[str, str, str, str | None]]
+
+
+async def show(transaction: Transaction, call: Call) -> Result:
+    command = call.request.access_list
+    if command.what == pb.AccessListCommand.SESSIONS:
+        return await sessions.show(transaction, call)
+    subject = await call.access.subject(transaction, call.principal)
+    if command.what == pb.AccessListCommand.USERS:
+        return await _users(transaction, call, subject)
+    if command.what == pb.AccessListCommand.ROLES:
+        return await _roles(transaction, call, subject)
+    if command.what == pb.AccessListCommand.GRANTS:
+        return await _grants(transaction, call, subject)
+    raise errors.error(errors.INVALID, "unknown list")
+
+
+async def _listed(transaction: Transaction, subject: Subject, read: Callable[[Transaction], Awaitable[T]]) -> T:
+    """Read all users or all roles. Guard the list only for administrators: others see just their own records, which
+    ``Access.subject`` has guarded, and a conflict would reveal changes of the rest."""
+    with nullcontext() if subject.is_admin else transaction.looking():
+        return await read(transaction)
+
+
+async def _users(transaction: Transaction, call: Call, subject: Subject) -> Result:
+    rows = []
+    for name, user in await _listed(transaction, subject, call.access.catalog.users):
+        await call.work.turn()
+        if subject.is_admin or name == subject.name:
+            held = await call.access.with_roles(transaction, name, user)
+            names = sorted(role for role, _ in held.names if role != name)
+            rows.append((name, held.is_admin, ", ".join(names)))
+    return Result(USERS, rows, len(rows))
+
+
+async def _roles(transaction: Transaction, call: Call, subject: Subject) -> Result:
+    users = await call.access.catalog.users(transaction) if subject.is_admin else []
+    rows = []
+    for name, role in await _listed(transaction, subject, call.access.catalog.roles):
+        await call.work.turn()
+        if subject.is_admin:
+            rows.append((name, ", ".join(user for user, record in users if record.roles.get(name) == role.id)))
+        elif (name, role.id) in subject.names:
+            rows.append((name, subject.name))
+    return Result(ROLES, rows, len(rows))
+
+
+async def _grants(transaction: Transaction, call: Call, subject: Subject) -> Result:
+    """Return the rights that SHOW GRANTS lists, sorted by namespace. ``SHOW GRANTS FOR u`` includes the rights of the
+    roles of ``u``."""
+    catalog, named = call.access.catalog, call.request.access_list.user
+    wanted: frozenset[tuple[str, int]] | None = None
+    if named:
+        if not subject.is_admin and named not in {name for name, _ in subject.names}:
+            # search only the grants that the caller may see, so that the answer does not reveal whether the named user
+            # exists
+            wanted = None
+        else:
+            record = await roles.existing(transaction, call, named)
+            wanted = frozenset({(named, record.id)})
+            if isinstance(record, User):
+                wanted = (await call.access.with_roles(transaction, named, record)).names
+    rows = await _everywhere(transaction, call, subject, wanted)
+    for name, namespace in await catalog.namespaces(transaction):
+        administers = subject.is_admin or rights_on(subject, namespace).right >= ADMIN
+        for grant in namespace.grants:
+            await call.work.turn()
+            own = (grant.to, grant.id) in subject.names
+            if (administers or own) and _is_shown(grant, named, wanted) and await _exists(transaction, call, grant):
+                rows.append(_row(name, grant.to, grant))
+    return Result(GRANTS, rows, len(rows))
+
+
+def _is_shown(grant: Grant, named: str, wanted: frozenset[tuple[str, int]] | None) -> bool:
+    return (grant.to, grant.id) in wanted if wanted is not None else not named or grant.to == named
+
+
+async def _everywhere(
+    transaction: Transaction, call: Call, subject: Subject, wanted: frozenset[tuple[str, int]] | None
+) -> _Rows:
+    """Return the rights that apply to all namespaces: those granted with ``ON NAMESPACE *``, and those of
+    administrators."""
+    catalog = call.access.catalog
+    rows: _Rows = []
+    holders: list[tuple[str, User | Role]] = [
+        *await _listed(transaction, subject, catalog.users),
+        *await _listed(transaction, subject, catalog.roles),
+    ]
+    for name, holder in sorted(holders, key=lambda pair: pair[0]):
+        await call.work.turn()
+        is_seen = subject.is_admin or (name, holder.id) in subject.names
+        if not is_seen or (wanted is not None and (name, holder.id) not in wanted):
+            continue
+        if roles.is_administrator(holder):
+            rows.append(("*", name, NAMES[ADMIN], None))
+        rows += [_row("*", name, grant) for grant in holder.grants]
+    return rows
+
+
+async def _exists(transaction: Transaction, call: Call, grant: Grant) -> bool:
+    """Return whether the user or role that got a right still exists. If it was dropped, a new user or role with the
+    same name does not have this right."""
+    catalog = call.access.catalog
+    found = await catalog.user(transaction, grant.to) or await catalog.role(transaction, grant.to)
+    return found is not None and found.id == grant.id
+
+
+def _row(namespace: str, grantee: str, grant: Grant) -> tuple[str, str, str, str | None]:
+    return namespace, grantee, NAMES[grant.right], pattern_of(grant.prefix) if grant.prefix else None

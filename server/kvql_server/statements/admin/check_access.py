@@ -1,0 +1,153 @@
+"""Carry out CHECK ACCESS: say whether a user may run a statement, and which grant decides. The statement is not run.
+
+The answer has a row for each namespace that the statement uses."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final, NamedTuple
+
+from kvql import errors
+from kvql.commands import COMMANDS
+from kvql.result import Result, ResultColumn
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Type
+from kvql_server.access.auth import NAMES, READ, Subject, rights_on
+from kvql_server.access.catalog import Grant, Namespace
+from kvql_server.model import rules
+from kvql_server.model.key_ranges import Keys
+from kvql_server.query.joins import JOINS_MAX
+from kvql_server.request.context import Call
+from kvql_server.statements.admin import roles
+from kvql_server.statements.admin.grants import written
+from kvql_server.statements.write.insert_rows import constant_keys
+from kvql_server.statements.write.runs import UPDATE
+from kvql_server.transaction import Transaction
+
+COLUMNS: Final = (
+    ResultColumn("allowed", Type.BOOLEAN), ResultColumn("right", Type.TEXT), ResultColumn("namespace", Type.TEXT),
+    ResultColumn("because", Type.TEXT),
+)  # fmt: skip
+
+
+_SHOWN_MAX: Final = 10
+"""The maximum number of grants in an answer."""
+
+
+class Needs(NamedTuple):
+    """The right that a statement needs on a namespace, and on these keys if it names keys."""
+
+    right: int
+    namespace: str
+    keys: Sequence[str]
+    creates: bool
+    """Whether the statement creates the namespace if it does not exist."""
+    generates_keys: bool = False
+    """Whether the statement inserts rows without a key. Only users who may write all keys can do that."""
+
+
+async def check(transaction: Transaction, call: Call) -> Result:
+    """Carry out ``CHECK ACCESS [AS u] statement``."""
+    command = call.request.check_access
+    subject = await _subject(transaction, call, command.user)
+    rows = [await _row(transaction, call, subject, needs) for needs in needs_of(call, command.statement)]
+    rows = rows or [(True, None, None, "everybody may run it")]
+    return Result(COLUMNS, rows, len(rows))
+
+
+async def _row(transaction: Transaction, call: Call, subject: Subject, needs: Needs) -> tuple[Any, ...]:
+    """Say whether the user has one of the rights that the statement needs."""
+    command = call.request.check_access
+    rules.check_namespace(needs.namespace)
+    record = await call.access.catalog.namespace(transaction, needs.namespace)
+    if record is not None and needs.creates and command.statement.HasField("insert"):
+        keys = constant_keys(command.statement.insert, record)
+        needs = needs._replace(keys=keys or (), generates_keys=keys is None)
+    allowed, because = decide(subject, needs, record, creates=call.access.may_create(subject))
+    if command.user and record is not None and not rights_on(subject, record).right:
+        # An administrator asks about another user here. So the answer may reveal that the namespace exists, which is
+        # hidden from users without rights.
+        because = f"{subject.name} has no right on the namespace"
+    return allowed, NAMES[needs.right], needs.namespace, because
+
+
+async def _subject(transaction: Transaction, call: Call, name: str) -> Subject:
+    own = await call.access.subject(transaction, call.principal)
+    if not name or name == own.name:
+        return own
+    await call.access.check_admin(transaction, call.principal, "check the access of other users")
+    user = await call.access.catalog.user(transaction, name)
+    if user is None:
+        raise await roles.unknown(transaction, call, name, "user")
+    return await call.access.with_roles(transaction, name, user)
+
+
+def needs_of(call: Call, request: pb.Request) -> list[Needs]:
+    """Return the rights that a statement needs, each with its namespace and keys. Raise 0A000 for a statement that
+    neither reads nor writes data."""
+    kind = request.WhichOneof("command")
+    if kind is None or not COMMANDS[kind].explain:
+        raise errors.error(errors.NOT_SUPPORTED, "CHECK ACCESS takes a statement that reads or writes data")
+    known, command = COMMANDS[kind], getattr(request, kind)
+    if not known.right:
+        return []
+    if kind == "select":
+        return _reads(call, command)
+    keys: Any = getattr(command, "keys", ())
+    if kind in ("rename", "expire"):
+        keys = [getattr(command, name) for name in ("key", "new_key") if hasattr(command, name)]
+    creates = kind == "insert" or (kind == "write" and command.mode != UPDATE)
+    needs = Needs(
+        pb.Right.Value(f"RIGHT_{known.right}"), call.namespace(getattr(command, "namespace", "")), keys, creates
+    )
+    return [needs, *_reads(call, command.select)] if kind == "insert" else [needs]
+
+
+def _reads(call: Call, command: pb.SelectCommand) -> list[Needs]:
+    """Return the rights that a SELECT needs."""
+    if not command.namespace and not command.from_session:
+        return []
+    read = [call.namespace(command.namespace), *[join.namespace for join in command.joins[:JOINS_MAX]]]
+    return [Needs(READ, namespace, (), creates=False) for namespace in read]
+
+
+def decide(subject: Subject, needs: Needs, record: Namespace | None, *, creates: bool) -> tuple[bool, str]:
+    """Return whether the user has the right that the statement needs, and the reason as text."""
+    name = needs.namespace
+    may_create = needs.creates and creates
+    if record is None:
+        if may_create:
+            return True, "the statement creates the namespace"
+        return False, f"namespace {name} does not exist"
+    if subject.is_admin:
+        return True, f"{subject.name} is an administrator"
+    if subject.owns(record):
+        return True, f"{subject.name} owns the namespace"
+    if not rights_on(subject, record).right:
+        return False, "the name is taken" if may_create else f"namespace {name} does not exist"
+    grants = [grant for grant in subject.grants_on(record) if grant.right >= needs.right]
+    if not grants:
+        return False, f"no grant of {NAMES[needs.right]}"
+    if needs.generates_keys and all(grant.prefix for grant in grants):
+        return False, "rows without a key need a grant on all keys"
+    covered = Keys(grant.prefix for grant in grants)
+    for key in needs.keys:
+        if key not in covered:
+            return False, f"no grant covers key {key}"
+    return True, "; ".join(_written(grant, record, name, subject) for grant in _deciding(grants, needs.keys))
+
+
+def _deciding(grants: list[Grant], keys: Sequence[str]) -> list[Grant]:
+    """Return the grants that allow the statement. A grant on all keys is enough alone. Otherwise, return the grants
+    that cover the first ``_SHOWN_MAX`` keys, or the first grants if the statement names no keys."""
+    whole = next((grant for grant in grants if not grant.prefix), None)
+    if whole is not None:
+        return [whole]
+    if not keys:
+        return grants[:_SHOWN_MAX]
+    shown = keys[:_SHOWN_MAX]
+    return list(dict.fromkeys(next(grant for grant in grants if key.startswith(grant.prefix)) for key in shown))
+
+
+def _written(grant: Grant, record: Namespace, name: str, subject: Subject) -> str:
+    return written(grant, name if grant in record.grants else "*", subject.name)

@@ -1,0 +1,208 @@
+"""Drop namespaces, restore them, and remove them permanently when they can no longer be restored.
+
+DROP NAMESPACE leaves the pairs where they are. It only moves the entry of the namespace in the catalog to the list of
+dropped namespaces. So DROP and RESTORE are equally fast for one pair and for a million, and RESTORE brings back
+everything: pairs, settings and history. If a new namespace gets the same name, its pairs are stored under another
+internal name.
+
+``remove_due`` removes namespaces permanently: after DROP with PURGE, or when the time for RESTORE is over. If the store
+is full, the module ``space`` removes some of them earlier.
+"""
+
+from __future__ import annotations
+
+import logging
+from datetime import timedelta
+from heapq import heappop, heappush
+from typing import Final
+
+import msgspec
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.result import Notice, Result
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import NAMESPACE_LENGTH_MAX, Json, display
+from kvql_server.access.auth import ADMIN, restoring
+from kvql_server.access.catalog import DROPPED, NAMESPACE, PUBLIC, STORAGE, Catalog, Dropped, decode, encode
+from kvql_server.engines import base
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict, Engine
+from kvql_server.history import retention
+from kvql_server.model import rules
+from kvql_server.model.key_ranges import prefix_end
+from kvql_server.request.context import Call
+from kvql_server.statements.write.insert import SEQUENCE
+from kvql_server.transaction import Transaction
+
+_LOG: Final = logging.getLogger("kvql.server")
+_LISTED_MAX: Final = 10
+"""The maximum number of dropped namespaces that SHOW NAMESPACES lists in its notice."""
+
+
+async def drop(transaction: Transaction, call: Call) -> Result:
+    """Carry out ``DROP NAMESPACE [IF EXISTS] n [PURGE]``. With PURGE, the namespace cannot be restored. PURGE also
+    works if the namespace was dropped before."""
+    command = call.request.drop_namespace
+    name, key = command.namespace, NAMESPACE + command.namespace
+    found = await call.access.find(transaction, call.principal, name, ADMIN)
+    # a session without a server may use a namespace that was never created, so the catalog has no entry to drop
+    entry = None if found is None else await transaction.get(SYSTEM_NAMESPACE, key)
+    if found is None or entry is None:
+        if command.purge and await _purge(transaction, call, name):
+            return Result()
+        if command.if_exists:
+            return Result(notices=[Notice(f"namespace {name} does not exist, skipping")])
+        raise await call.access.no_such(transaction, call.principal, name)
+    keep_us = 0 if command.purge else retention.of(found)[0]
+    now, storage = call.clock.now(), found.storage_of(name)
+    record = msgspec.structs.replace(found, storage=storage, created_at=found.created_at or entry.created_at)
+    number = now
+    while await transaction.get(SYSTEM_NAMESPACE, kept := f"{DROPPED}{name}/{number:020}") is not None:
+        # another namespace of this name was dropped in the same microsecond, so count this DROP a microsecond later
+        number += 1
+    transaction.delete(SYSTEM_NAMESPACE, key)
+    transaction.put(SYSTEM_NAMESPACE, kept, encode(Dropped(record, now + keep_us if keep_us else 0)), None)
+    transaction.put(SYSTEM_NAMESPACE, STORAGE + storage, Json.dump({}), None)
+    if not keep_us:
+        return Result()
+    time = display(timedelta(microseconds=keep_us))
+    if call.settings.max_bytes:
+        time += ", unless the store becomes full"
+    return Result(notices=[Notice(f"namespace {name} dropped; it can be restored for {time}", restoring(name))])
+
+
+async def _purge(transaction: Transaction, call: Call, name: str) -> bool:
+    """Let ``remove_due`` permanently remove the dropped namespaces of this name. Only their owner and administrators
+    can do this. Return False if the user can remove none."""
+    found = [key async for key, _ in call.access.dropped(transaction, call.principal, name)]
+    for key in found:
+        entry = await transaction.get(SYSTEM_NAMESPACE, key)
+        assert entry is not None
+        record = msgspec.structs.replace(decode(entry.value, Dropped), until=0)
+        transaction.put(SYSTEM_NAMESPACE, key, encode(record), None)
+        await call.work.turn()
+    return bool(found)
+
+
+async def restore(transaction: Transaction, call: Call) -> Result:
+    """Carry out ``RESTORE NAMESPACE n [AS m]``. If several dropped namespaces have this name, restore the one that was
+    dropped last."""
+    command = call.request.restore_namespace
+    name, new = command.namespace, command.name or command.namespace
+    rules.check_namespace(name)
+    transaction.guard(SYSTEM_NAMESPACE, f"{DROPPED}{name}/", prefix_end(f"{DROPPED}{name}/"))
+    found = await anext(call.access.dropped(transaction, call.principal, name), None)
+    if found is None:
+        raise errors.error(
+            errors.NO_SUCH_NAMESPACE,
+            f"there is no dropped namespace {name}",
+            hint="SHOW NAMESPACES lists those that can be restored",
+            part=pb.PART_NAMESPACE,
+        )
+    try:
+        rules.check_namespace(new)
+        await _check_free(transaction, call, name, new)
+    except Error as e:
+        if command.name:
+            e.item, e.part = 1, pb.PART_NAME
+        raise
+    key, dropped = found
+    record = dropped.namespace
+    if record.storage == new:
+        record = msgspec.structs.replace(record, storage="")
+        transaction.delete(SYSTEM_NAMESPACE, STORAGE + new)
+    transaction.delete(SYSTEM_NAMESPACE, key)
+    owner = await call.access.catalog.user(transaction, record.owner)
+    subject = await call.access.subject(transaction, call.principal)
+    # if the owner no longer exists, the namespace belongs to the user who restores it
+    if not call.principal.local and (owner is None or owner.id != record.owner_id):
+        record = msgspec.structs.replace(record, owner=subject.name, owner_id=subject.id)
+    notices = []
+    if PUBLIC in record.options:
+        options = {name: value for name, value in record.options.items() if name != PUBLIC}
+        record = msgspec.structs.replace(record, options=options)
+        hint = f"ALTER NAMESPACE {new} SET (public = TRUE)"
+        notices = [Notice(f"namespace {new} is not public any more", hint)]
+    transaction.put(SYSTEM_NAMESPACE, NAMESPACE + new, encode(record), None)
+    return Result(notices=notices)
+
+
+async def _check_free(transaction: Transaction, call: Call, name: str, new: str) -> None:
+    """Check that the name ``new`` is free for a namespace. Raise 42P06 if a namespace has it, or 42501 if the user may
+    not read that namespace."""
+    taken = await call.access.catalog.namespace(transaction, new)
+    if taken is None:
+        return
+    hint = restoring(name, _another(new))
+    if await call.access.find(transaction, call.principal, new) is None:
+        message = f"permission denied for namespace {new}"
+        raise errors.error(errors.PERMISSION_DENIED, message, hint=hint, part=pb.PART_NAMESPACE)
+    message = f"namespace {new} already exists"
+    raise errors.error(errors.DUPLICATE_NAMESPACE, message, hint=hint, part=pb.PART_NAMESPACE)
+
+
+def _another(name: str) -> str:
+    return f"{name[: NAMESPACE_LENGTH_MAX - 1]}2"
+
+
+async def listed(transaction: Transaction, call: Call) -> list[Notice]:
+    """Return a notice for SHOW NAMESPACES, which lists the dropped namespaces that the user can restore."""
+    names: dict[str, None] = {}
+    async for key, _ in call.access.dropped(transaction, call.principal):
+        names[key.split("/")[1]] = None
+        if len(names) > _LISTED_MAX:
+            break
+        await call.work.turn()
+    if not names:
+        return []
+    first, *_ = shown = sorted(names)[:_LISTED_MAX]
+    is_free = await call.access.catalog.namespace(transaction, first) is None
+    more = ", …" if len(names) > _LISTED_MAX else ""
+    message = f"dropped namespaces that can be restored: {', '.join(shown)}{more}"
+    return [Notice(message, restoring(first, "" if is_free else _another(first)))]
+
+
+async def remove_due(engine: Engine, catalog: Catalog) -> bool:
+    """Permanently remove one dropped namespace that can no longer be restored: the one whose time for RESTORE ended
+    first. Return whether there may be more to remove now."""
+    if not catalog.ends:
+        return False
+    transaction = Transaction(engine, "")
+    until, key = end = heappop(catalog.ends)
+    done = False
+    try:
+        if until > transaction.time:
+            return False
+        # delete expired pairs in small batches before the commit below, which would otherwise delete all of them at
+        # once
+        if engine.expire_due():
+            return True
+        done = await _remove(transaction, engine, catalog, key)
+        return done
+    except base.StoreFull as e:
+        _LOG.warning("a dropped namespace cannot be removed yet: %s", e)
+        return False
+    finally:
+        transaction.close()
+        if not done:
+            heappush(catalog.ends, end)
+
+
+async def _remove(transaction: Transaction, engine: Engine, catalog: Catalog, key: str) -> bool:
+    """Remove a dropped namespace and its pairs permanently. Return False if this commit conflicts with another one."""
+    entry = await transaction.get(SYSTEM_NAMESPACE, key)
+    if entry is None:
+        return True  # the namespace was restored meanwhile, so there is nothing to remove
+    storage = decode(entry.value, Dropped).namespace.storage
+    engine.forget(storage)
+    transaction.clear(storage)
+    transaction.delete(SYSTEM_NAMESPACE, key)
+    transaction.delete(SYSTEM_NAMESPACE, SEQUENCE + storage)
+    # After a restart, the server may read the removed pairs from the log again. This record tells it to ignore them.
+    transaction.put(SYSTEM_NAMESPACE, STORAGE + storage, Json.dump({}), transaction.time + base.HISTORY_US)
+    if isinstance(await transaction.commit(), Conflict):
+        return False
+    catalog.owners.pop(storage, None)
+    catalog.dropped_storages.pop(storage, None)
+    catalog.quotas.pop(storage, None)
+    return True

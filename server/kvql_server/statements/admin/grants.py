@@ -1,0 +1,153 @@
+"""Carry out GRANT and REVOKE of rights on namespaces.
+
+The record of a namespace contains the rights of other users on it. Rights on all namespaces are in the record of the
+user or role that has them. ``ADMIN`` on all namespaces is the permission ``ADMIN`` of ``users.json``.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from kvql import errors
+from kvql.names import quoted
+from kvql.result import Notice, Result
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import KEY_BYTES_MAX, quote
+from kvql_server.access.auth import ADMIN, BY_GATEWAY, NAMES, rights_on
+from kvql_server.access.catalog import ADMIN as ADMINISTRATOR
+from kvql_server.access.catalog import NAMESPACE, ROLE, USER, Grant, Namespace, Role, User, encode
+from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.request.context import Call
+from kvql_server.statements.admin import roles
+from kvql_server.transaction import Transaction
+
+GRANTS_MAX: Final = 10_000
+"""The maximum number of rights on one namespace. To share it with more users, grant the rights to a role."""
+_LITERAL: Final = re.compile(r"(?:[^%_\\]|\\.)*", re.DOTALL)
+
+
+async def grant(transaction: Transaction, call: Call) -> Result:
+    """Carry out ``GRANT … TO u`` and ``REVOKE … FROM u``."""
+    command = call.request.grant
+    if command.role:
+        return await roles.grant(transaction, call)
+    rights = sorted(set(command.rights))
+    if not rights or not set(rights) <= NAMES.keys():
+        raise errors.error(errors.INVALID, "the rights are READ, WRITE and ADMIN")
+    prefix = prefix_of(command.pattern) if command.HasField("pattern") else ""
+    if prefix and ADMIN in rights:
+        raise errors.error(
+            errors.INVALID, "ADMIN cannot be limited to some keys", hint="grant READ or WRITE with WHERE KEY LIKE"
+        )
+    if not command.namespace:
+        return await _everywhere(transaction, call, rights, prefix)
+    name = command.namespace
+    record = await call.access.existing(transaction, call.principal, name, ADMIN)
+    holder = await roles.existing(transaction, call, command.grantee)
+    changed = _changed(call, record.grants, rights, prefix, holder.id)
+    if len(changed) > max(GRANTS_MAX, len(record.grants)):
+        raise errors.error(
+            errors.LIMIT,
+            f"namespace {name} has {GRANTS_MAX:,} rights, which is the limit",
+            hint="create a role, and grant the rights to it",
+        )
+    record = msgspec.structs.replace(record, grants=changed)
+    transaction.put(SYSTEM_NAMESPACE, NAMESPACE + name, encode(record), None)
+    return Result(notices=await _left(transaction, call, record, rights) if command.revoke else [])
+
+
+async def _everywhere(transaction: Transaction, call: Call, rights: Sequence[int], prefix: str) -> Result:
+    """Carry out GRANT and REVOKE with ``ON NAMESPACE *``."""
+    command = call.request.grant
+    await call.access.check_admin(transaction, call.principal, "grant or revoke rights on all namespaces")
+    holder = await roles.existing(transaction, call, command.grantee)
+    perms = holder.perms
+    if ADMIN in rights:
+        perms = () if command.revoke else (ADMINISTRATOR,)
+        rights = [right for right in rights if right != ADMIN]
+    grants = _changed(call, holder.grants, rights, prefix, holder.id)
+    changed: User | Role = msgspec.structs.replace(holder, perms=perms, grants=grants)
+    kind = USER if isinstance(holder, User) else ROLE
+    transaction.put(SYSTEM_NAMESPACE, kind + command.grantee, encode(changed), None)
+    if perms != holder.perms and command.revoke:
+        await roles.keep_administrator(transaction, call)
+    return Result()
+
+
+def _changed(call: Call, grants: tuple[Grant, ...], rights: Sequence[int], prefix: str, id: int) -> tuple[Grant, ...]:
+    """Return the rights on a namespace as they are after a GRANT or REVOKE. A REVOKE that names no keys also removes
+    rights that cover only some keys."""
+    command = call.request.grant
+    named = [Grant(command.grantee, right, prefix, id) for right in rights]
+    if not command.revoke:
+        return (*grants, *(one for one in named if one not in grants))
+    every = not command.HasField("pattern")
+    return tuple(
+        one
+        for one in grants
+        if not (one.to == command.grantee and one.right in rights and (every or one.prefix == prefix))
+    )
+
+
+async def _left(transaction: Transaction, call: Call, record: Namespace, rights: Sequence[int]) -> list[Notice]:
+    """Return a notice if the user still has the revoked right, for example through a role or a grant on all
+    namespaces."""
+    grantee, name = call.request.grant.grantee, call.request.grant.namespace
+    user = await call.access.catalog.user(transaction, grantee)
+    if user is None:
+        return []
+    subject = await call.access.with_roles(transaction, grantee, user)
+    if rights_on(subject, record).right < min(rights):
+        return []
+    why = "an administrator" if subject.is_admin else "the owner" if subject.owns(record) else ""
+    if why:
+        return [Notice(f"{grantee} still has all rights on namespace {name}, as {why}")]
+    grants = [one for one in subject.grants_on(record) if one.right >= min(rights)]
+    text = "; ".join(written(one, name if one in record.grants else "*", grantee) for one in grants[:3])
+    return [
+        Notice(f"{grantee} still has the right {NAMES[min(rights)]} on namespace {name}", f"it follows from {text}")
+    ]
+
+
+def written(grant: Grant, namespace: str, holder: str = "") -> str:
+    """Return the GRANT statement that gives a right, to show it to a user. ``holder`` is the name after TO if ``grant``
+    contains no name."""
+    if grant is BY_GATEWAY:
+        return f"GRANT {grant.to} TO {quoted(holder)}"
+    where = f" WHERE KEY LIKE {quote(pattern_of(grant.prefix))}" if grant.prefix else ""
+    return f"GRANT {NAMES[grant.right]} ON NAMESPACE {namespace}{where} TO {quoted(grant.to or holder)}"
+
+
+# ── patterns ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def prefix_of(pattern: str) -> str:
+    """Return the prefix that a pattern such as ``'ann%'`` means. Raises error 22023 for other patterns."""
+    fixed = pattern[:-1] if pattern.endswith("%") and not _ends_escaped(pattern) else None
+    if fixed is None or _LITERAL.fullmatch(fixed) is None:
+        text = re.sub(r"\\(.)", r"\1", pattern.removesuffix("%"), flags=re.DOTALL)
+        raise errors.error(
+            errors.INVALID,
+            "a right can cover only the keys with one prefix",
+            hint=f"write KEY LIKE {quote(pattern_of(text))}",
+            part=pb.PART_PATTERN,
+        )
+    prefix = re.sub(r"\\(.)", r"\1", fixed, flags=re.DOTALL)
+    if len(prefix.encode()) > KEY_BYTES_MAX:
+        raise errors.error(errors.INVALID, "the prefix is longer than a key can be", part=pb.PART_PATTERN)
+    return prefix
+
+
+def _ends_escaped(pattern: str) -> bool:
+    """Return whether the last character of a pattern is a literal, because a backslash stands before it."""
+    before = pattern[:-1]
+    return (len(before) - len(before.rstrip("\\"))) % 2 == 1
+
+
+def pattern_of(prefix: str) -> str:
+    """Return the pattern for all keys with a prefix."""
+    return re.sub(r"([%_\\])", r"\\\1", prefix) + "%"

@@ -1,0 +1,172 @@
+"""Carry out CREATE INDEX and DROP INDEX. The catalog has the declaration of an index. The engine keeps its content in
+memory."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.names import exact, joined, short
+from kvql.result import Notice, Result
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.access.auth import ADMIN
+from kvql_server.access.catalog import NAMESPACE, Index, Namespace, decode, encode
+from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.engines.index_entries import Index as BuiltIndex
+from kvql_server.expressions import Scope, partial
+from kvql_server.expressions.terms import definition
+from kvql_server.request import time_slices
+from kvql_server.request.context import Call
+from kvql_server.transaction import Transaction
+
+INDEXES_MAX: Final = 32
+COLUMNS_MAX: Final = 32
+NAME_LENGTH_MAX: Final = 64
+
+
+async def create(transaction: Transaction, call: Call) -> Result:
+    """Carry out ``CREATE [UNIQUE] INDEX [IF NOT EXISTS] [name] ON ns (field, …)``. Other requests run while the index
+    is built."""
+    command = call.request.create_index
+    namespace = command.namespace
+    record = await _stored(transaction, call, namespace)
+    paths = _paths(command, record)
+    scope = Scope(namespace, record.fields)
+    condition = ""
+    if command.HasField("where"):
+        condition = partial.encoded(command.where, scope, call.settings.expression_steps_max, call.places)
+    known = _known(command, record, paths, condition)
+    if known is not None and command.if_not_exists:
+        return Result(notices=[Notice(f"index {known.name} already exists, skipping")])
+    if known is not None and command.name:
+        raise _wrong_name(command, errors.DUPLICATE_INDEX, f"index {known.name} already exists")
+    if len(record.indexes) >= INDEXES_MAX:
+        raise errors.error(errors.LIMIT, f"a namespace has at most {INDEXES_MAX} indexes")
+    index = Index(command.name or _new_name(namespace, record, paths), paths, command.unique, condition)
+    await time_slices.expiry(call)  # expired pairs do not count as duplicates
+    built = await transaction.build_index(namespace, definition(index, record.fields), call.work.turn)
+    if built.duplicates:
+        raise await _duplicated(transaction, namespace, built)
+    record = await _newest(transaction, namespace, record)
+    record = msgspec.structs.replace(record, indexes=(*record.indexes, index))
+    transaction.put(SYSTEM_NAMESPACE, NAMESPACE + namespace, encode(record), None)
+    return Result()
+
+
+async def drop(transaction: Transaction, call: Call) -> Result:
+    """Carry out ``DROP INDEX [IF EXISTS] name ON ns``."""
+    command = call.request.drop_index
+    namespace = command.namespace
+    record = await _stored(transaction, call, namespace)
+    kept = tuple([index for index in record.indexes if index.name != command.name])
+    if len(kept) == len(record.indexes):
+        message = f"index {short(command.name)} does not exist"
+        if command.if_exists:
+            return Result(notices=[Notice(f"{message}, skipping")])
+        hint = f"DESCRIBE {namespace} lists the indexes"
+        raise errors.error(errors.NO_SUCH_OBJECT, message, hint=hint, item=1, part=pb.PART_NAME)
+    record = msgspec.structs.replace(record, indexes=kept)
+    transaction.put(SYSTEM_NAMESPACE, NAMESPACE + namespace, encode(record), None)
+    return Result()
+
+
+def described(index: Index) -> str:
+    """Return the properties of an index for DESCRIBE, such as ``UNIQUE (email)``."""
+    fields = ", ".join([joined(path) or "value" for path in index.paths])
+    condition = f" WHERE {partial.shown(index.condition)}" if index.condition else ""
+    return f"{'UNIQUE ' if index.unique else ''}({fields}){condition}"
+
+
+async def _stored(transaction: Transaction, call: Call, namespace: str) -> Namespace:
+    """Return the record of a namespace whose indexes the user may change."""
+    record = await call.access.existing(transaction, call.principal, namespace, ADMIN)
+    # a session without a server may use a namespace that was never created, so there is no record to change
+    if await transaction.get(SYSTEM_NAMESPACE, NAMESPACE + namespace) is None:
+        raise await call.access.no_such(transaction, call.principal, namespace)
+    return record
+
+
+async def _newest(transaction: Transaction, namespace: str, record: Namespace) -> Namespace:
+    """Return the newest record of a namespace, if only its settings or indexes have changed since ``record`` was read.
+    So an ALTER NAMESPACE does not undo the long work of building an index."""
+    key = NAMESPACE + namespace
+    if transaction.is_block:
+        return record
+    with transaction.looking():
+        entry = await transaction.get_newest(SYSTEM_NAMESPACE, key)
+    newest = record if entry is None else decode(entry.value, Namespace)
+    if msgspec.structs.replace(newest, options=record.options, indexes=record.indexes) != record:
+        return record  # the commit now fails, and the statement checks the rights of the user again
+    await transaction.get_newest(SYSTEM_NAMESPACE, key)
+    return newest
+
+
+def _paths(command: pb.CreateIndexCommand, record: Namespace) -> tuple[tuple[str, ...], ...]:
+    """Return the paths of the fields that a CREATE INDEX names. Raise 42703 for a column that cannot be indexed."""
+    if not 0 < len(command.columns) <= COLUMNS_MAX:
+        raise errors.error(errors.INVALID, f"an index has 1 to {COLUMNS_MAX} fields")
+    scope = Scope(command.namespace, record.fields)
+    out: list[tuple[str, ...]] = []
+    for item, column in enumerate(command.columns, 1):
+        if not column.path:
+            raise errors.error(errors.INVALID, "an indexed field needs a name")
+        try:
+            found = scope.find(list(column.path))
+            if found.column != "value":
+                hint = "pairs are always sorted by key" if found.column == "key" else "metadata cannot be indexed"
+                raise errors.error(errors.NOT_SUPPORTED, f"cannot create an index on {found.column}", hint=hint)
+            if found.path in out:
+                name = short(".".join(map(exact, column.path)))
+                raise errors.error(errors.DUPLICATE_COLUMN, f"column {name} specified more than once")
+        except Error as e:
+            e.item, e.part = item, pb.PART_COLUMN
+            raise
+        out.append(found.path)
+    return tuple(out)
+
+
+def _known(
+    command: pb.CreateIndexCommand, record: Namespace, paths: tuple[tuple[str, ...], ...], condition: str
+) -> Index | None:
+    """Return the index that has the name in the statement. Without a name, return an index of the same form."""
+    wanted = paths, command.unique, condition
+    for index in record.indexes:
+        if index.name == command.name:
+            return index
+        if not command.name and (index.paths, index.unique, index.condition) == wanted:
+            return index
+    if command.name and (len(command.name) > NAME_LENGTH_MAX or not command.name.isprintable()):
+        hint = f"1 to {NAME_LENGTH_MAX} printable characters"
+        raise _wrong_name(command, errors.INVALID, "invalid index name", hint)
+    return None
+
+
+def _new_name(namespace: str, record: Namespace, paths: tuple[tuple[str, ...], ...]) -> str:
+    """Choose a name for an index as PostgreSQL does, such as ``orders_email_idx``."""
+    parts = [namespace, *[path[-1] if path else "value" for path in paths]]
+    name = "_".join(parts)[: NAME_LENGTH_MAX - 6] + "_idx"
+    taken = {index.name for index in record.indexes}
+    return next(new for new in (name, *[f"{name}{n}" for n in range(1, INDEXES_MAX + 1)]) if new not in taken)
+
+
+def _wrong_name(command: pb.CreateIndexCommand, sqlstate: str, message: str, hint: str | None = None) -> Error:
+    return errors.error(sqlstate, message, hint=hint, item=len(command.columns) + 1, part=pb.PART_NAME)
+
+
+async def _duplicated(transaction: Transaction, namespace: str, built: BuiltIndex) -> Error:
+    """Return the error 23505 for a unique index that cannot be created, because two pairs have the same values."""
+    newest = transaction.newest()
+    try:
+        newest.open(namespace, transaction.storage(namespace))
+        entries = await newest.get_many(namespace, built.keys(built.twice)[:1])
+    finally:
+        newest.close()
+    title, shown = built.definition.title, built.definition.shown
+    return errors.error(
+        errors.KEY_EXISTS,
+        f'could not create unique index "{title}"',
+        hint=next((f"several pairs have {shown(entry.value)}" for entry in entries if entry is not None), None),
+    )

@@ -1,0 +1,172 @@
+"""Carry out CREATE NAMESPACE, ALTER NAMESPACE, DESCRIBE and USE. DROP NAMESPACE and RESTORE NAMESPACE are in the module
+``dropped``."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from typing import Any, Final
+
+import msgspec
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.result import Notice, Result, ResultColumn
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Type, display, from_micros, timestamp_text
+from kvql_server.access.auth import ADMIN, CREATES, READ
+from kvql_server.access.catalog import MAX_BYTES, MAX_KEYS, NAMESPACE, PUBLIC, Namespace, encode
+from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.history import retention
+from kvql_server.model import content_types
+from kvql_server.request.context import Call
+from kvql_server.statements.admin import indexes, options, roles, sample
+from kvql_server.statements.key_rule import KEYS, TEXT, WORD, change_rule
+from kvql_server.statements.write import declared
+from kvql_server.transaction import Transaction
+
+DESCRIPTION: Final = (
+    ResultColumn("kind", Type.TEXT),
+    ResultColumn("name", Type.TEXT),
+    ResultColumn("value", Type.TEXT),
+)
+
+
+async def create(transaction: Transaction, call: Call) -> Result:
+    """Carry out ``CREATE NAMESPACE [IF NOT EXISTS] n [WITH (…)]``. Raise 42501 if another user has a namespace of this
+    name."""
+    command = call.request.create_namespace
+    name = command.namespace
+    given = {option: value for option, value in options.read(command, _READERS).items() if value is not None}
+    fields = declared.read_fields(command)
+    record, new = await call.access.writable(transaction, call.principal, name, READ)
+    if not new:
+        if command.if_not_exists:
+            return Result(notices=[Notice(f"namespace {name} already exists, skipping")])
+        raise errors.error(
+            errors.DUPLICATE_NAMESPACE,
+            f"namespace {name} already exists",
+            hint="to keep it, write IF NOT EXISTS before the name",
+            part=pb.PART_NAMESPACE,
+        )
+    await _check_publishing(transaction, call, given)
+    record = msgspec.structs.replace(
+        record, options=record.options | given, fields=fields, published=transaction.revision if PUBLIC in given else 0
+    )
+    transaction.put(SYSTEM_NAMESPACE, NAMESPACE + name, encode(record), None)
+    return Result()
+
+
+async def _check_publishing(transaction: Transaction, call: Call, given: dict[str, Any]) -> None:
+    """Raise 42501 if these options make the namespace public, or let browsers run its scripts, and the user may not do
+    that."""
+    if given.get(PUBLIC):
+        await call.access.check_publishing(transaction, call.principal, "make a namespace public")
+    if content_types.allows_scripts(given.get("types")):
+        await call.access.check_publishing(transaction, call.principal, "let a namespace serve scripts")
+
+
+async def alter(transaction: Transaction, call: Call) -> Result:
+    """Carry out ``ALTER NAMESPACE n SET (…)``. Options that the statement does not name keep their values. The value
+    NULL removes an option."""
+    command = call.request.alter_namespace
+    if command.owner:
+        return await _give(transaction, call, command.namespace, command.owner)
+    name, given = command.namespace, options.read(command, _READERS)
+    record = await call.access.existing(transaction, call.principal, name, ADMIN)
+    # a session without a server may use a namespace that was never created, so there are no options to change
+    if await transaction.get(SYSTEM_NAMESPACE, NAMESPACE + name) is None:
+        raise await call.access.no_such(transaction, call.principal, name)
+    await _check_publishing(transaction, call, given)
+    if KEYS in given:
+        if given[KEYS] is None:
+            given |= call.access.new_options
+        try:
+            await change_rule(transaction, call, name, record, text=given[KEYS] == TEXT)
+        except Error as e:
+            e.item = [option.lower() for option in command.option_names].index(KEYS) + 1
+            raise
+    kept = {option: value for option, value in (record.options | given).items() if value is not None}
+    published = record.published if PUBLIC in record.options else transaction.revision
+    record = msgspec.structs.replace(record, options=kept, published=published if PUBLIC in kept else 0)
+    transaction.put(SYSTEM_NAMESPACE, NAMESPACE + name, encode(record), None)
+    return Result()
+
+
+async def _give(transaction: Transaction, call: Call, name: str, owner: str) -> Result:
+    """Carry out ``ALTER NAMESPACE n OWNER TO u``."""
+    record = await call.access.existing(transaction, call.principal, name, ADMIN)
+    await call.access.check_admin(transaction, call.principal, "change the owner of a namespace")
+    user = await call.access.catalog.user(transaction, owner)
+    if user is None:
+        raise await roles.unknown(transaction, call, owner, "user")
+    record = msgspec.structs.replace(record, owner=owner, owner_id=user.id)
+    transaction.put(SYSTEM_NAMESPACE, NAMESPACE + name, encode(record), None)
+    return Result()
+
+
+async def describe(transaction: Transaction, call: Call) -> Result:
+    """Carry out ``DESCRIBE n``: return the owner, the declared fields, the indexes and the options of a namespace, what
+    its pairs contain, and how far back its history reaches."""
+    name = call.namespace(call.request.describe.namespace)
+    record = await call.access.existing(transaction, call.principal, name)
+    rows: list[tuple[str, str | None, str]] = [("owner", None, record.owner)]
+    for field in record.fields:
+        arguments = f"({', '.join(map(str, field.arguments))})" if field.arguments else ""
+        rows.append(("field", field.name, field.type + arguments + (" NOT NULL" if field.not_null else "")))
+    rows += [("index", index.name, indexes.described(index)) for index in record.indexes]
+    rows += [("setting", option, _shown(option, value)) for option, value in sorted(record.options.items())]
+    rows += await sample.contents(transaction, call, name)
+    if transaction.abilities.has_history:
+        rows.append(("history", "oldest", _oldest(transaction, call, name, record)))
+    return Result(DESCRIPTION, rows, len(rows))
+
+
+def _oldest(transaction: Transaction, call: Call, name: str, record: Namespace) -> str:
+    """Return in words the oldest state of a namespace that AS OF and RESTORE can read now."""
+    if not all(retention.of(record)):
+        return "none is kept"
+    storage, reach = record.storage_of(name), transaction.reach(name)
+    revision, time = call.engine.oldest(storage), call.engine.oldest_time(storage)
+    if time is None or revision <= record.since:
+        return "the creation of the namespace"
+    if reach is not None and reach.reads is not None:
+        return f"revision {revision}"  # the time may be that of a pair that the user may not read
+    return f"revision {revision}, {timestamp_text(from_micros(time))}"
+
+
+def _shown(option: str, value: Any) -> str:
+    """Return the value of a namespace option as a user would write it, such as ``1h``. Durations are stored in
+    milliseconds."""
+    return display(timedelta(milliseconds=value) if option in ("default_ttl", "history", "max_age") else value)
+
+
+async def use(transaction: Transaction, call: Call) -> Result:
+    """Carry out ``USE n``, which selects the namespace for the following statements. If the namespace does not exist
+    yet, return a notice."""
+    name = call.request.use.namespace
+    notices = []
+    # read the catalog without conflicts, so that USE does not fail if somebody creates or drops a namespace meanwhile
+    with transaction.looking():
+        found = await call.access.find(transaction, call.principal, name)
+        near = None if found else await call.access.near(transaction, call.principal, name)
+    if found is None:
+        hint = f"did you mean {near}? if not, {CREATES}" if near else CREATES
+        notices = [Notice(f"namespace {name} does not exist yet", hint)]
+    call.lane.namespace = name
+    return Result(namespace=name, notices=notices)
+
+
+# ── options ───────────────────────────────────────────────────────────────────────────────────────────────────────
+
+_READERS: Final[dict[str, options.Reader]] = {
+    "values": options.choice("values", "word", "any"),
+    KEYS: options.choice(KEYS, WORD, TEXT),
+    "default_ttl": options.duration_ms("default_ttl", 1),
+    "history": options.duration_ms("history", 0),
+    "history_bytes": options.count("history_bytes"),
+    MAX_KEYS: options.count(MAX_KEYS),
+    MAX_BYTES: options.size(MAX_BYTES),
+    PUBLIC: options.switch(PUBLIC),
+    "max_age": options.duration_ms("max_age", 0),
+    "types": content_types.read_option,
+}

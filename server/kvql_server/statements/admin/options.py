@@ -1,0 +1,119 @@
+"""Read the options of ``WITH (…)`` and ``SET (…)`` in statements about namespaces and users."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from datetime import timedelta
+from typing import Any, Final
+
+from kvql import errors
+from kvql.codec import decode_values
+from kvql.errors import Error
+from kvql.names import nearest
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import parse_interval, quote, to_interval_micros
+from kvql_server.model import rules
+
+Reader = Callable[[Any], Any]
+"""Checks the value of an option, and returns it in the form in which it is stored."""
+_SIZE: Final = re.compile(r"([0-9]{1,15})\s*(B|kB|MB|GB|TB)", re.IGNORECASE)
+_UNITS: Final = ("b", "kb", "mb", "gb", "tb")
+
+
+def read(
+    command: pb.CreateNamespaceCommand | pb.AlterNamespaceCommand | pb.AlterUserCommand, readers: Mapping[str, Reader]
+) -> dict[str, Any]:
+    """Check the options of a statement, and return their values by name. An option that is set to NULL has the value
+    None. ``readers`` maps the name of each option to the function that checks its value."""
+    names = list(command.option_names)
+    values = decode_values(command.option_values, intervals=True)
+    if len(names) != len(values):
+        raise errors.error(errors.INVALID, "every option needs one value")
+    out: dict[str, Any] = {}
+    for item, (name, value) in enumerate(zip(names, values, strict=True), 1):
+        reader = readers.get(name.lower())
+        if reader is None:
+            raise _unknown(name, item, readers)
+        if name.lower() in out:
+            raise _refused(f"option {name.lower()} specified more than once", item)
+        try:
+            out[name.lower()] = None if value is None else reader(value)
+        except Error as e:
+            e.item, e.part = item, pb.PART_OPTION_VALUE
+            raise
+    return out
+
+
+def _unknown(name: str, item: int, readers: Mapping[str, Reader]) -> Error:
+    near = nearest(name, list(readers))
+    shown = name if name.isidentifier() and len(name) <= 64 else "of that name"
+    hint = f"did you mean {near}?" if near else f"the options are {', '.join(readers)}"
+    return _refused(f"option {shown} does not exist", item, hint=hint)
+
+
+def _refused(message: str, item: int, hint: str | None = None) -> Error:
+    return errors.error(errors.INVALID, message, hint=hint, item=item, part=pb.PART_OPTION)
+
+
+# ── readers ───────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def choice(name: str, *choices: str) -> Reader:
+    def read(value: Any) -> str:
+        if value in choices:
+            return str(value)
+        raise errors.error(errors.INVALID, f"option {name} must be {' or '.join(map(quote, choices))}")
+
+    return read
+
+
+def switch(name: str) -> Reader:
+    """Return a function that reads TRUE or FALSE. FALSE removes the option."""
+
+    def read(value: Any) -> bool | None:
+        if type(value) is not bool:
+            raise errors.error(errors.INVALID, f"option {name} must be TRUE or FALSE")
+        return value or None
+
+    return read
+
+
+def duration_ms(name: str, least_ms: int) -> Reader:
+    def read(value: Any) -> int:
+        if type(value) is str:
+            value = parse_interval(value)
+        if type(value) is not timedelta:
+            raise errors.error(errors.INVALID, f"option {name} must be a duration", hint=f"write {name} = '1h'")
+        ms = to_interval_micros(value) // 1000
+        if not least_ms <= ms <= rules.TTL_MS_MAX:
+            raise errors.error(errors.INVALID, f"option {name} is out of range")
+        return ms
+
+    return read
+
+
+def count(name: str, least: int = 0) -> Reader:
+    def read(value: Any) -> int:
+        if type(value) is not int or value < least:
+            raise errors.error(errors.INVALID, f"option {name} must be an integer, {least} or more")
+        return value
+
+    return read
+
+
+def size(name: str, least: int = 0) -> Reader:
+    """Return a function that reads a number of bytes, such as ``'256MB'`` or 268435456. As in PostgreSQL's settings, a
+    kB has 1,024 bytes."""
+
+    def read(value: Any) -> int:
+        found = _SIZE.fullmatch(value) if type(value) is str else None
+        if found is not None:
+            value = int(found[1]) * 1024 ** _UNITS.index(found[2].lower())
+        if type(value) is not int:
+            raise errors.error(errors.INVALID, f"option {name} must be a size", hint=f"write {name} = '256MB'")
+        if not least <= value < 2**63:
+            raise errors.error(errors.INVALID, f"option {name} is out of range")
+        return value
+
+    return read

@@ -1,0 +1,111 @@
+"""Carry out CREATE USER, ALTER USER, DROP USER and ALTER SYSTEM ROTATE KEY."""
+
+from __future__ import annotations
+
+import secrets
+from typing import Final
+
+import msgspec
+
+from kvql import errors
+from kvql.names import quoted
+from kvql.result import Result
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.access.catalog import NAMESPACE, USER, User
+from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.model.key_ranges import prefix_end
+from kvql_server.request.context import Call
+from kvql_server.statements.admin import options, roles
+from kvql_server.transaction import Transaction
+
+LIMITS: Final[dict[str, options.Reader]] = {
+    "memory": options.size("memory", 1),
+    "statements_per_second": options.count("statements_per_second", 1),
+}
+"""The limits of ``ALTER USER u SET (…)``, which are stored in ``User.limits``."""
+_LISTED_MAX: Final = 5
+"""The maximum number of namespaces that an error message lists."""
+
+
+async def create(transaction: Transaction, call: Call) -> Result:
+    """Carry out ``CREATE USER u PASSWORD 'p'``."""
+    await call.access.check_admin(transaction, call.principal, "create user")
+    command = call.request.create_user
+    id = await roles.new_id(transaction, call, command.user)
+    hashed = await call.work.aside(_hash, command.password)
+    if id and hashed == command.password:
+        raise errors.error(
+            errors.DUPLICATE_USER,
+            f"user {command.user} existed before, and needs a new password instead of an old hash",
+            hint=f"write CREATE USER {quoted(command.user)} PASSWORD '…'",
+        )
+    roles.put_user(transaction, command.user, User(hashed, id=id, generation=_generation()))
+    return Result()
+
+
+async def alter(transaction: Transaction, call: Call) -> Result:
+    """Carry out ``ALTER USER u PASSWORD 'p'`` and ``ALTER USER u SET (…)``. Users may change their own password."""
+    command, principal = call.request.alter_user, call.principal
+    limits = options.read(command, LIMITS)
+    own = command.user == principal.name and not principal.local
+    if own and not limits:
+        await call.access.subject(transaction, principal)
+    else:
+        await call.access.check_admin(transaction, principal, "alter user")
+    user = await call.access.catalog.user(transaction, command.user)
+    if user is None:
+        raise await roles.unknown(transaction, call, command.user, "user")
+    if command.HasField("password"):
+        hashed = await call.work.aside(_hash, command.password)
+        login = principal.login if own else ""
+        user = msgspec.structs.replace(user, hash=hashed, generation=_generation(), login=login)
+    kept = {name: value for name, value in (user.limits | limits).items() if value is not None}
+    roles.put_user(transaction, command.user, msgspec.structs.replace(user, limits=kept))
+    return Result()
+
+
+async def drop(transaction: Transaction, call: Call) -> Result:
+    """Carry out ``DROP USER u``. Raises error 2BP01 if the user owns namespaces, or is the last administrator."""
+    await call.access.check_admin(transaction, call.principal, "drop user")
+    name, catalog = call.request.drop_user.user, call.access.catalog
+    user = await catalog.user(transaction, name)
+    if user is None:
+        raise await roles.unknown(transaction, call, name, "user")
+    transaction.guard(SYSTEM_NAMESPACE, NAMESPACE, prefix_end(NAMESPACE))
+    owned = await catalog.names(
+        transaction, lambda record: record.owner == name and record.owner_id == user.id, _LISTED_MAX + 1, call.work.turn
+    )
+    if owned:
+        listed = ", ".join(owned[:_LISTED_MAX]) + (", …" if len(owned) > _LISTED_MAX else "")
+        raise errors.error(
+            errors.STILL_NEEDED,
+            f"user {name} cannot be dropped because some namespaces belong to it: {listed}",
+            hint=f"give them to another user, or drop them: ALTER NAMESPACE {owned[0]} OWNER TO …",
+            item=1,
+            part=pb.PART_NAME,
+        )
+    transaction.delete(SYSTEM_NAMESPACE, USER + name)
+    await roles.keep_administrator(transaction, call)
+    return Result()
+
+
+def _hash(password: str) -> str:
+    # import the module only here, because most programs without a server never hash a password
+    from kvql_server.access import passwords
+
+    return passwords.hash_password(password)
+
+
+def _generation() -> int:
+    """Return a random number for ``User.generation``, which changes with each new password."""
+    return secrets.randbits(52) + 1
+
+
+async def rotate_key(transaction: Transaction, call: Call) -> Result:
+    """Carry out ``ALTER SYSTEM ROTATE KEY``. Servers notice the new key within a second."""
+    # import the module only here, because most programs without a server use no access tokens
+    from kvql_server.access.tokens import replace_key
+
+    await call.access.check_admin(transaction, call.principal, "replace the key that signs access tokens")
+    await replace_key(transaction)
+    return Result()

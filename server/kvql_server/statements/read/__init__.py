@@ -1,0 +1,1 @@
+"""Statements that read pairs by a condition: SELECT, ASSERT and WATCH."""

@@ -1,0 +1,212 @@
+"""Carry out SELECT. The rows of the result are computed only while the caller reads them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import ExitStack
+from functools import partial
+from typing import Final
+
+from kvql import errors
+from kvql.result import Result
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server import expressions
+from kvql_server.access.catalog import Namespace
+from kvql_server.expressions import Builder, Scope
+from kvql_server.expressions import text as sql
+from kvql_server.expressions.access_path import Path
+from kvql_server.expressions.generated import placed
+from kvql_server.expressions.reuse import Translated
+from kvql_server.expressions.steps import STARS
+from kvql_server.history import as_of
+from kvql_server.query.explain import analyzed, explained
+from kvql_server.query.pipeline import Stage
+from kvql_server.request import time_slices
+from kvql_server.request.context import Call, Pages
+from kvql_server.statements.keys import AT_ONCE_MAX
+from kvql_server.statements.read.joined import Table, joined_of, tables_of
+from kvql_server.statements.read.planner import Planner, bases
+from kvql_server.statements.read.plans import Shape, shape_of
+from kvql_server.statements.read.sparse_fields import correct_hints
+from kvql_server.statements.read.stages import Plan, Rows, Stages
+from kvql_server.transaction import Transaction
+from kvql_server.transaction.interfaces import SharedSnapshot
+
+INTEGER_MAX: Final = 2**63 - 1
+
+
+async def select(transaction: Transaction, call: Call, stages: list[Stage] | None = None) -> Result:
+    """Carry out a SELECT statement. The result keeps a snapshot of the pairs open until all rows are read, or until it
+    is closed.
+
+    A statement that contains the SELECT passes an empty list for its ``stages``. Then the result has the rows even with
+    EXPLAIN and EXPLAIN ANALYZE, and the statement shows the stages together with its own."""
+    command = call.request.select
+    if command.offset > INTEGER_MAX or command.limit > INTEGER_MAX:
+        raise errors.error(errors.INVALID, "LIMIT and OFFSET must be 64-bit integers")
+    if not command.projections:
+        raise errors.error(errors.INVALID, "SELECT needs at least one column")
+    if not command.namespace and not command.from_session:
+        if command.history or command.HasField("as_of"):
+            raise errors.error(errors.INVALID, "AS OF and HISTORY OF need a namespace", hint="SELECT … FROM ns AS OF …")
+        cost = expressions.costs(projection.expression for projection in command.projections)
+        return await time_slices.aside(call.work, cost, lambda: _one_row(transaction, call, stages))
+    namespace = call.namespace(command.namespace)
+    record = await call.access.existing(transaction, call.principal, namespace)
+    if command.joins:
+        return await _join(transaction, call, namespace, record, stages)
+    if not command.history and not command.HasField("as_of"):
+        result = await _from(transaction, transaction, call, namespace, record, stages)
+        if result.notices:
+            await correct_hints(transaction, call, namespace, result.notices)
+        return result
+    before = await as_of.of_select(transaction, call, namespace, record, bases(command)["as_of"])
+    try:
+        return await _from(before, transaction, call, namespace, record, stages)
+    finally:
+        before.close()
+
+
+async def _from(
+    reader: as_of.Reader,
+    transaction: Transaction,
+    call: Call,
+    namespace: str,
+    record: Namespace,
+    stages: list[Stage] | None,
+) -> Result:
+    """Carry out a SELECT … FROM, and return its result. ``reader`` reads the pairs: the current ones, or those of an
+    earlier revision."""
+    shape = shape_of(call, namespace) if reader is transaction and transaction.abilities.is_near else None
+    known = None if shape is None else call.plans.find(call, shape, transaction, namespace, record.fields)
+    plan: Plan | None = None
+    if known is not None and shape is not None:
+        by_index = None
+        if known[0].recipe is not None:
+            by_index = await _found(transaction, namespace, record, shape, *known)
+        known = by_index or known
+        made = Stages(reader, transaction, call, namespace, record, known[1].builder)
+        if made.resume(*known):
+            if by_index is None:
+                result = await made.few(*known)
+            else:
+                with transaction.looking():  # the search in the index already guards the pairs that it finds
+                    result = await made.few(*known)
+            if result is not None:
+                return result
+            plan = made.again(*known)
+    if plan is None:
+        planner = Planner(reader, transaction, call, namespace, record)
+        plan = await _planned(planner, call)
+        if planner.translated is not None and not call.request.mode:
+            if shape is not None and known is None:
+                call.plans.keep(call, shape, record.fields, planner.translated)
+            result = await planner.few(*planner.translated)
+            if result is not None:
+                return result
+    return await _result(plan, [Table(namespace, record, reader)], transaction, call, stages)
+
+
+async def _join(
+    transaction: Transaction, call: Call, namespace: str, record: Namespace, stages: list[Stage] | None
+) -> Result:
+    """Carry out a SELECT with JOIN, and return its result."""
+    transaction.will_read(("value",))  # the length of the values decides how many rows are computed at a time
+    with ExitStack() as opened:
+        tables = await tables_of(transaction, call, namespace, record, opened)
+        joined = joined_of(tables, transaction, call)
+        planner = Planner(tables[0].reader, transaction, call, namespace, record, joined)
+        return await _result(await _planned(planner, call), tables, transaction, call, stages)
+
+
+async def _result(
+    plan: Plan, tables: Sequence[Table], transaction: Transaction, call: Call, stages: list[Stage] | None
+) -> Result:
+    """Return the result of a plan. Its rows are computed while the caller reads them."""
+    if stages is not None:
+        stages += plan.stages
+    elif call.request.mode == pb.MODE_EXPLAIN:
+        return explained(plan.stages)
+    elif call.request.mode == pb.MODE_EXPLAIN_ANALYZE:
+        return await analyzed(plan.stages, plan.rows(measured=True), expressions.notices, plan.builder)
+    shared = [table.reader.share() for table in tables]
+    rows = Pages(plan.rows(measured=call.request.mode == pb.MODE_EXPLAIN_ANALYZE), partial(_release, shared))
+    result = Result(plan.columns, rows, -1)
+    used = [(table.namespace, table.record) for table in tables]
+    rows.check = call.access.check_while_reading(transaction, call.principal, used)
+    rows.on_error = lambda e: _failed(e, transaction, call)
+
+    async def at_end() -> None:
+        result.notices.extend(expressions.notices(plan.builder))
+        for table in tables:
+            if table.reader is transaction:
+                await correct_hints(transaction, call, table.namespace, result.notices)
+
+    rows.at_end = at_end
+    return result
+
+
+def _release(shared: Sequence[SharedSnapshot]) -> None:
+    for snapshot in shared:
+        snapshot.release()
+
+
+async def _planned(planner: Planner, call: Call) -> Plan:
+    weight = _weight(call.request.select)
+    if time_slices.goes_aside(call.work, weight):
+        planner.scope.find_kinds()
+        planner.uses_columns = False
+    return await time_slices.aside(call.work, weight, planner.plan)
+
+
+async def _found(
+    transaction: Transaction, namespace: str, record: Namespace, shape: Shape, rows: Rows, translated: Translated
+) -> tuple[Rows, Translated] | None:
+    """If an index finds a few pairs for a statement that was planned before, let it read only these. Return None if no
+    index does."""
+    recipe, path = rows.recipe, translated.keys
+    if recipe is None or path.keys is not None or recipe.indexes != record.indexes:
+        return None
+    found = await transaction.find(namespace, recipe.search(shape.constants, AT_ONCE_MAX))
+    keys = frozenset() if found is None else frozenset(filter(path.holds, (*found.keys, *found.changed)))
+    return (rows, translated._replace(keys=Path(keys))) if keys else None
+
+
+def _weight(command: pb.SelectCommand) -> int:
+    """Estimate how many expression steps (operators, constants and names) the server must compile for a SELECT. If
+    there are many, a thread compiles them."""
+    steps = steps_of(command)
+    return steps * 10 if any(p.aliased for p in command.projections) else steps
+
+
+def steps_of(command: pb.SelectCommand) -> int:
+    end: int = bases(command)["end"]
+    return end
+
+
+def _failed(error: errors.Error, transaction: Transaction, call: Call) -> errors.Error:
+    """Handle an error that occurs while the rows of a SELECT are read. Mark the open transaction as failed, and add to
+    the error the place in the statement where it occurred."""
+    if call.lane.transaction is transaction:
+        transaction.failed = True
+    return placed(error, call.places)
+
+
+def _one_row(transaction: Transaction, call: Call, stages: list[Stage] | None) -> Result:
+    """Carry out a SELECT without FROM, such as ``SELECT 1 + 1``. It returns one row."""
+    command = call.request.select
+    if command.HasField("where") or command.group_by or command.group_all or command.order_by:
+        raise errors.error(errors.INVALID, "a condition needs a namespace to read from", hint="SELECT … FROM ns")
+    projections = [(p.name, p.expression) for p in command.projections]
+    if any(step.op in STARS for p in command.projections for step in p.expression.steps[:1]):
+        raise errors.error(errors.SYNTAX, "SELECT * needs a namespace to read from", hint="SELECT * FROM ns")
+    builder = Builder(Scope(), transaction.time, call.settings.expression_steps_max, call.places, check=call.work.check)
+    columns, row = expressions.constants(projections, builder, call.settings.message_bytes_max)
+    if call.request.mode:
+        stage = Stage("result", ", ".join(sql.text(e) for _, e in projections))
+        if stages is None:
+            return explained([stage], call.request.mode)
+        stages.append(stage)
+    end = command.limit + command.offset if command.HasField("limit") else None
+    rows = [row][command.offset : end]
+    return Result(columns, rows, len(rows), builder.notes)

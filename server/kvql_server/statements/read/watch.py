@@ -1,0 +1,105 @@
+"""Carry out WATCH: check the statement and start to watch the namespace. Afterwards the module ``watching.watcher``
+sends the events."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from kvql import errors
+from kvql.result import Result
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.engines import base
+from kvql_server.engines.base import Snapshot
+from kvql_server.request import time_slices
+from kvql_server.request.context import Call
+from kvql_server.transaction import Transaction
+from kvql_server.watching import events, positions
+from kvql_server.watching.watcher import Position, Watcher, Watching, compacted, dropped
+
+_EVER: Final = -(2**63)
+"""When a WATCH reads the existing pairs, it compares expiry times with this time instead of the current time. It is so
+early that no pair counts as expired: a pair exists until the commit that deletes it."""
+
+WATCH_BYTES: Final = 16_384
+"""The estimated memory of a running WATCH, in bytes."""
+
+
+async def watch(transaction: Transaction, call: Call) -> Result:
+    """Carry out ``WATCH ns …``. The rows of the result are the events, and they never end."""
+    command = call.request.watch
+    if call.lane.transaction is not None:
+        raise errors.error(
+            errors.ACTIVE_TRANSACTION, "WATCH cannot run inside a transaction", hint="run COMMIT or ROLLBACK first"
+        )
+    namespace = call.namespace(command.namespace)
+    if call.request.HasField("resume"):
+        positions.resume(command, call.request.resume, namespace)
+    record = await call.access.existing(transaction, call.principal, namespace)
+    since = await call.access.catalog.since(transaction, namespace)
+    _check_position(command, call, namespace, since, transaction.revision)
+    if command.HasField("from_revision") and command.from_revision < record.since >= since > 0:
+        raise compacted(f"namespace {namespace} was not public at revision {command.from_revision}", begun=False)
+    where = command.where if command.HasField("where") else None
+    condition = await time_slices.aside(
+        call.work, len(command.where.steps), lambda: events.condition(call, namespace, record, where, transaction.time)
+    )
+    if command.initial:
+        # delete expired pairs first, so that the client does not get them as existing pairs
+        await time_slices.expiry(call)
+
+    # no other request may run between this check and the call of ``enter``, or the user could start too many watches
+    call.watches.check(call.principal.name, call.lane.group)
+    call.work.take(WATCH_BYTES)
+    snapshot = _snapshot(call, since) if command.initial else None
+    position = _position(command, since, transaction, snapshot)
+    call.work.saw(position.revision)
+    reach = transaction.reach(namespace)
+    condition.limit(reach)
+    watcher = Watcher(call, namespace, record.storage_of(namespace), since, condition, position, snapshot, reach)
+    call.watches.enter(watcher)
+    columns = events.WHOLE if command.whole else events.EXPIRING if condition.expiring else events.COLUMNS
+    return Result(columns, Watching(watcher), -1)
+
+
+def _check_position(command: pb.WatchCommand, call: Call, namespace: str, since: int, newest: int) -> None:
+    """Check the revision at which the client wants a WATCH to begin. It must belong to this store, and to this
+    namespace, not to a dropped one with the same name."""
+    if command.store and command.store != call.engine.store_id:
+        raise errors.error(
+            errors.COMPACTED,
+            "this is not the store that was watched",
+            hint="revisions are valid only in their own store; start again: WATCH … WITH INITIAL",
+        )
+    if command.since and command.since != since:
+        raise dropped(namespace, again=since > 0)
+    if command.from_revision > newest:
+        raise errors.error(
+            errors.INVALID,
+            f"revision {command.from_revision} is in the future; the newest one is {newest}",
+            hint="leave out FROM REVISION to see only new changes",
+        )
+    if command.after_key and not command.HasField("from_revision"):
+        raise errors.error(errors.INVALID, "after_key needs from_revision")
+
+
+def _snapshot(call: Call, since: int) -> Snapshot:
+    """Return the snapshot from which a WATCH reads the existing pairs. It never shows pairs of a dropped namespace that
+    had the same name."""
+    command = call.request.watch
+    if not command.HasField("from_revision"):
+        return call.engine.snapshot(None, _EVER)
+    try:
+        return call.engine.snapshot(max(command.from_revision, since - 1), _EVER)
+    except base.Compacted as e:
+        raise compacted(str(e), begun=False) from e
+
+
+def _position(command: pb.WatchCommand, since: int, transaction: Transaction, snapshot: Snapshot | None) -> Position:
+    """Return the position in the history of the namespace after which a WATCH reports changes."""
+    if snapshot is not None:
+        return Position(snapshot.revision, command.after_key)
+    if not command.HasField("from_revision"):
+        return Position(transaction.revision, named=False)
+    if command.from_revision < since - 1:
+        return Position(since - 1)  # skip earlier revisions: they belong to a dropped namespace that had the same name
+    return Position(command.from_revision, command.after_key)

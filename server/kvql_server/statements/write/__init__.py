@@ -1,0 +1,1 @@
+"""Statements that write pairs: PUT, INSERT, UPDATE, DELETE FROM and RESTORE."""

@@ -1,0 +1,209 @@
+"""Apply the assignments of UPDATE … SET and ON CONFLICT DO UPDATE SET, such as ``SET value = 1, key.ttl = 5m``."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+from typing import Any
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Json, to_interval_micros, to_micros, type_of
+from kvql_server.access.catalog import Namespace
+from kvql_server.engines.base import Entry
+from kvql_server.expressions import Builder, Item
+from kvql_server.expressions.fields import holds_json, plain, shown, with_member
+from kvql_server.expressions.generated import cells
+from kvql_server.expressions.library.glue import Glued, refusal
+from kvql_server.expressions.library.ordering import json_python
+from kvql_server.expressions.misspelt_names import ANY, Program
+from kvql_server.expressions.runtime import ttl_of
+from kvql_server.model import rules
+from kvql_server.request.context import Call
+from kvql_server.statements.write.declared import assigned, conform
+from kvql_server.statements.write.new_fields import NewFields
+from kvql_server.statements.write.targets import EXPIRES_AT, TTL, Path, Target
+from kvql_server.transaction import Transaction
+
+
+class Assignments:
+    """The assignments of a SET clause, compiled to Python code. ``row`` is a Python expression, which returns the new
+    values for one pair."""
+
+    def __init__(
+        self,
+        builder: Builder,
+        assignments: Sequence[pb.Assignment],
+        record: Namespace,
+        base: int,
+        now: int,
+        columns: int = 0,
+    ) -> None:
+        """Compile the assignments of a SET clause. ``now`` is the time at which a new time to live starts, in
+        microseconds since 1970. Errors name a wrong column by its number; ``columns`` is the number of columns before
+        this clause."""
+        if not assignments:
+            raise errors.error(errors.INVALID, "SET needs at least one assignment")
+        self._now = now
+        # an assignment must read key.ttl at the same time at which it sets it, so that SET key.ttl = key.ttl changes
+        # nothing
+        builder.variables["ttl_of"] = ttl_of(now)
+        self._record = record
+        self.targets: list[Target] = []
+        self.programs: list[Program] = []
+        items: list[Item] = []
+        for number, assignment in enumerate(assignments, columns + 1):
+            try:
+                if not assignment.path and not assignment.HasField("target"):
+                    raise errors.error(errors.INVALID, "an assignment needs a column")
+                self.targets.append(Target(builder.scope, assignment))
+            except Error as e:
+                e.item, e.part = number, pb.PART_COLUMN
+                raise
+            builder.may_change = True
+            items.append(builder.new_value(assignment.expression, base))
+            builder.may_change = False
+            builder.constants.before += len(assignment.expression.constants.types)
+            self.programs.append(Program(assignment.expression, base, ANY))
+            base += len(assignment.expression.steps)
+            self.targets[-1].step = base
+        self._check_once(base)
+        self.new_fields = NewFields(self.targets)
+        self.row = cells(builder, items)
+        self.base = base
+        """The number of expression steps (operators, constants and names) in the statement up to the end of its SET
+        clause. Errors in later clauses need it to say which step is wrong."""
+
+    @classmethod
+    def again(
+        cls, builder: Builder, targets: list[Target], assignments: Sequence[pb.Assignment], record: Namespace, now: int
+    ) -> Assignments:
+        """Return the assignments of a statement that was translated before. ``targets`` are those that it had then."""
+        made = cls.__new__(cls)
+        made._now, made._record, made.targets, made.base = now, record, targets, targets[-1].step
+        made.new_fields = NewFields(targets)
+        if "ttl_of" in builder.variables:
+            builder.variables["ttl_of"] = ttl_of(now)
+        bases = [0, *[target.step for target in targets]]
+        made.programs = [Program(one.expression, base, ANY) for one, base in zip(assignments, bases, strict=False)]
+        return made
+
+    def _check_once(self, base: int) -> None:
+        seen: set[Path] = set()
+        for target in self.targets:
+            # key.ttl and key.expires_at both set the expiry time, so a statement may set only one of them
+            path: Path = (target.column.replace(TTL, EXPIRES_AT),) if target.column else ("value", *target.path)
+            if (
+                path in seen
+                or (target.path and ("value",) in seen)
+                or (target.column == "value" and any(p[:1] == ("value",) for p in seen))
+            ):
+                raise errors.error(
+                    errors.SYNTAX,
+                    f"multiple assignments to {shown(target.path) or target.column}",
+                    item=base,
+                    part=pb.PART_STEP,
+                )
+            seen.add(path)
+
+    def apply(self, key: str, entry: Entry, values: Sequence[Any], words_only: bool) -> tuple[Any, int | None]:
+        """Carry out the assignments for one pair. Return its new value, and its new expiry time in microseconds since
+        1970. Raise an error if the namespace does not allow the value."""
+        value, expires_at = entry.value, entry.expires_at
+        document: Any = None
+        target = self.targets[0]
+        try:
+            for target, new in zip(self.targets, values, strict=True):
+                if type(new) is Glued:
+                    new = unglued(new, None if target.column.startswith("key.") else entry.value, target.path)
+                if target.column == "value":
+                    value = stored(new)
+                elif target.column:
+                    expires_at = end_of(target.column, new, self._now)
+                else:
+                    if document is None:
+                        document = _document(key, value, target.path)
+                        if self.new_fields.missing:
+                            self.new_fields.look(document)
+                    piece = assigned(target.field, new) if target.field is not None else plain(new)
+                    with_member(document, target.path, piece)
+            if document is not None:
+                value = Json.dump(document)
+            if self._record.fields:
+                value = conform(self._record.fields, value)
+            check_value(value, words_only)
+        except Error as e:
+            e.item, e.part = target.step, pb.PART_STEP
+            raise
+        return value, expires_at
+
+
+def _document(key: str, value: Any, path: Path) -> Any:
+    """Decode the JSON value in which SET changes the field or item at ``path``."""
+    begins, members = ("{", "fields") if type(path[0]) is str else ("[", "items")
+    if type(value) is Json and value.text.startswith(begins):
+        return json_python(value)
+    what = type_of(value).name
+    if type(value) is Json:
+        what = "a JSON object" if value.text.startswith("{") else "a JSON array"
+    raise errors.error(
+        errors.TYPE_MISMATCH,
+        f"the value of key {key} is {what} and has no {members}",
+        hint="narrow the statement: WHERE key.type = 'JSON'",
+    )
+
+
+def unglued(new: Glued, old: Any, path: Path) -> str:
+    """Return a text that ``||`` has made of JSON. Raise 22P02 if it would replace an object or array, which is at
+    ``path`` in the value ``old``."""
+    if holds_json(old, path):
+        raise refusal(shown(path) or "value")
+    return new.text
+
+
+def stored(value: Any) -> Any:
+    """Return ``value`` unchanged if it can be the value of a pair. Raise 22023 for an interval, which cannot be
+    stored."""
+    if type(value) is timedelta:
+        raise errors.error(errors.INVALID, "an interval cannot be stored", hint="store a timestamp: now() + 5m")
+    return value
+
+
+def end_of(column: str, value: Any, now: int) -> int | None:
+    """Return the new expiry time of a pair after ``SET key.ttl = value`` or ``SET key.expires_at = value``: in
+    microseconds since 1970, or None for never. Raise 42804 for a wrong type and 22023 for a time to live that is out of
+    range."""
+    if value is None:
+        return None
+    if column == TTL and isinstance(value, timedelta):
+        micros = to_interval_micros(value)
+        rules.check_ttl(-(-micros // 1000))
+        return now + micros
+    if column == EXPIRES_AT and isinstance(value, datetime):
+        return to_micros(value)
+    wanted, example = ("INTERVAL", "5m") if column == TTL else ("TIMESTAMP", "now() + 5m")
+    raise errors.error(
+        errors.TYPE_MISMATCH,
+        f"{column} must be {wanted} or NULL, not {type_of(value).name}",
+        hint=f"for example {example}",
+    )
+
+
+def time_of(transaction: Transaction, call: Call) -> int:
+    """Return the time at which a new time to live starts. Inside BEGIN … COMMIT this is the current time, not the time
+    of BEGIN."""
+    return transaction.time if call.lane.transaction is None else call.clock.now()
+
+
+def check_value(value: Any, words_only: bool, item: int = 0) -> None:
+    """Raise an error if the namespace does not allow this value."""
+    error = rules.value_error(value, words_only, item)
+    if error is not None:
+        raise error
+
+
+def words_only(call: Call, record: Namespace) -> bool:
+    """Return whether the namespace refuses texts with white space. If it has no option for this, the server's setting
+    decides."""
+    return bool(record.options.get("values", call.settings.values) == "word")

@@ -1,0 +1,217 @@
+"""Choose the pairs for each commit of an UPDATE or DELETE with BATCHES.
+
+Such a statement makes many commits, called batches. Each reads the pairs in the order of their keys, and begins after
+the last key of the batch before. So the statement changes no pair twice, even if the new pair still satisfies the
+condition. It depends only on the pairs that it changes: other clients can write to the rest of the namespace without a
+conflict. The module ``executor.batches`` makes the commits.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Sequence
+from typing import Any, Final
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.result import Result
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Type
+from kvql_server import expressions
+from kvql_server.engines.base import Page
+from kvql_server.expressions import Builder
+from kvql_server.expressions.access_path import Path, compared, intersect
+from kvql_server.query import pairs
+from kvql_server.query.explain import counted
+from kvql_server.request import time_slices
+from kvql_server.request.context import Call
+from kvql_server.statements.write.new_fields import NewFields
+from kvql_server.transaction import Transaction
+from kvql_server.watching.watcher import dropped
+
+READ_MAX: Final = 65_536
+"""The number of pairs after which a batch ends, even if it has found only a few to change. Otherwise, a rare condition
+would need one long batch, and a conflict would repeat all of it."""
+BYTES_MAX: Final = 16 << 20
+"""The size, in bytes, of the new pairs after which a batch ends."""
+BATCH_PAIRS: Final = 1_000
+"""The number of pairs that are read from a foreign store at a time."""
+_PIECE: Final = 64
+"""The number of pairs after which the size of the batch is checked."""
+
+Command = pb.UpdateRowsCommand | pb.DeleteRowsCommand
+
+
+def check(call: Call, command: Command) -> None:
+    """Raise an error if the statement has BATCHES and something that BATCHES does not support."""
+    if not command.HasField("batch_size"):
+        return
+    if not command.batch_size:
+        raise errors.error(errors.INVALID, "BATCHES OF must be at least 1", hint="BATCHES OF 1000")
+    if command.returning:
+        raise errors.error(
+            errors.NOT_SUPPORTED, "RETURNING is not supported with BATCHES", hint="leave out RETURNING, or BATCHES"
+        )
+    if call.request.mode == pb.MODE_EXPLAIN_ANALYZE:
+        raise errors.error(
+            errors.NOT_SUPPORTED, "EXPLAIN ANALYZE is not supported with BATCHES", hint="leave out ANALYZE, or BATCHES"
+        )
+    if call.lane.transaction is not None and call.request.mode == pb.MODE_RUN:
+        raise errors.error(
+            errors.ACTIVE_TRANSACTION,
+            "BATCHES cannot be used inside a transaction",
+            hint="run COMMIT first, or leave out BATCHES",
+        )
+
+
+def suggest(call: Call, command: Command, error: Error) -> None:
+    """Change the hint of an error to suggest BATCHES, if the change is too large for one commit and BATCHES can be
+    used."""
+    inside = call.lane.transaction is not None
+    if inside or call.request.mode != pb.MODE_RUN or command.returning or command.HasField("batch_size"):
+        return
+    if isinstance(command, pb.UpdateRowsCommand):
+        error.hint = f"to update the pairs in many commits: UPDATE {command.namespace} SET … BATCHES"
+    else:
+        error.hint = f"to delete the pairs in many commits: DELETE FROM {command.namespace} … BATCHES"
+
+
+def shown(command: Command) -> str:
+    """Return the text with which EXPLAIN describes BATCHES, or an empty text without it."""
+    return f", {counted(command.batch_size, 'pair')} in each commit" if command.HasField("batch_size") else ""
+
+
+class Batches:
+    """The progress of a statement with BATCHES: what its commits have changed, and where the next batch begins."""
+
+    def __init__(self, size: int) -> None:
+        self._size = size
+        self.pairs = 0
+        self.commits = 0
+        self.after = ""
+        """The last key that the batches have read so far. The next one begins after it."""
+        self.ended = False
+        """Whether the batches have read all pairs."""
+        self._since = -1
+        """The revision in which the namespace was created."""
+        self._read = 0
+        self._total = 0
+        self._skipped = Counter[Type]()
+        self._found: set[Any] = set()
+        self._builder: Builder | None = None
+        self.new_fields: NewFields | None = None
+        # what the running batch has done; it counts only after the commit
+        self.last = ""
+        self.is_last = False
+        self._reads = 0
+        self._scan: AsyncIterator[Page] | None = None
+        self._keys: list[str] = []
+        """For a foreign store: the scan of all batches, and the keys that it has found and no batch has committed."""
+
+    @property
+    def in_order(self) -> bool:
+        """Whether the batches read the pairs in the order of their keys."""
+        return self._scan is None
+
+    @property
+    def percent(self) -> int:
+        """How much of the namespace was read, in percent; 0 if unknown."""
+        return min(99, self._read * 100 // self._total) if self._total else 0
+
+    def measure(self, transaction: Transaction, call: Call, namespace: str, path: Path) -> None:
+        """Find out how many pairs the statement has to read. This is known only for whole namespaces."""
+        if not self._total and path.name == "full" and transaction.reach(namespace) is None:
+            self._total = call.engine.size(transaction.storage(namespace))[0]
+
+    async def pages(
+        self,
+        transaction: Transaction,
+        namespace: str,
+        path: Path,
+        builder: Builder,
+        call: Call,
+        function: Callable[[Any], Sequence[Any]],
+    ) -> AsyncIterator[list[Any]]:
+        """Yield the rows for the next batch. ``function`` computes the rows for a page of pairs. The caller must write
+        the pairs of each list before it asks for more."""
+        self._builder, self.last, self.is_last, self._reads = builder, self.after, False, 0
+        since = await call.access.catalog.since(transaction, namespace)
+        if self._since not in (-1, since):
+            raise dropped(namespace, again=since > 0)
+        self._since = since
+        self.measure(transaction, call, namespace, path)
+        if path.keys is None and not transaction.abilities.sorts_keys:
+            read = self._unordered(transaction, namespace, path)
+        else:
+            rest = intersect(path, compared(">", self.after)) if self.after else path
+            read = (
+                transaction.look(namespace, rest.start, rest.end)
+                if rest.keys is None
+                else pairs.read(transaction, namespace, rest)
+            )
+        left = self._size
+        async for page in time_slices.in_turns(read, call.work, builder, transaction.kinds(namespace)):
+            at = 0
+            while at < len(page):
+                end = at + min(left, _PIECE)
+                few = page if end - at >= len(page) else Page(page.keys[at:end], page.entries[at:end])
+                found = await time_slices.computed(call.work, function, few)
+                if found:
+                    transaction.choose(namespace, found)
+                    yield list(found)
+                at, left = end, left - len(found)
+                self.last = few.keys[-1]
+                self._reads += len(few)
+                if not left or transaction.writes.bytes >= BYTES_MAX or self._reads >= READ_MAX:
+                    return
+        self.is_last = True
+
+    async def _unordered(self, transaction: Transaction, namespace: str, path: Path) -> AsyncIterator[Page]:
+        """Yield the pairs of a foreign store that no batch has committed yet. One scan finds the keys for all batches.
+        After a conflict, the batch reads the pairs of the same keys again."""
+        if self._scan is None:
+            scan = transaction.newest()
+            scan.will_read(())
+            self._scan = scan.look(namespace, path.start, path.end, "any")
+            scan.close()
+        at = 0
+        while True:
+            if at == len(self._keys):
+                page = await anext(self._scan, None)
+                if page is None:
+                    return
+                self._keys += page.keys
+            keys = self._keys[at : at + BATCH_PAIRS]
+            at += len(keys)
+            entries = await transaction.fetch(namespace, keys)
+            yield Page.of((key, entry) for key, entry in zip(keys, entries, strict=True) if entry is not None)
+
+    def result(self, count: int) -> Result:
+        """Return the result of the statement if the running batch, which changes ``count`` pairs, is committed."""
+        result = Result(row_count=self.pairs + count, completed=self.commits + (count > 0))
+        builder = self._builder
+        if self.is_last and builder is not None:
+            # the notices are about all batches, not only about the last one
+            for kind, number in self._skipped.items():
+                builder.skipped.types[kind] += number
+            for field in builder.paths.values():
+                field.found = field.found or field.steps in self._found
+            result.notices = expressions.notices(builder)
+            if self.new_fields is not None:
+                result.notices += self.new_fields.notices()
+        return result
+
+    def committed(self, result: Result) -> None:
+        """Count the running batch, which was committed. ``result`` is the result of the statement up to now."""
+        self.pairs, self.commits = result.row_count, result.completed
+        self.after, self.ended = self.last, self.is_last
+        self._read += self._reads
+        if self._keys and not self.is_last:
+            del self._keys[: self._keys.index(self.last) + 1]
+        if self._builder is not None:
+            self._skipped.update(self._builder.skipped.types)
+            self._found |= {field.steps for field in self._builder.paths.values() if field.found}
+
+    def resume(self, done: Result, after: str) -> None:
+        """Begin after the key ``after``, because earlier batches of the same request were committed."""
+        self.pairs, self.commits, self.after = done.row_count, done.completed, after

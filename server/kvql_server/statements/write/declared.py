@@ -1,0 +1,156 @@
+"""Check values against the fields that CREATE NAMESPACE declares. Every statement that writes a value uses this
+module."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+from decimal import Decimal
+from typing import Any, Final
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.names import RESERVED, listed, nearest, short
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Json, Type, timestamp_text, type_of
+from kvql_server.access.catalog import Field
+from kvql_server.expressions.fields import kvql, plain
+from kvql_server.expressions.library import casts
+from kvql_server.expressions.library.ordering import json_python
+
+FIELDS_MAX: Final = 1_000
+NAME_LENGTH_MAX: Final = 64
+_NUMBERS: Final = (Type.INTEGER, Type.DECIMAL, Type.FLOAT)
+
+
+def read_fields(command: pb.CreateNamespaceCommand) -> tuple[Field, ...]:
+    """Return the fields that a CREATE NAMESPACE statement declares. Raise 42701 for duplicate names and 22023 for
+    unknown types."""
+    if len(command.fields) > FIELDS_MAX:
+        raise errors.error(errors.TOO_COMPLEX, f"a namespace has at most {FIELDS_MAX:,} fields")
+    out: list[Field] = []
+    seen: set[str] = set()
+    for item, given in enumerate(command.fields, 1):
+        name = given.name
+        if not 0 < len(name) <= NAME_LENGTH_MAX or not name.isprintable() or "." in name:
+            raise _wrong(errors.INVALID, "invalid field name", item, f"1 to {NAME_LENGTH_MAX} characters, no dots")
+        if name.lower() in RESERVED:
+            raise _wrong(
+                errors.DUPLICATE_COLUMN,
+                f"column {name} already exists",
+                item,
+                "every pair has this column; choose another name",
+            )
+        if name.lower() in seen:
+            raise _wrong(errors.DUPLICATE_COLUMN, f"column {name} specified more than once", item)
+        seen.add(name.lower())
+        kind, arguments = given.type.lower(), tuple(given.type_arguments)
+        try:
+            casts.caster(kind, arguments)(None)
+            if arguments and casts.ALIASES[kind] is Type.DECIMAL:
+                casts.caster(kind, arguments)(0)
+        except Error as e:
+            e.item, e.part = item, pb.PART_COLUMN
+            raise
+        if casts.ALIASES[kind] is Type.INTERVAL:
+            raise _wrong(errors.INVALID, "an interval cannot be stored", item, "store a TIMESTAMP")
+        out.append(Field(name, kind, arguments, given.not_null))
+    return tuple(out)
+
+
+def _wrong(sqlstate: str, message: str, item: int, hint: str | None = None) -> Error:
+    return errors.error(sqlstate, message, hint=hint, item=item, part=pb.PART_COLUMN)
+
+
+# ── values ────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def conform(fields: Sequence[Field], value: Any) -> Json:
+    """Convert a value for a namespace with declared fields: to a JSON object with the fields in their declared order.
+    Errors name the field: 42804 for a wrong type, 42703 for an unknown field, 23502 for a missing one, and any error of
+    converting text to the type of the field."""
+    if type(value) is not Json or not value.text.startswith("{"):
+        what = "a JSON array" if type(value) is Json else type_of(value).name
+        raise errors.error(
+            errors.TYPE_MISMATCH,
+            f"a value of this namespace must be a JSON object, not {what}",
+            hint=f"its fields are {listed([f.name for f in fields])}",
+            part=pb.PART_VALUE,
+        )
+    try:
+        return build(fields, {name: kvql(piece) for name, piece in json_python(value).items()})
+    except Error as e:
+        e.item, e.part = 0, pb.PART_VALUE
+        raise
+
+
+def build(fields: Sequence[Field], given: Mapping[str, Any]) -> Json:
+    """Build the JSON object to store from ``given``, which has a value for each field name. If a value is wrong, the
+    error contains its position in ``given``, counted from 1."""
+    names = [f.name for f in fields]
+    for name in given:
+        if name not in names:
+            near = nearest(name, names)
+            raise errors.error(
+                errors.UNKNOWN_COLUMN,
+                f"column {short(name)} does not exist",
+                hint=f"did you mean {near}?" if near else f"the fields are {listed(names)}",
+                part=pb.PART_VALUE,
+            )
+    out: dict[str, Any] = {}
+    for field in fields:
+        if field.name in given or field.not_null:
+            try:
+                out[field.name] = assigned(field, given.get(field.name))
+            except Error as e:
+                e.item = list(given).index(field.name) + 1 if field.name in given else 0
+                e.part = pb.PART_VALUE
+                raise
+    return Json.dump(out)
+
+
+def assigned(field: Field, value: Any) -> Any:
+    """Convert a value to JSON for a declared field. If the value is text and the field has another type, read the text
+    as a value of that type."""
+    if value is None:
+        if field.not_null:
+            raise errors.error(errors.NOT_NULL, f"null value in column {field.name} violates not-null constraint")
+        return None
+    target, found = casts.ALIASES[field.type], type_of(value)
+    if found is target or found is Type.TEXT or (found in _NUMBERS and target in _NUMBERS):
+        if found is Type.TEXT and target is Type.TEXT:
+            _check_length(field, value)
+            return value
+        try:
+            return _piece(casts.caster(field.type, field.arguments)(value))
+        except Error as e:
+            e.message = f"column {field.name}: {e.message}"
+            raise
+    raise errors.error(
+        errors.TYPE_MISMATCH,
+        f"column {field.name} is of type {target.name} but the value is {found.name}",
+        hint=f"a cast may help: CAST(… AS {target.name})",
+        part=pb.PART_VALUE,
+    )
+
+
+def _check_length(field: Field, value: str) -> None:
+    if field.arguments and len(value) > field.arguments[0]:
+        raise errors.error(
+            errors.TOO_LONG,
+            f"column {field.name}: value too long for type {field.type}({field.arguments[0]})",
+            hint=f"it has {len(value):,} characters",
+            part=pb.PART_VALUE,
+        )
+
+
+def _piece(value: Any) -> Any:
+    kind = type(value)
+    if kind is datetime:
+        return timestamp_text(value)
+    if kind is bytes:
+        return "\\x" + value.hex()
+    if kind is Decimal:
+        # keep a Decimal with its last zeros, so that a field of type DECIMAL(10, 2) is read as 2.00 and not as 2
+        return value
+    return plain(value)

@@ -1,0 +1,263 @@
+"""Carry out INSERT INTO: generate missing keys, and apply the clause ON CONFLICT. The module ``insert_rows`` reads the
+rows."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from typing import Any, Final
+
+from kvql import errors
+from kvql.result import Notice, Result
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server import expressions
+from kvql_server.access.catalog import NAMESPACE, Namespace, encode
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict, Entry, Unchanged, WholeEntry
+from kvql_server.expressions import Builder, Scope
+from kvql_server.expressions.access_path import EMPTY
+from kvql_server.expressions.misspelt_names import TRUE, Program
+from kvql_server.model import rules
+from kvql_server.model.key_ranges import denied
+from kvql_server.query.explain import explained
+from kvql_server.query.pipeline import Stage
+from kvql_server.request.context import Call
+from kvql_server.request.time_slices import aside
+from kvql_server.statements.keys import exists
+from kvql_server.statements.write.assignments import Assignments, time_of, words_only
+from kvql_server.statements.write.insert_rows import Proposed, source_of
+from kvql_server.statements.write.returning import Change, Returning
+from kvql_server.statements.write.runs import DEFAULT_TTL
+from kvql_server.statements.write.wrong_names import WrongNames
+from kvql_server.transaction import Transaction
+from kvql_server.transaction.conflicts import conflict_error
+from kvql_server.transaction.records import change
+
+_REPLACE: Final = "to replace the values of keys that exist, add ON CONFLICT DO UPDATE SET value = EXCLUDED.value"
+SEQUENCE: Final = "sequence/"
+"""The prefix of the system keys that store the last generated key number of each namespace."""
+GENERATED_DIGITS: Final = 12
+
+
+class _Conflicts:
+    """Handles rows of an INSERT whose key exists already, as the statement says: with an error, with ON CONFLICT DO
+    NOTHING, or with ON CONFLICT DO UPDATE SET … WHERE."""
+
+    def __init__(
+        self, transaction: Transaction, call: Call, namespace: str, record: Namespace, base: int, now: int
+    ) -> None:
+        command = call.request.insert
+        self.base = base
+        self.seen: set[str] = set()
+        """The keys of the rows that were written or skipped so far."""
+        self.ignores = command.HasField("on_conflict") and not command.on_conflict.assignments
+        self.updates: Assignments | None = None
+        self._words = words_only(call, record)
+        conflict = command.on_conflict
+        if [c.lower() for c in conflict.target] not in ([], ["key"]):
+            raise errors.error(
+                errors.INVALID,
+                "ON CONFLICT supports only the column key",
+                hint="write ON CONFLICT (key), or leave it out",
+            )
+        if not conflict.assignments:
+            return
+        scope = Scope(namespace, record.fields, {"excluded": ("o", False)}, strangers=frozenset(("old", "new")))
+        builder = Builder(scope, transaction.time, call.settings.expression_steps_max, call.places)
+        builder.clause = "ON CONFLICT"
+        self.updates = Assignments(builder, conflict.assignments, record, base, now, len(command.columns))
+        self._builder, self._programs = builder, self.updates.programs
+        self._names = WrongNames(transaction, call, namespace, builder)
+        self.base = self.updates.base
+        condition = "True"
+        if conflict.HasField("where"):
+            condition = builder.program(conflict.where, self.base).truth
+            self._programs.append(Program(conflict.where, self.base, TRUE))
+            self.base += len(conflict.where.steps)
+        row = f"({self.updates.row} if {condition} else None)"
+        self._work, self._steps = call.work, builder.steps
+        self._function = expressions.change_function(builder, row)
+
+    async def update(self, key: str, entry: Any, proposed: Any) -> tuple[Any, int | None] | None:
+        """Return the new value and expiry time of a pair that existed before the INSERT. Return None if the WHERE
+        clause of ON CONFLICT is not TRUE for it."""
+        assert self.updates is not None
+        [values] = await aside(self._work, self._steps, lambda: self._function([(key, entry, proposed)]))
+        return None if values is None else self.updates.apply(key, entry, values, self._words)
+
+    async def notices(self, updated: int) -> list[Notice]:
+        """Return the notices about the expressions of ON CONFLICT DO UPDATE. Raise 42703 if they changed pairs and
+        depend on a field that no pair has."""
+        if self.updates is None:
+            return []
+        # An INSERT names its keys, so its expressions may use fields that no pair has yet. With ``EMPTY``, the check
+        # for misspelt names allows such fields.
+        await self._names.check(self._programs, updated, EMPTY)
+        return [*expressions.notices(self._builder), *self.updates.new_fields.notices()]
+
+
+async def insert(transaction: Transaction, call: Call) -> Result:
+    """Carry out ``INSERT INTO ns …``: insert all rows in one commit. Create the namespace if it does not exist."""
+    started = time.perf_counter()
+    command = call.request.insert
+    if command.ttl_ms:
+        rules.check_ttl(command.ttl_ms)
+    namespace = call.namespace(command.namespace)
+    record, new = await call.access.writable(transaction, call.principal, namespace)
+    transaction.will_read(("value", "key.ttl"))
+    rows = await source_of(transaction, call, namespace, record)
+    try:
+        stage = Stage("insert", f"{rows.shown} into namespace {namespace}{_shown(command)}".strip())
+        if call.request.mode == pb.MODE_EXPLAIN:
+            return explained([*rows.stages, stage])
+        await rows.read()
+    finally:
+        rows.close()
+    now = time_of(transaction, call)
+
+    def compiled() -> tuple[_Conflicts, Returning]:
+        conflicts = _Conflicts(transaction, call, namespace, record, rows.base, now)
+        return conflicts, Returning(
+            transaction, call, namespace, record, command.returning, conflicts.base, old=("o", True), new=("e", False)
+        )
+
+    conflicts, returning = await aside(call.work, _steps(command), compiled)
+    if new:
+        transaction.put(SYSTEM_NAMESPACE, NAMESPACE + namespace, encode(record), None)
+    ttl_ms = command.ttl_ms or record.options.get(DEFAULT_TTL, 0)
+    default = now + ttl_ms * 1000 if ttl_ms else None
+    count = updated = 0
+    async for page in rows.pages():
+        changes = await _write(transaction, call, namespace, conflicts, page, default)
+        count += len(changes)
+        updated += len([before for _, before in changes if before is not None])
+        if returning.wanted:
+            await returning.add(await _written(transaction, call, namespace, changes))
+    notices = await conflicts.notices(updated)
+    if call.request.mode == pb.MODE_EXPLAIN_ANALYZE:
+        stage.rows, stage.time_s = count, time.perf_counter() - started
+        return explained([*rows.stages, stage], pb.MODE_EXPLAIN_ANALYZE)
+    result = returning.result(count)
+    result.notices = [*rows.notices, *notices, *result.notices]
+    return result
+
+
+def _steps(command: pb.InsertCommand) -> int:
+    """Return the number of expression steps (operators, constants and names) that INSERT compiles once for all rows. If
+    there are many, a separate thread compiles them."""
+    assigned = [a.expression for a in command.on_conflict.assignments]
+    expressions = [*assigned, command.on_conflict.where, *[p.expression for p in command.returning]]
+    return sum([len(e.steps) for e in expressions])
+
+
+def _shown(command: pb.InsertCommand) -> str:
+    if not command.HasField("on_conflict"):
+        return ""
+    return ", updating those that exist" if command.on_conflict.assignments else ", leaving those that exist"
+
+
+async def _write(
+    transaction: Transaction,
+    call: Call,
+    namespace: str,
+    conflicts: _Conflicts,
+    proposed: list[Proposed],
+    default: int | None,
+) -> list[tuple[str, Entry | None]]:
+    """Write some rows of an INSERT. Return the keys of the changed pairs, each with its old version or None."""
+    keys = await _keys(transaction, call, namespace, [row[0] for row in proposed])
+    before: list[Entry | None] = []
+    async for some in call.work.pieces(keys):
+        before += await transaction.get_many(namespace, some)
+    changes: list[tuple[str, Entry | None]] = []
+    seen = conflicts.seen
+    for number, (key, entry, (_, value, expires_at, timed)) in enumerate(zip(keys, before, proposed, strict=True), 1):
+        ends = expires_at if timed else default
+        if key in seen and not conflicts.ignores:
+            if conflicts.updates is None:
+                raise exists(key, number, _REPLACE)
+            raise errors.error(
+                errors.INVALID,
+                "ON CONFLICT DO UPDATE command cannot affect row a second time",
+                hint=f"two rows have the key {key}",
+                item=number,
+                part=pb.PART_KEY,
+            )
+        if key in seen:
+            continue
+        seen.add(key)
+        if entry is None:
+            if ends is not None and ends <= transaction.time:
+                continue  # do not insert a pair whose expiry time has passed
+            transaction.put(namespace, key, value, ends)
+            changes.append((key, None))
+        elif conflicts.updates is not None:
+            row = WholeEntry(value, 0, 1, transaction.time, transaction.time, transaction.user, "", ends)
+            updated = await conflicts.update(key, entry, row)
+            if updated is not None:
+                transaction.put(namespace, key, *updated)
+                changes.append((key, entry))
+        elif not conflicts.ignores:
+            raise exists(key, number, _REPLACE)
+        await call.work.turn()
+    return changes
+
+
+async def _written(
+    transaction: Transaction, call: Call, namespace: str, changes: list[tuple[str, Entry | None]]
+) -> list[Change]:
+    """Return the changed pairs with their new and old versions, for RETURNING."""
+    written: list[Entry | None] = []
+    async for some in call.work.pieces(changes):
+        written += await transaction.written(namespace, [key for key, _ in some])
+    return [(key, entry, old) for (key, old), entry in zip(changes, written, strict=True)]
+
+
+async def _keys(transaction: Transaction, call: Call, namespace: str, keys: list[str | None]) -> list[str]:
+    """Return a key for each row of an INSERT. A row without a key gets the next free number of the namespace. Raises
+    error 42501 for such a row if the user may write only some keys: the number would reveal how many keys there are."""
+    given = [key for key in keys if key is not None]
+    if len(given) == len(keys):
+        return given
+    reach = transaction.reach(namespace)
+    if reach is not None and not reach.may_write(None):
+        raise denied(namespace)
+    place = SEQUENCE + transaction.storage(namespace)
+    record = await transaction.get(SYSTEM_NAMESPACE, NAMESPACE + namespace)
+
+    async def take(within: Transaction, count: int) -> int:
+        """Take the next ``count`` numbers. Return the one before them."""
+        entry = await within.get(SYSTEM_NAMESPACE, place)
+        last: Any = 0 if entry is None else entry.value
+        within.put(SYSTEM_NAMESPACE, place, last + count, None)
+        return int(last)
+
+    async def take_apart(within: Transaction, count: int, revision: int) -> int:
+        now = await within.get(SYSTEM_NAMESPACE, NAMESPACE + namespace)
+        if now is None or now.revision != revision:  # this transaction cannot commit, so fail before it takes a number
+            raise conflict_error(Conflict(Unchanged(SYSTEM_NAMESPACE, NAMESPACE + namespace, revision), 0), transaction)
+        return await take(within, count)
+
+    async def more(count: int) -> Iterator[int]:
+        # Between BEGIN and COMMIT, take the numbers in a commit of their own. Otherwise, if several transactions insert
+        # rows at the same time, only the first can commit. This is not possible if the namespace is not committed yet.
+        if transaction.is_block and call.request.mode != pb.MODE_DRY_RUN and record is not None and record.revision:
+            revision = record.revision
+            last, _ = await change(call.engine, transaction.user, lambda within: take_apart(within, count, revision))
+        else:
+            last = await take(transaction, count)
+        return iter(range(last + 1, last + count + 1))
+
+    numbers = await more(len(keys) - len(given))
+    out: list[str] = []
+    taken = set(given)
+    for key in keys:
+        while key is None:
+            number = next(numbers, 0)
+            if not number:
+                numbers = await more(1)
+                continue
+            candidate = f"{number:0{GENERATED_DIGITS}d}"
+            if candidate not in taken and await transaction.get(namespace, candidate) is None:
+                key = candidate
+        out.append(key)
+    return out

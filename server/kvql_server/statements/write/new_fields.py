@@ -1,0 +1,57 @@
+"""Warn the user if an UPDATE adds a field whose name is probably misspelt, as in ``SET pirce = 5``.
+
+``SET`` may add fields, so this is no error. The user gets a notice if none of the updated pairs had the field, and one
+of them has a field with almost the same name. The pairs are decoded anyway, so the check costs less than a microsecond
+for each of them, and nothing after the first pair with the field.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import islice
+from typing import Any, Final
+
+from kvql.names import is_slip, short
+from kvql.result import Notice
+from kvql_server.expressions.fields import MISSING, reach, shown
+from kvql_server.statements.write.targets import Path, Target
+
+_NAMES_MAX: Final = 1_000
+"""The number of names that are compared with the new ones. This takes a millisecond."""
+
+
+class NewFields:
+    """The fields that SET names and no updated pair has had so far."""
+
+    __slots__ = ("_left", "_near", "missing")
+
+    def __init__(self, targets: Iterable[Target]) -> None:
+        self.missing = [target.path for target in targets if target.path and not (target.is_meant or target.field)]
+        self._near: dict[Path, Path] = {}
+        """For each of these fields, a field that one of the pairs has and that has almost the same name."""
+        self._left = _NAMES_MAX
+
+    def look(self, document: Any) -> None:
+        """Look for the missing fields in the value of a pair, before it is changed."""
+        self.missing = [path for path in self.missing if self._is_missing(document, path)]
+
+    def _is_missing(self, document: Any, path: Path) -> bool:
+        at: Any = document
+        for depth, step in enumerate(path):
+            found = reach(at, step)
+            if found is MISSING:
+                if path not in self._near and isinstance(step, str) and type(at) is dict:
+                    for known in islice(at, self._left):
+                        self._left -= 1
+                        if is_slip(step, known):
+                            self._near[path] = (*path[:depth], known, *path[depth + 1 :])
+                return True
+            at = found
+        return False
+
+    def notices(self) -> list[Notice]:
+        return [
+            Notice(f"field {short(shown(path))} is new: no updated pair had it", f"did you mean {short(shown(near))}?")
+            for path in self.missing
+            if (near := self._near.get(path)) is not None
+        ]

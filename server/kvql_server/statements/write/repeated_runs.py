@@ -1,0 +1,88 @@
+"""Carry out many writes that a client sends again if the answer is lost (``Request.repeat_key``).
+
+The record of the log that contains a part of them also stores how many are done. So a repeated request goes on there,
+also on another server.
+"""
+
+from __future__ import annotations
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.result import Result
+from kvql_server.engines import base
+from kvql_server.model import rules
+from kvql_server.request.context import Call
+from kvql_server.request.errors import engine_error
+from kvql_server.request.idempotency import WHOLE, Key, Progress, progress
+from kvql_server.statements.write.runs import Run, compute, read
+from kvql_server.statements.write.writes import Batch, add, checked, copies, write_together
+
+
+async def write_run(call: Call, key: Key) -> Result:
+    """Carry out PUT, UPDATE or UPSERT statements outside BEGIN … COMMIT, which have not been carried out yet."""
+    run = await read(call)
+    rules.check_comment(call.request.comment)
+    done = await progress(call, key)
+    while done.next != WHOLE:
+        part = next(run.parts(run.at_once, done.next))
+        try:
+            await call.work.turn()
+            await compute(call, part, call.clock.now())
+            # check the rights before the group begins, because others may run during the search for similar names, and
+            # their commits must not get into the group
+            batch = await checked(call, part)
+            with call.engine.together:
+                newest = await progress(call, key)
+                if newest.next != done.next:  # the same request runs a second time, and has written this part already
+                    done = newest
+                    continue
+                next_statement, error = await _write(key, run, batch, newest)
+        except (Error, base.StoreFull) as e:
+            error = e if isinstance(e, Error) else engine_error(e)
+            error.statement = done.next + (error.statement or 0)
+            if done.next and not run.stop:
+                # the statements before stay committed; all others get the error
+                rest = run.count - done.next
+                add(done.result, Result(failed=rest, errors=copies(error, rest)), done.next)
+                return done.result
+        if error is not None:
+            raise error
+        done = Progress(newest.result, next_statement)
+    return done.result
+
+
+async def _write(key: Key, run: Run, batch: Batch, done: Progress) -> tuple[int, Error | None]:
+    """Write some of the statements, and store the result of all until now. Return the index of the next statement, and
+    the error at which they stop."""
+    call = batch.call
+    # if the user has no memory for the result, raise the error before anything is written
+    key.put(done.result, call.clock.now())
+    await write_together(batch)
+    error, size = None, batch.run.count
+    if batch.failures and (run.stop or run.count == 1):
+        size = min(batch.failures)
+        error = batch.failures[size]
+        error.statement = done.next + size
+        batch.failures = {}
+    result = batch.result()
+    add(done.result, result, done.next)
+    done.result.revisions = (*done.result.revisions, *result.revisions)
+    end = done.next + size
+    next_statement = WHOLE if end == run.count else end
+    if end:
+        await _remember(call, key, done.result, next_statement)
+    return next_statement, error
+
+
+async def _remember(call: Call, key: Key, result: Result, next_statement: int) -> None:
+    try:
+        put = key.put(result, call.clock.now(), next_statement)
+        (revision,) = await call.engine.commit_many([base.Transaction((), (put,), call.principal.name)])
+    except (Error, base.StoreFull) as e:
+        raise errors.error(
+            errors.OUTCOME_UNKNOWN, f"the statements were carried out, but their result could not be stored: {e}"
+        ) from None
+    assert isinstance(revision, int)
+    result.revision = revision  # a repeated request returns this one, too
+    key.committed()
+    call.work.saw(revision)

@@ -1,0 +1,304 @@
+"""Carry out RESTORE, which brings pairs back to an earlier state, in one commit.
+
+``RESTORE k, … AS OF`` restores the named keys. ``RESTORE FROM ns [WHERE e] AS OF`` restores all pairs for which ``e``
+is TRUE now or was TRUE then. Pairs that did not exist then are deleted. Pairs that have not changed since then are
+neither written nor counted. If ``e`` uses metadata such as ``key.revision``, a deleted pair is tested with the metadata
+of its deletion. So ``WHERE key.revision = 7 AS OF REVISION 6`` undoes commit 7, except for pairs that changed later.
+
+A restored pair gets its former expiry time. If that time has passed, the pair gets its whole time to live again,
+starting now.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import closing
+from decimal import Decimal
+from typing import Any, NamedTuple
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.result import Notice, Result
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server import expressions
+from kvql_server.access.auth import WRITE
+from kvql_server.access.catalog import Namespace
+from kvql_server.engines.base import Entry, Page
+from kvql_server.expressions import Builder, Scope
+from kvql_server.expressions import text as sql
+from kvql_server.expressions.access_path import FULL, Path, point
+from kvql_server.expressions.generated import PageFunction
+from kvql_server.expressions.misspelt_names import TRUE, Program
+from kvql_server.history import as_of
+from kvql_server.history.deletions import Deletions, names_deletions
+from kvql_server.query import pairs
+from kvql_server.query.explain import described, explained
+from kvql_server.query.pipeline import Stage
+from kvql_server.request import time_slices
+from kvql_server.request.context import Call, Work
+from kvql_server.statements.key_rule import check_keys
+from kvql_server.statements.keys import RESTORE_HINT, many, missing
+from kvql_server.statements.write import declared
+from kvql_server.statements.write.assignments import check_value, words_only
+from kvql_server.statements.write.wrong_names import WrongNames
+from kvql_server.transaction import Transaction
+
+
+class Difference(NamedTuple):
+    """A key whose pair has changed since the earlier state that RESTORE brings back. It has the former pair and the
+    current pair. None stands for a missing pair."""
+
+    key: str
+    then: Entry | None
+    now: Entry | None
+
+
+async def restore(transaction: Transaction, call: Call) -> Result:
+    """Carry out ``RESTORE k, … AS OF`` and ``RESTORE FROM ns … AS OF``. The row count of the result is the number of
+    pairs that were written or deleted."""
+    command = call.request.restore
+    if command.keys and (command.namespace or command.HasField("where")):
+        raise errors.error(errors.INVALID, "RESTORE takes keys or a namespace, not both")
+    namespace = call.namespace(command.namespace)
+    record = await call.access.existing(transaction, call.principal, namespace, WRITE)
+    if command.keys:
+        await many(call, len(command.keys), check_keys, transaction, namespace, record, command.keys)
+    restoring = _Restoring(transaction, call, namespace, record)
+    if command.HasField("where"):
+        await time_slices.aside(call.work, len(command.where.steps), restoring.compile)
+    before = await as_of.as_of(transaction, call, namespace, record, command.as_of, len(command.where.steps))
+    try:
+        stages = restoring.stages(before) if call.request.mode else []
+        if call.request.mode == pb.MODE_EXPLAIN:
+            return explained(stages)
+        started = time.perf_counter()
+        if command.keys:
+            await restoring.named(before, command.keys)
+        else:
+            await restoring.all(before)
+    finally:
+        before.close()
+    if call.request.mode == pb.MODE_EXPLAIN_ANALYZE:
+        stages[-1].rows, stages[-1].time_s = restoring.count, time.perf_counter() - started
+        return explained(stages, pb.MODE_EXPLAIN_ANALYZE)
+    return Result(row_count=restoring.count, notices=restoring.notices())
+
+
+class _Restoring:
+    """Carries out one RESTORE statement: finds the pairs that have changed since the earlier state, and writes them."""
+
+    def __init__(self, transaction: Transaction, call: Call, namespace: str, record: Namespace) -> None:
+        self.transaction = transaction
+        self.call = call
+        self.namespace = namespace
+        self.record = record
+        self.words = words_only(call, record)
+        scope = Scope(namespace, record.fields, history=True)
+        self.builder = Builder(scope, transaction.time, call.settings.expression_steps_max, call.places)
+        self.builder.writes = True
+        keys = call.request.restore.keys
+        self.path: Path = point(*keys) if keys else FULL
+        self.condition = ""
+        self.matching: PageFunction | None = None
+        self.deletions: Deletions | None = None
+        self.count = 0
+        self.deleted = 0
+        self.last_deleted = ""
+        self.renewed = 0
+
+    def compile(self) -> None:
+        """Compile the WHERE clause of a RESTORE, and find the range of keys that can satisfy it."""
+        self.path, self.condition = expressions.condition_of(self.builder, self.call.request.restore.where, 0)
+        if self.condition:
+            self.matching = expressions.page_function(self.builder, "k", self.condition)
+
+    def stages(self, before: as_of.AsOf) -> list[Stage]:
+        stages = [Stage("read", described(self.path, self.namespace + as_of.suffix(before) + " and now", "key"))]
+        if self.condition:
+            stages.append(Stage("filter", sql.text(self.call.request.restore.where) + ", then or now"))
+        return [*stages, Stage("restore", "what has changed since")]
+
+    def notices(self) -> list[Notice]:
+        out = expressions.notices(self.builder)
+        if self.deleted and not self.call.request.mode:
+            keys = f"key {self.last_deleted} did not exist then and was deleted"
+            if self.deleted > 1:
+                keys = f"{self.deleted:,} keys did not exist then and were deleted"
+            undo = f"repeat the statement with AS OF REVISION {self.transaction.revision}"
+            out.append(Notice(keys, f"to undo this, {'run ROLLBACK' if self.call.lane.transaction else undo}"))
+        if self.renewed:
+            pairs = "1 pair has" if self.renewed == 1 else f"{self.renewed:,} pairs have"
+            out.append(Notice(f"{pairs} expired since: the time to live starts again", "to keep a pair, run PERSIST k"))
+        return out
+
+    # ── finding the pairs ─────────────────────────────────────────────────────────────────────────────────────
+
+    async def named(self, before: as_of.AsOf, keys: Sequence[str]) -> None:
+        """Restore the pairs of the keys that the statement names. Raise 02000 for a key that exists neither now nor in
+        the earlier state. A key that is named twice is counted once."""
+        positions: dict[str, int] = {}
+        for item, key in enumerate(keys, 1):
+            positions.setdefault(key, item)
+        wanted = list(positions)
+        then = await before.get_many(self.namespace, wanted)
+        now = await self.transaction.get_many(self.namespace, wanted)
+        for difference in map(Difference, wanted, then, now):
+            await self.call.work.turn()
+            if difference.then is None and difference.now is None:
+                raise missing(difference.key, positions[difference.key], RESTORE_HINT)
+            if not _is_same(difference):
+                self._write(difference, positions[difference.key])
+
+    async def all(self, before: as_of.AsOf) -> None:
+        """Restore all pairs of the namespace. If the statement has a WHERE clause, restore only the pairs that satisfy
+        it."""
+        then = pairs.read(before, self.namespace, self.path)
+        now = pairs.read(self.transaction, self.namespace, self.path)
+        names = WrongNames(self.transaction, self.call, self.namespace, self.builder)
+        where = Program(self.call.request.restore.where, 0, TRUE)
+        with closing(as_of.History(self.transaction, self.record.since)) as history:
+            if self.matching is not None and names_deletions(where.expression):
+                self.deletions = Deletions(history.read(self.namespace, self.path), self.call.work)
+            async for found in _differences(then, now, self.call.work):
+                await self.call.work.turn()
+                wanted = await self._matching(found)
+                for difference in found:
+                    if wanted is None or difference.key in wanted:
+                        await self.call.work.turn()
+                        self._write(difference, 0)
+        await names.check([where], self.count, self.path, before.scan(self.namespace, order="any"))
+
+    async def _matching(self, differences: Sequence[Difference]) -> set[str] | None:
+        """Return the keys of the pairs that satisfy WHERE now or in the earlier state. Return None if the statement has
+        no WHERE clause."""
+        if self.matching is None:
+            return None
+        out: set[str] = set()
+        pages = [
+            Page.of((d.key, d.then) for d in differences if d.then is not None),
+            Page.of((d.key, d.now) for d in differences if d.now is not None),
+        ]
+        if self.deletions is not None:
+            pages.append(await self.deletions.of([d.key for d in differences if d.now is None]))
+        for page in pages:
+            async for piece in time_slices.in_turns(time_slices.single(page), self.call.work, self.builder, None):
+                out.update(await time_slices.computed(self.call.work, self.matching, piece))
+        return out
+
+    # ── writing them ──────────────────────────────────────────────────────────────────────────────────────────
+
+    def _write(self, difference: Difference, item: int) -> None:
+        """Write or delete one pair, so that it is as in the earlier state. ``item`` is the position of its key in the
+        statement, counted from 1, or 0 if the statement does not name the key."""
+        key, then, _ = difference
+        expires_at = None if then is None else self._expires_at(then)
+        if then is None or expires_at == 0:
+            if difference.now is not None:
+                self.transaction.delete(self.namespace, key)
+                self.count += 1
+                self.deleted += 1
+                self.last_deleted = key
+            return
+        if difference.now is None:
+            check_keys(self.transaction, self.namespace, self.record, (key,), new=True)
+        try:
+            check_value(then.value, self.words)
+            value = declared.conform(self.record.fields, then.value) if self.record.fields else then.value
+        except Error as e:
+            e.message = f"key {key}: {e.message}"
+            e.item, e.part = item, pb.PART_KEY if item else pb.PART_UNSPECIFIED
+            raise
+        self.transaction.put(self.namespace, key, value, expires_at)
+        self.count += 1
+
+    def _expires_at(self, then: Entry) -> int | None:
+        """Return the new expiry time of a restored pair in microseconds since 1970, or None for never. Return 0 if the
+        pair must not be restored, because its time to live was not positive."""
+        expires_at, now = then.expires_at, self.call.clock.now()
+        if expires_at is None or expires_at > now:
+            return expires_at
+        lives = expires_at - then.updated_at
+        if lives <= 0:
+            return 0
+        self.renewed += 1
+        return now + lives
+
+
+def _is_same(difference: Difference) -> bool:
+    """Return whether a pair has the same value and expiry time now as in the earlier state."""
+    then, now = difference.then, difference.now
+    if then is None or now is None or then.revision == now.revision:
+        return then is now or (then is not None and now is not None)
+    return then.expires_at == now.expires_at and _is_same_value(then.value, now.value)
+
+
+def _is_same_value(a: Any, b: Any) -> bool:
+    """Return whether two values are equal and have the same type. 1, 1.0 and TRUE differ, and so do 0.10 and 0.1."""
+    if type(a) is not type(b):
+        return False
+    return str(a) == str(b) if isinstance(a, Decimal | float) else bool(a == b)
+
+
+async def _differences(
+    then: AsyncIterator[Page], now: AsyncIterator[Page], work: Work
+) -> AsyncIterator[list[Difference]]:
+    """Compare the former pairs of a namespace with the current ones, and yield those that differ. Both are read in the
+    order of their keys. Each yielded list may be empty: it covers only a few pairs, so that the caller can let other
+    requests run in between."""
+    before, after = _Side(then, work), _Side(now, work)
+    while True:
+        await before.fill()
+        await after.fill()
+        if before.page is not None and after.page is not None and before.page.keys == after.page.keys:
+            # If both pages have the same keys, compare their pairs one by one. This is faster than matching the keys,
+            # and common if few pairs have changed.
+            pairs = zip(before.page.keys, before.page.entries, after.page.entries, strict=True)
+            differences = [Difference(key, a, b) for key, a, b in pairs if a is not b]
+            before.page = after.page = None
+            yield [found for found in differences if not _is_same(found)]
+            continue
+        before.unfold()
+        after.unfold()
+        if not before.waiting and not after.waiting:
+            return
+        yield [found for found in _merged(before, after) if not _is_same(found)]
+
+
+class _Side:
+    """Reads pairs of a namespace for RESTORE, page by page. One object reads the current pairs, and another one those
+    of the earlier state, so that they can be compared."""
+
+    def __init__(self, pages: AsyncIterator[Page], work: Work) -> None:
+        self._pages = pages
+        self._work = work
+        self.page: Page | None = None
+        self.waiting: list[tuple[str, Any]] = []
+        self.ended = False
+
+    async def fill(self) -> None:
+        """Read the next page if all pairs of the last one were compared. Set ``ended`` if there are no more pages."""
+        while not self.waiting and not self.ended and (self.page is None or not len(self.page)):
+            await self._work.turn()
+            self.page = await anext(self._pages, None)
+            self.ended = self.page is None
+
+    def unfold(self) -> None:
+        if self.page is not None:
+            self.waiting, self.page = [*self.page][::-1], None
+
+
+def _merged(before: _Side, after: _Side) -> Iterator[Difference]:
+    """Match the former pairs with the current pairs by their keys, until the next page of one side must be read."""
+    then, now = before.waiting, after.waiting
+    while (then or before.ended) and (now or after.ended) and (then or now):
+        a = then[-1][0] if then else None
+        b = now[-1][0] if now else None
+        if b is None or (a is not None and a < b):
+            key, entry = then.pop()
+            yield Difference(key, entry, None)
+        elif a is None or b < a:
+            key, entry = now.pop()
+            yield Difference(key, None, entry)
+        else:
+            yield Difference(a, then.pop()[1], now.pop()[1])

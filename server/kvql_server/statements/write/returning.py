@@ -1,0 +1,107 @@
+"""Compute the rows for the RETURNING clause of a write. If they are too large to send, the write fails before it is
+committed."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+from kvql import errors
+from kvql.codec import encode_rows
+from kvql.result import Result, ResultColumn
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server import expressions
+from kvql_server.access.catalog import Namespace
+from kvql_server.expressions import Builder, Scope
+from kvql_server.expressions.generated import cells
+from kvql_server.expressions.runtime import weight
+from kvql_server.query.pipeline import Memory
+from kvql_server.request import expiry
+from kvql_server.request.context import Call
+from kvql_server.request.time_slices import aside
+from kvql_server.transaction import Transaction
+
+Change = tuple[str, Any, Any]
+"""A changed pair, for RETURNING: its key and two versions. The first version is the one that a plain column name such
+as ``value`` means: the old one for DELETE, and the new one for all other statements."""
+
+MESSAGE_SPARE_BYTES = 65_536
+_ROWS: Final = 1_024
+_HEAVY_ROWS: Final = 16
+
+
+class Returning:
+    """The RETURNING clause of one statement, which can use the pair before and after the write. ``old`` and ``new``
+    describe these two versions: the name of their variable in the compiled code, and whether the version may be
+    missing."""
+
+    def __init__(
+        self,
+        transaction: Transaction,
+        call: Call,
+        namespace: str,
+        record: Namespace,
+        projections: Sequence[pb.Projection],
+        base: int,
+        *,
+        old: tuple[str, bool],
+        new: tuple[str, bool],
+    ) -> None:
+        self.rows: list[tuple[Any, ...]] = []
+        self._work = call.work
+        self._reply = 0
+        self.columns: tuple[ResultColumn, ...] = ()
+        self._function: Callable[..., list[Any]] | None = None
+        if not projections:
+            return
+        self._memory = Memory(call.settings.query_bytes_max, call.work.held)
+        self._row_max = call.settings.message_bytes_max - MESSAGE_SPARE_BYTES
+        scope = Scope(namespace, record.fields, {"old": old, "new": new})
+        self._builder = Builder(scope, transaction.time, call.settings.expression_steps_max, call.places)
+        self._builder.clause = "RETURNING"
+        transaction.will_read(self._builder.columns)
+        items, names = [], []
+        for name, expression, before in expressions.projected(projections, scope, base):
+            items.append(self._builder.program(expression, before))
+            names.append(name)
+        if call.request.tell_expiry and expiry.is_missing(names):
+            items.append(self._builder.program(expiry.EXPRESSION, base))
+            names.append(expiry.COLUMN.name)
+        self.columns = tuple(ResultColumn(n, i.type) for n, i in zip(names, items, strict=True))
+        self._function = expressions.change_function(self._builder, cells(self._builder, items))
+
+    @property
+    def wanted(self) -> bool:
+        return self._function is not None
+
+    async def add(self, changes: Sequence[Change]) -> None:
+        """Compute the rows that RETURNING gives for some changed pairs. Raise 53400 or 54001 if the rows are too
+        large."""
+        if self._function is None:
+            return
+        size = _HEAVY_ROWS if self._builder.heavy else _ROWS
+        for at in range(0, len(changes), size):
+            await self._work.turn()
+            await self._add(changes[at : at + size])
+
+    async def _add(self, changes: Sequence[Change]) -> None:
+        function = self._function
+        assert function is not None
+        rows = await aside(self._work, self._builder.steps, lambda: function(changes))
+        self._memory.hold(rows)
+        self._reply = self._work.check_reply(rows, self._reply)
+        for row in rows:
+            if weight(row) * 4 > self._row_max:
+                size = encode_rows([row], len(row)).ByteSize()
+                if size > self._row_max:
+                    raise errors.error(
+                        errors.TOO_COMPLEX,
+                        f"a row of {size:,} bytes is too large to send",
+                        hint="return fewer columns; nothing was written",
+                    )
+        self.rows += rows
+
+    def result(self, count: int) -> Result:
+        if self._function is None:
+            return Result(row_count=count)
+        return Result(self.columns, self.rows, count, notices=expressions.notices(self._builder))

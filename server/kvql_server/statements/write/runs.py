@@ -1,0 +1,290 @@
+"""Decode and check PUT, UPDATE and UPSERT.
+
+A *run* is one or more of these statements that a client sends in one message. ``read`` decodes the run, ``access``
+checks whether the user may write, ``compute`` computes the values of expressions, and ``find_errors`` checks keys and
+values.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, Final
+
+from kvql import errors
+from kvql.codec import decode_values, in_parts
+from kvql.errors import Error
+from kvql.names import exact, short
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import literal, sum_in
+from kvql_server import expressions
+from kvql_server.access.auth import WRITE
+from kvql_server.access.catalog import Field, Namespace
+from kvql_server.expressions import Builder, Scope
+from kvql_server.model import rules
+from kvql_server.model.key_ranges import denied
+from kvql_server.model.rules import KeyRule
+from kvql_server.request.context import Call
+from kvql_server.request.time_slices import aside
+from kvql_server.statements.keys import AT_ONCE_MAX, PUTS_AT_ONCE_MAX, UPDATE_HINT, exists, many, missing
+from kvql_server.statements.write import declared
+from kvql_server.statements.write.assignments import stored
+from kvql_server.transaction import Transaction
+
+DEFAULT_TTL: Final = "default_ttl"
+"""The name of the namespace option for pairs that are written without a time to live. Its value is their time to live
+in milliseconds."""
+
+EVERYWHERE: Final = KeyRule(text=True)
+"""The rule by which keys are checked if the user may not write to the namespace. It is the same for all namespaces, so
+the errors do not reveal which keys this one allows."""
+
+PUT, UPDATE, UPSERT = pb.WRITE_MODE_PUT, pb.WRITE_MODE_UPDATE, pb.WRITE_MODE_UPSERT
+
+
+@dataclass(slots=True)
+class Run:
+    """A run: the PUT, UPDATE or UPSERT statements that a client has sent in one message. ``sizes`` has the number of
+    pairs that each statement writes. It is None if each statement writes one pair."""
+
+    mode: int
+    keys: Sequence[str]
+    values: list[Any]
+    sizes: list[int] | None
+    ttl_ms: int
+    stop: bool
+    reads_old: bool = False
+    """Whether a new value may depend on the old one, as in ``UPDATE visits (value + 1)``."""
+    not_computed: dict[int, Error] = field(default_factory=dict)
+    """The errors of statements whose values cannot be computed, by the index of the statement."""
+
+    @property
+    def count(self) -> int:
+        return len(self.keys) if self.sizes is None else len(self.sizes)
+
+    @property
+    def at_once(self) -> int:
+        """The number of statements that are committed before other requests run."""
+        return PUTS_AT_ONCE_MAX if self.mode == PUT else AT_ONCE_MAX
+
+    def size(self, index: int) -> int:
+        return 1 if self.sizes is None else self.sizes[index]
+
+    def bounds(self) -> Iterator[tuple[int, int]]:
+        """Yield for each statement in the message the index of its first pair, and the index after its last pair."""
+        if self.sizes is None:
+            yield from zip(range(len(self.keys)), range(1, len(self.keys) + 1), strict=True)
+            return
+        start = 0
+        for size in self.sizes:
+            yield start, start + size
+            start += size
+
+    def fail(self, index: int, error: Error, at: int, steps: int) -> None:
+        """Record the error that the value of a pair cannot be computed. ``index`` is the index of the statement, and
+        ``at`` that of the pair. The error names the wrong step (operator, constant or name) by its number; ``steps``
+        steps come before this pair."""
+        if error.part == pb.PART_STEP:
+            error.item += steps
+        else:
+            error.item, error.part = error.item or at + 1, error.part or pb.PART_VALUE
+        self.not_computed.setdefault(index, error)
+
+    def parts(self, most: int, first: int = 0) -> Iterator[Run]:
+        """Split the statements of one message, beginning with the one at index ``first``, into groups of at most
+        ``most`` statements, so that other requests can run in between."""
+        start = first if self.sizes is None else sum(self.sizes[:first])
+        for at in range(first, self.count, most):
+            sizes = None if self.sizes is None else self.sizes[at : at + most]
+            stop = start + (most if sizes is None else sum(sizes))
+            yield Run(
+                self.mode, self.keys[start:stop], self.values[start:stop], sizes, self.ttl_ms, self.stop, self.reads_old
+            )
+            start = stop
+
+    def only(self, start: int, end: int) -> Run:
+        """Return a run with only one of the statements. The pairs of this statement begin at index ``start`` and end
+        before index ``end``. The new run has its own copy of their values."""
+        keys, values = self.keys[start:end], self.values[start:end]
+        return Run(self.mode, keys, values, [end - start], self.ttl_ms, self.stop, self.reads_old)
+
+
+async def read(call: Call) -> Run:
+    """Decode the PUT, UPDATE or UPSERT statements in the request. Raise 22023 if the request contradicts itself."""
+    return await many(call, len(call.request.write.keys), _read, call)
+
+
+def _read(call: Call) -> Run:
+    command = call.request.write
+    mode = command.mode
+    keys = in_parts(command.keys)
+    values = decode_values(command.values, expressions=True, intervals=False)
+    if mode not in (PUT, UPDATE, UPSERT):
+        raise errors.error(errors.INVALID, f"unknown write mode {mode}")
+    if len(keys) != len(values):
+        raise errors.error(errors.INVALID, f"a write has {len(keys)} keys and {len(values)} values")
+    if not keys:
+        raise errors.error(errors.INVALID, "a statement needs at least one key")
+    sizes = None if command.each else list(command.statement_sizes) or [len(keys)]
+    if sizes is not None and (sum(sizes) != len(keys) or 0 in sizes):
+        raise errors.error(errors.INVALID, "the sizes of the statements do not add up to the keys")
+    if command.ttl_ms:
+        rules.check_ttl(command.ttl_ms)
+        if mode == UPDATE:
+            raise errors.error(
+                errors.INVALID, "UPDATE keeps the time to live", hint="EXPIRE sets it, PERSIST removes it"
+            )
+    stop = call.request.on_error == pb.ON_ERROR_STOP
+    return Run(mode, keys, values, sizes, command.ttl_ms, stop, reads_old(command))
+
+
+# ── reading old values ────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def names_columns(expression: pb.Expression) -> bool:
+    return any(step.op == pb.OP_COLUMN for step in expression.steps)
+
+
+def reads_old(command: pb.WriteCommand) -> bool:
+    """Return whether the command must read the old values of its pairs, as in ``UPDATE visits (value + 1)``."""
+    if command.mode == PUT:
+        return False
+    values = command.values
+    if values.expressions:
+        return any(map(names_columns, values.expressions))
+    return len(command.keys) == len(values.texts) == 1 and sum_in(values.texts[0]) is not None
+
+
+# ── rules ─────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def find_errors(run: Run, words: bool, rule: KeyRule, fields: Sequence[Field] = ()) -> dict[int, Error]:
+    """Check the keys and values of PUT, UPDATE or UPSERT statements, without reading any pairs. Return the errors by
+    the index of their statement."""
+    rule = rule._replace(new=run.mode != UPDATE)
+    failures = dict(run.not_computed)
+    if fields:
+        _conform(run, fields, failures)
+    fine = (
+        not failures
+        and rules.keys_are_valid(run.keys, rule.text, rule.new)
+        and rules.values_are_valid(run.values, words)
+    )
+    if fine and (run.mode != PUT or run.sizes is None or _are_different(run.keys)):
+        return failures
+    for index, (start, end) in enumerate(run.bounds()):
+        if index not in failures:
+            error = _statement_error(run, start, end, words, rule)
+            if error is not None:
+                failures[index] = error
+    return failures
+
+
+def _are_different(keys: Sequence[str]) -> bool:
+    seen: set[str] = set()
+    for at in range(0, len(keys), AT_ONCE_MAX):  # in parts, so that other threads can run in between
+        seen.update(keys[at : at + AT_ONCE_MAX])
+    return len(seen) == len(keys)
+
+
+async def compute(call: Call, run: Run, now: int) -> None:
+    """Replace the expressions in PUT, UPDATE or UPSERT statements by their values. Expressions that need the old pair
+    are left for the module ``old_values``. Call this before the snapshot is taken, because it may let other requests
+    run."""
+    if not call.request.write.values.expressions or pb.Expression not in set(map(type, run.values)):
+        return
+    for index, (start, end) in enumerate(run.bounds()):
+        steps = 0
+        for at in range(start, end):
+            value = run.values[at]
+            if type(value) is not pb.Expression:
+                continue
+            run.values[at] = None
+            # leave expressions that need the old pair to the module ``old_values``
+            if run.mode == PUT or not names_columns(value):
+                await call.work.turn()
+                try:
+                    builder = Builder(Scope(), now, call.settings.expression_steps_max, check=call.work.check)
+                    value_of = partial(expressions.of_pair, builder, value, "", None)
+                    run.values[at] = stored(await aside(call.work, expressions.costs([value]), value_of))
+                except Error as e:
+                    if e.sqlstate == errors.UNKNOWN_COLUMN:
+                        e.hint = _no_pair(value)
+                    run.fail(index, e, at - start, steps)
+            steps += len(value.steps)
+
+
+def _no_pair(expression: pb.Expression) -> str:
+    """Return a hint for a PUT whose value contains a column name. PUT creates pairs, so there is no old pair to read
+    the column from."""
+    name = next(expression.names[step.argument] for step in expression.steps if step.op == pb.OP_COLUMN)
+    if name.lower() == "value":
+        return "PUT has no old value; to count, write UPSERT visits (coalesce(value, 0) + 1)"
+    return f"text needs single quotes: {literal(short(exact(name)))}"
+
+
+def _conform(run: Run, fields: Sequence[Field], failures: dict[int, Error]) -> None:
+    """Convert the values of PUT, UPDATE or UPSERT statements to JSON objects with the fields that the namespace
+    declares."""
+    for index, (start, end) in enumerate(run.bounds()):
+        for at in range(start, end):
+            try:
+                run.values[at] = declared.conform(fields, run.values[at])
+            except Error as e:
+                e.item, e.part = e.item or at - start + 1, e.part or pb.PART_VALUE
+                failures.setdefault(index, e)
+
+
+def forbid(transaction: Transaction, run: Run, namespace: str, failures: dict[int, Error]) -> None:
+    """Add an error for each statement that writes a key that the user may not write."""
+    reach = transaction.reach(namespace)
+    if reach is None:
+        return
+    for index, (start, end) in enumerate(run.bounds()):
+        for item, key in enumerate(run.keys[start:end], 1):
+            if not reach.may_write(key):
+                hidden = run.mode == UPDATE and reach.hides(key)
+                error = missing(key, item, UPDATE_HINT) if hidden else denied(namespace, key, item)
+                failures.setdefault(index, error)
+                break
+
+
+def _statement_error(run: Run, start: int, end: int, words: bool, rule: KeyRule) -> Error | None:
+    seen: set[str] = set()
+    for item, at in enumerate(range(start, end), 1):
+        key = run.keys[at]
+        error = rules.key_error(key, item, rule) or rules.value_error(run.values[at], words, item)
+        if error is not None:
+            return error
+        if run.mode == PUT and key in seen:
+            return exists(key, item)
+        seen.add(key)
+    return None
+
+
+# ── the namespace ─────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+async def access(transaction: Transaction, call: Call, run: Run, namespace: str) -> tuple[Namespace, bool]:
+    """Return the namespace to write to, and whether the write creates it. UPDATE never creates one. Raise an error if
+    the user may not write to the namespace. If the statement is also invalid, raise the error for the invalid statement
+    instead."""
+    try:
+        return await granted(transaction, call, run, namespace)
+    except Error:
+        await compute(call, run, transaction.time)
+        failures = find_errors(run, words=False, rule=EVERYWHERE)
+        if 0 in failures:
+            raise failures[0] from None
+        raise
+
+
+async def granted(transaction: Transaction, call: Call, run: Run, namespace: str) -> tuple[Namespace, bool]:
+    """Return the namespace to write to, and whether the write creates it. If the user may not write to it, raise the
+    error for the missing right, even if the statement is also invalid."""
+    if run.mode == UPDATE:
+        return await call.access.existing(transaction, call.principal, namespace, WRITE), False
+    record, new = await call.access.writable(transaction, call.principal, namespace)
+    run.ttl_ms = run.ttl_ms or record.options.get(DEFAULT_TTL, 0)
+    return record, new

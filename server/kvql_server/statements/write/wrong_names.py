@@ -1,0 +1,176 @@
+"""Refuse a write that depends on a field which no pair of the namespace has, because the name is probably misspelt.
+
+``expressions.misspelt_names`` finds the field names that a statement depends on. The check runs after the statement has
+read and changed its pairs. Most fields were found in these pairs, and need no search. For any other field, the check
+searches the whole namespace until one pair has it. This search never makes the transaction conflict with others.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator, Iterable
+from functools import partial
+from itertools import islice
+from typing import Final, NamedTuple
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.names import METADATA, short
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Json, Value
+from kvql_server.engines.base import Page, Put
+from kvql_server.expressions import Builder
+from kvql_server.expressions.access_path import Path
+from kvql_server.expressions.fields import FieldPath, shown
+from kvql_server.expressions.generated import absent
+from kvql_server.expressions.misspelt_names import ANY, Program, mentions
+from kvql_server.expressions.scope import is_meant
+from kvql_server.request import time_slices
+from kvql_server.request.context import Call
+from kvql_server.transaction import Transaction
+
+_PAGE: Final = 4096
+_LOOKED_AROUND: Final = 1_000
+"""The maximum number of values in which the check looks for similar field names, to suggest one in the error."""
+
+
+class _Suspect(NamedTuple):
+    """A field name in the statement that may be misspelt: no pair that was read so far has such a field."""
+
+    field: FieldPath
+    name: str
+    """The last part of the field's name, quoted as in JSON: ``"city"`` for the field address.city."""
+    step: int
+    """The position of the field name among all operators, constants and names in the expressions of the statement,
+    counted from 1."""
+
+
+class WrongNames:
+    """Finds misspelt field names in one statement. Create it before the statement writes anything."""
+
+    def __init__(self, transaction: Transaction, call: Call, namespace: str, builder: Builder) -> None:
+        self._transaction = transaction
+        self._work = call.work
+        self._namespace = namespace
+        self._builder = builder
+        self._before = transaction.decided(namespace) if builder.paths else None
+        self._looked_around = 0
+
+    async def check(
+        self, programs: Iterable[Program], changed: int, path: Path, earlier: AsyncIterator[Page] | None = None
+    ) -> None:
+        """Raise 42703 if the statement has changed pairs and depends on a field that no pair has. ``path`` is the range
+        of keys that its condition names. ``earlier`` yields the former pairs that RESTORE reads: it is enough if one of
+        them has the field."""
+        fields = self._builder.paths.values()
+        if all(field.found for field in fields) or not (changed or path.name == "full"):
+            return
+        keyed = path.keys is not None
+        suspects = await time_slices.aside(
+            self._work, self._builder.steps, lambda: _suspects(self._builder, programs, bool(changed), keyed)
+        )
+        missing = suspects
+        for pages in (self._written(), self._as_before(), earlier):
+            if missing and pages is not None:
+                missing = await self._search(missing, pages)
+        for suspect in suspects:
+            suspect.field.found = suspect not in missing
+            # if the statement has changed no pair, the user gets a notice about the missing field instead of an error
+            suspect.field.asked = True
+        if missing and changed:
+            raise _refusal(self._builder, missing[0], f"no pair of {self._namespace} has it")
+
+    # ── the search ────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def _written(self) -> AsyncIterator[Page]:
+        """Yield the pairs that the transaction has written. They must be searched too, because the statement itself may
+        have created the field."""
+        writes = iter(self._transaction.writes.of(self._transaction.storage(self._namespace)).values())
+        while some := list(islice(writes, _PAGE)):
+            yield Page.of((write.key, write) for write in some if isinstance(write, Put))
+
+    def _as_before(self) -> AsyncIterator[Page]:
+        return self._transaction.look(self._namespace, order="entries", decided=self._before)
+
+    async def _search(self, missing: list[_Suspect], pages: AsyncIterator[Page]) -> list[_Suspect]:
+        """Search the pairs in ``pages`` for the fields in ``missing``. Return the fields that no pair has."""
+        async for page in time_slices.in_turns(pages, self._work, self._builder, None):
+            missing = await time_slices.computed(self._work, partial(self._not_in, missing), page)
+            if not missing:
+                break
+        return missing
+
+    def _not_in(self, missing: list[_Suspect], page: Page) -> list[_Suspect]:
+        for entry in page.entries:
+            value = entry.value
+            if type(value) is not Json:
+                continue
+            if self._looked_around < _LOOKED_AROUND:
+                self._looked_around += 1
+                for suspect in missing:
+                    suspect.field.look_around(value)
+            text = value.text
+            # search the text of the value for the name first: this takes only a tenth of the time of decoding the JSON
+            found = [s for s in missing if s.name in text and s.field.is_name_in(value)]
+            if found:
+                missing = [suspect for suspect in missing if suspect not in found]
+                if not missing:
+                    break
+        return missing
+
+
+def check_pair(builder: Builder, expression: pb.Expression, key: str, value: Value) -> None:
+    """Raise 42703 if a new value was computed from a field that the old pair does not have."""
+    for suspect in _suspects(builder, [Program(expression, 0, ANY)]):
+        if suspect.field.asked and not (type(value) is Json and suspect.field.is_name_in(value)):
+            raise _refusal(builder, suspect, f"key {key} has no such field")
+
+
+def _suspects(
+    builder: Builder, programs: Iterable[Program], changed: bool = True, keyed: bool = False
+) -> list[_Suspect]:
+    """Return the fields whose names may be misspelt, in the order of the statement. ``keyed`` is true if the statement
+    names its keys. Such a statement may use new fields, so only names that are almost certainly wrong are returned."""
+    scope, out = builder.scope, []
+    fields = {field.steps: field for field in builder.paths.values() if not field.found}
+    for program in programs:
+        lenient = keyed and len(program.expression.steps) > 1
+        for mention in mentions(program.expression, program.wanted):
+            path = scope.find(list(mention.parts)).path
+            field = fields.get((*path, *mention.inside))
+            if field is None or not path or is_meant(mention.parts, path):
+                continue
+            is_metadata = len(field.steps) == 1 and path[0].lower() in METADATA
+            if not (mention.decides and not lenient) and not (is_metadata and (mention.decides or not changed)):
+                continue
+            names = [step for step in field.steps if isinstance(step, str)]
+            # skip fields that CREATE NAMESPACE declares, because they always exist
+            if len(names) > 1 or not scope.fields:
+                name = json.dumps(names[-1], ensure_ascii=False)
+                out.append(_Suspect(field, name, program.base + mention.at + 1))
+    return sorted(out, key=lambda suspect: suspect.step)
+
+
+def _refusal(builder: Builder, suspect: _Suspect, why: str) -> Error:
+    steps = suspect.field.steps
+    near, field = absent(suspect.field, builder.scope).hint, short(_in_full(steps))
+    if near is None:
+        hint = f"if it is meant, write {field}"
+    elif near.endswith("?"):
+        hint = f"{near} if not, write {field}"
+    else:
+        hint = f"{near}; for a field write {field}"
+    return errors.error(
+        errors.UNKNOWN_COLUMN,
+        f"column {short(shown(steps))} does not exist: {why}",
+        hint=hint,
+        item=suspect.step,
+        part=pb.PART_STEP,
+    )
+
+
+def _in_full(steps: tuple[str | int, ...]) -> str:
+    """Return the full name of a field, such as ``value.ttl``, which cannot be confused with a column."""
+    if all(isinstance(step, int) or step.isidentifier() for step in steps):
+        return f"value.{shown(steps)}"
+    return "value" + "".join([f"[{step!r}]" for step in steps])

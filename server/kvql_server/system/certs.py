@@ -1,0 +1,287 @@
+"""Make and renew certificates: ``ca.pem`` for clients, ``server.pem`` and ``server.key`` for the server.
+
+A certificate authority signs the server's certificate. Its private key, ``ca.key``, can also sign a renewal or the
+certificate of another server. Clients then need nothing new. Servers never read ``ca.key``.
+"""
+
+from __future__ import annotations
+
+import datetime
+import fcntl
+import ipaddress
+import os
+import stat
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from kvql_server.system import private_file
+
+DAYS: Final = 365
+AUTHORITY_DAYS: Final = 10 * 365
+CA, CA_KEY, CERTIFICATE, KEY = "ca.pem", "ca.key", "server.pem", "server.key"
+_AUTHORITY: Final = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "KVQL server authority")])
+
+
+class CertificateError(Exception):
+    """Raised if a certificate file cannot be used. The message names the file and says what to do."""
+
+
+def are_missing(folder: Path) -> bool:
+    """Return whether the server still needs certificates. The private key is the last file that is written, so the
+    certificates are complete if it exists."""
+    return not (folder / KEY).exists()
+
+
+def make(folder: Path, hosts: Sequence[str], *, force: bool = False) -> bool:
+    """Write a new authority, and a certificate that it has signed, into ``folder``. ``hosts`` are the names and
+    addresses by which clients reach the server.
+
+    Without ``force``, this changes nothing and returns False if the folder has a private key, or a certificate that was
+    not made here.
+    """
+    ca_key, server_key = _new_key(), _new_key()
+    ca = _authority(ca_key)
+    server = _server(server_key.public_key(), ca_key, ca, _names(hosts))
+    with _locked(folder):
+        if not force and not (are_missing(folder) and _is_ours(folder / CERTIFICATE)):
+            return False
+        private_file.write(folder / CA_KEY, _private(ca_key))
+        private_file.write(folder / CA, ca.public_bytes(Encoding.PEM), 0o644)
+        private_file.write(folder / CERTIFICATE, server.public_bytes(Encoding.PEM), 0o644)
+        private_file.write(folder / KEY, _private(server_key))
+    return True
+
+
+def renew(folder: Path, hosts: Sequence[str] = (), authority: Path | None = None) -> bool:
+    """Sign a new certificate for the server in ``folder``, with the authority in this folder or another one. A running
+    server uses it for new connections. The server keeps its private key, or gets one if it has none.
+
+    ``hosts`` are the names by which clients reach the server; by default, those of the old certificate. If the private
+    key of the authority is gone, make a new authority, add it to ``ca.pem``, and return False: clients must get this
+    file before the server's certificate can be renewed.
+    """
+    source = authority or folder
+    with _locked(folder):
+        if not (source / CA_KEY).exists() and authority is None:
+            ca_key = _new_key()
+            added = _authority(ca_key).public_bytes(Encoding.PEM)
+            private_file.write(folder / CA, added + _read(folder / CA), 0o644)
+            private_file.write(folder / CA_KEY, _private(ca_key))
+            return False
+        known, ca_key = _read(source / CA), _load_key(source / CA_KEY)
+        ca = next(
+            (each for each in _certificates(source / CA, known) if each.public_key() == ca_key.public_key()), None
+        )
+        if ca is None:
+            raise CertificateError(f"{source / CA_KEY} belongs to none of the authorities in {source / CA}")
+        names = _names(hosts) if hosts else _names_in(folder / CERTIFICATE)
+        key = _new_key() if are_missing(folder) else _load_key(folder / KEY)
+        private_file.write(folder / CA, known, 0o644)
+        server = _server(key.public_key(), ca_key, ca, names)
+        private_file.write(folder / CERTIFICATE, server.public_bytes(Encoding.PEM), 0o644)
+        if are_missing(folder):
+            private_file.write(folder / KEY, _private(key))
+    return True
+
+
+@contextmanager
+def _locked(folder: Path) -> Iterator[None]:
+    """Create the folder, and wait while another process makes certificates in it."""
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    if private_file.is_foreign(folder.stat()):
+        raise CertificateError(f"the folder {folder} belongs to another user; choose another one")
+    opened = os.open(folder, os.O_RDONLY)
+    try:
+        fcntl.flock(opened, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(opened)
+
+
+def _new_key() -> ec.EllipticCurvePrivateKey:
+    return ec.generate_private_key(ec.SECP256R1())
+
+
+def _private(key: ec.EllipticCurvePrivateKey) -> bytes:
+    return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+
+
+def _read(path: Path) -> bytes:
+    try:
+        return path.read_bytes()
+    except OSError as e:
+        raise CertificateError(f"cannot read {path}: {e.strerror}") from None
+
+
+def _load_key(path: Path) -> Any:
+    try:
+        return load_pem_private_key(_read(path), None)
+    except (ValueError, TypeError):
+        raise CertificateError(f"{path} is not a private key in PEM format without a password") from None
+
+
+def _certificates(path: Path, content: bytes) -> list[x509.Certificate]:
+    try:
+        return x509.load_pem_x509_certificates(content)
+    except ValueError:
+        raise CertificateError(f"{path} is not a certificate in PEM format") from None
+
+
+def _names_in(path: Path) -> list[x509.GeneralName]:
+    """Return the names in the server's certificate."""
+    if not path.exists():
+        return _names(("localhost",))
+    leaf = _certificates(path, _read(path))[0]
+    return list(leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
+
+
+def _is_ours(certificate: Path) -> bool:
+    """Return whether the file ``server.pem`` may be replaced: it does not exist, or this program has made it."""
+    try:
+        return x509.load_pem_x509_certificate(certificate.read_bytes()).issuer == _AUTHORITY
+    except FileNotFoundError:
+        return True
+    except ValueError:
+        return False
+
+
+def _builder(days: int) -> x509.CertificateBuilder:
+    now = datetime.datetime.now(datetime.UTC)
+    return (
+        x509.CertificateBuilder()
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(now - datetime.timedelta(minutes=5))
+        .not_valid_after(now + datetime.timedelta(days=days))
+    )
+
+
+def _usage(*, sign_certificates: bool) -> x509.KeyUsage:
+    return x509.KeyUsage(
+        digital_signature=not sign_certificates,
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        key_cert_sign=sign_certificates,
+        crl_sign=sign_certificates,
+        encipher_only=False,
+        decipher_only=False,
+    )
+
+
+def _authority(key: ec.EllipticCurvePrivateKey) -> x509.Certificate:
+    return (
+        _builder(AUTHORITY_DAYS)
+        .subject_name(_AUTHORITY)
+        .issuer_name(_AUTHORITY)
+        .public_key(key.public_key())
+        .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+        .add_extension(_usage(sign_certificates=True), critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        .sign(key, hashes.SHA256())
+    )
+
+
+def _server(
+    key: Any, ca_key: ec.EllipticCurvePrivateKey, ca: x509.Certificate, names: list[x509.GeneralName]
+) -> x509.Certificate:
+    """Sign a certificate for the public key of a server."""
+    return (
+        _builder(DAYS)
+        .subject_name(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, str(names[0].value)[:64])]))
+        .issuer_name(ca.subject)
+        .public_key(key)
+        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+        .add_extension(_usage(sign_certificates=False), critical=True)
+        .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
+        .add_extension(x509.SubjectAlternativeName(names), critical=False)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
+        .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(ca_key.public_key()), critical=False)
+        .sign(ca_key, hashes.SHA256())
+    )
+
+
+def _names(hosts: Sequence[str]) -> list[x509.GeneralName]:
+    """Convert host names and IP addresses to the form in which a certificate lists them. If ``localhost`` is among
+    them, add the addresses 127.0.0.1 and ::1."""
+    wanted = list(dict.fromkeys(hosts))
+    if "localhost" in wanted:
+        wanted += [address for address in ("127.0.0.1", "::1") if address not in wanted]
+    names: list[x509.GeneralName] = []
+    for host in wanted:
+        try:
+            names.append(x509.IPAddress(ipaddress.ip_address(host)))
+        except ValueError:
+            try:
+                names.append(x509.DNSName(host.encode("idna").decode() if not host.isascii() else host))
+            except (ValueError, UnicodeError):
+                raise CertificateError(f"{host!r} is neither a host name nor an address") from None
+    return names
+
+
+def name_for(folder: Path, host: str) -> str | None:
+    """Return None if the server's certificate contains ``host``, and otherwise a name that it contains. A client on the
+    same machine can check this name instead."""
+    try:
+        leaf = x509.load_pem_x509_certificate((folder / CERTIFICATE).read_bytes())
+        names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    except (OSError, ValueError, x509.ExtensionNotFound):
+        return None
+    known = [str(name) for kind in (x509.DNSName, x509.IPAddress) for name in names.get_values_for_type(kind)]
+    return known[0] if known and host not in known else None
+
+
+def authorities(folder: Path) -> bytes | None:
+    """Return the content of ``ca.pem``, or None if there is no such file. Raises CertificateError if it is unusable."""
+    if not (folder / CA).exists():
+        return None
+    content = _read(folder / CA)
+    _certificates(folder / CA, content)
+    return content
+
+
+def load(folder: Path) -> tuple[bytes, bytes]:
+    """Return the server's private key and certificate, as the bytes of their files.
+
+    Raises CertificateError if they are missing, do not match or have expired, or if others can read the key.
+    """
+    key_path, certificate_path = folder / KEY, folder / CERTIFICATE
+    try:
+        key, certificate = key_path.read_bytes(), certificate_path.read_bytes()
+        status = key_path.stat()
+    except FileNotFoundError as e:
+        raise CertificateError(
+            f"{e.filename} is missing; make certificates with: kvql-server certs --host localhost --out {folder}"
+        ) from None
+    except OSError as e:
+        raise CertificateError(f"cannot read {e.filename}: {e.strerror}") from None
+    if private_file.is_foreign(status):
+        raise CertificateError(f"{key_path} belongs to another user, who could read what clients send")
+    mode = stat.S_IMODE(status.st_mode)
+    if mode & 0o077:
+        raise CertificateError(f"{key_path} can be read by others (mode {mode:o}); run: chmod 600 {key_path}")
+    try:
+        private = load_pem_private_key(key, None)
+    except (ValueError, TypeError):
+        raise CertificateError(f"{key_path} is not a private key in PEM format without a password") from None
+    try:
+        leaf = x509.load_pem_x509_certificate(certificate)
+    except ValueError:
+        raise CertificateError(f"{certificate_path} is not a certificate in PEM format") from None
+    if leaf.public_key() != private.public_key():
+        raise CertificateError(f"{key_path} does not match {certificate_path}; make new ones with: kvql-server certs")
+    now = datetime.datetime.now(datetime.UTC)
+    if not leaf.not_valid_before_utc <= now <= leaf.not_valid_after_utc:
+        first, last = f"{leaf.not_valid_before_utc:%Y-%m-%d}", f"{leaf.not_valid_after_utc:%Y-%m-%d}"
+        raise CertificateError(
+            f"{certificate_path} is valid from {first} to {last}, not now; renew it with: kvql-server certs --renew"
+        )
+    return key, certificate

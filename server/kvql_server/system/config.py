@@ -1,0 +1,112 @@
+"""Read the server's settings. Command-line flags override environment variables, and these override the TOML file."""
+
+from __future__ import annotations
+
+import ipaddress
+import os
+import tomllib
+from collections.abc import Mapping
+from dataclasses import fields
+from pathlib import Path
+from typing import Any, Final
+
+from kvql.files.text import settings as text_of
+from kvql_server.system.settings import Settings
+
+PREFIX: Final = "KVQL_SERVER_"
+_CHOICES: Final = {
+    "sync": ("always", "interval", "checkpoint"),
+    "values": ("any", "word"),
+    "keys": ("word", "text"),
+    "create_namespaces": ("everyone", "administrators"),
+    "publish": ("administrators", "owners"),
+    "log_format": ("text", "json"),
+    "log_level": ("debug", "info", "warning", "error"),
+    "engine": ("hashtable", "memory"),
+}
+
+
+class SettingsError(Exception):
+    """Raised for an invalid setting. The message names the setting, and where it comes from."""
+
+
+def load(flags: Mapping[str, Any], environment: Mapping[str, str] = os.environ, file: str | None = None) -> Settings:
+    """Return the server's settings from flags, environment variables and a TOML file. Flags that are None are ignored.
+    Raises SettingsError for unknown names and invalid values."""
+    given: dict[str, Any] = {}
+    if file is not None:
+        given |= _from_file(Path(file))
+    names = {field.name: field.type for field in fields(Settings)}
+    for variable, text in environment.items():
+        if variable.startswith(PREFIX):
+            name = variable[len(PREFIX) :].lower()
+            if name not in names:
+                raise SettingsError(f"the environment variable {variable} does not match any setting")
+            given[name] = _parse(name, names[name], text, variable)
+    given |= {name: value for name, value in flags.items() if value is not None}
+    for name, value in given.items():
+        given[name] = _checked(name, names[name], value)
+    return Settings(**given)
+
+
+def _from_file(path: Path) -> dict[str, Any]:
+    try:
+        given = tomllib.loads(text_of(path.read_bytes()))
+    except OSError as e:
+        raise SettingsError(f"cannot read the settings {path}: {e.strerror}") from None
+    except ValueError as e:
+        raise SettingsError(f"{path} is not valid TOML: {e}") from None
+    known = {field.name for field in fields(Settings)}
+    for name in given:
+        if name not in known:
+            raise SettingsError(f"{path}: there is no setting {name!r}")
+    return given
+
+
+def _parse(name: str, kind: Any, text: str, where: str) -> Any:
+    try:
+        if kind == "bool":
+            return {"1": True, "true": True, "yes": True, "0": False, "false": False, "no": False}[text.lower()]
+        return {"int": int, "float": float}.get(kind, str)(text)
+    except (KeyError, ValueError):
+        raise SettingsError(f"{where}: invalid value for {name}: {text!r}") from None
+
+
+def _checked(name: str, kind: Any, value: Any) -> Any:
+    if name == "engine" and isinstance(value, str):
+        value = value.rstrip(":")  # accept ``memory:`` as another way to write ``memory``
+    if kind.startswith("Literal"):
+        kind = "str"  # read the value as text here; whether the setting allows it is checked below
+    if kind == "float" and type(value) is int:
+        value = float(value)
+    if type(value).__name__ != kind:
+        raise SettingsError(f"setting {name}: {value!r} is not of type {kind}")
+    choices = _CHOICES.get(name)
+    if name == "engine" and isinstance(value, str) and value.startswith("etcd:"):
+        return value  # the URL is checked when the store is opened
+    if choices is not None and value not in choices:
+        raise SettingsError(f"setting {name} must be one of {', '.join(choices)}, not {value!r}")
+    if kind in ("int", "float") and value <= 0:
+        raise SettingsError(f"setting {name} must be more than 0")
+    return value
+
+
+def address(listen: str, setting: str = "listen") -> tuple[str, int]:
+    """Split the address to listen on, ``HOST:PORT``, into host and port. For a Unix socket, which only
+    ``listen`` can name, return its path and -1."""
+    if setting == "listen" and listen.startswith("unix:"):
+        return listen.removeprefix("unix:"), -1
+    host, colon, port = listen.rpartition(":")
+    if not colon or not port.isdecimal() or int(port) > 65535 or not host:
+        raise SettingsError(f"setting {setting}: {listen!r} is not HOST:PORT")
+    return host.strip("[]"), int(port)
+
+
+def is_loopback(host: str, port: int) -> bool:
+    """Return whether only programs on the same machine can reach this address."""
+    if port < 0 or host == "localhost":
+        return True
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False

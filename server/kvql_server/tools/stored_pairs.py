@@ -1,0 +1,31 @@
+"""Load all pairs of a store from its files, and compute a hash over them. This does not change the files."""
+
+from __future__ import annotations
+
+import gc
+from typing import NamedTuple
+
+from kvql_server.engines.disk.files import Reader
+from kvql_server.engines.disk.manifest import Manifest
+from kvql_server.engines.hashtable import recovery
+from kvql_server.engines.hashtable.store import Store
+from kvql_server.tools.content_hash import content_hash
+
+
+class Contents(NamedTuple):
+    hash: str
+    pairs: int
+
+
+def contents(files: Reader, folder: str, found: Manifest) -> Contents:
+    """Return a hash over all pairs of a store, and their number. Raise ``Corrupted`` if a file is damaged."""
+    collecting = gc.isenabled()
+    gc.disable()
+    try:
+        store = Store()
+        recovery.load(files, folder, found, store)
+        tables = ((name, sorted(store.tables[name].entries.items())) for name in sorted(store.tables))
+        return Contents(content_hash(tables), store.pairs)
+    finally:
+        if collecting:
+            gc.enable()

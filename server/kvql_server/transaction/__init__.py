@@ -1,0 +1,493 @@
+"""Carry out transactions on any storage engine. They are serializable and optimistic (without locks).
+
+A transaction sees the pairs as they were when it began, and its own writes. When it commits, it gives the engine a list
+of everything that it has read: existing keys, missing keys, and ranges. If another commit has changed any of these, the
+engine writes nothing, and the commit fails. Each statement outside BEGIN … COMMIT has its own transaction.
+
+The module ``write_set`` collects the writes and implements savepoints.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from itertools import chain, islice
+from typing import Any, TypeGuard
+
+from kvql import errors
+from kvql.values import encoded_size
+from kvql_server.engines import base
+from kvql_server.engines.base import (
+    Absent,
+    Conflict,
+    Delete,
+    Engine,
+    Entry,
+    Guard,
+    Order,
+    Page,
+    Put,
+    RangeUnchanged,
+    Unchanged,
+    WholeEntry,
+)
+from kvql_server.engines.foreign import ForeignEntry
+from kvql_server.model.key_ranges import Range, Reach, denied
+from kvql_server.transaction.foreign_use import ForeignUse
+from kvql_server.transaction.index_use import IndexUse
+from kvql_server.transaction.interfaces import Decided, SharedSnapshot, Space, Work, merge
+from kvql_server.transaction.write_set import PAGE_WRITES, Mark, PutNew, WriteSet
+
+
+class Transaction(IndexUse, ForeignUse):
+    """A transaction. It reads the pairs as they were when it began, and commits all its writes together. Only one
+    statement may use it at a time.
+
+    With ``tracked=False``, it does not remember what it reads. This is enough if it does not commit.
+
+    All methods take names of namespaces. The engine keeps a namespace under another name, its *storage*; only this
+    class translates between the two.
+
+    If the user has rights on some keys only (see ``open``), all other keys look as if they did not exist, and writing
+    them fails with 42501.
+    """
+
+    __slots__ = (
+        "_closed", "_engine", "_ranges", "_reaches", "_reads", "_shared", "_snapshot", "_storages", "_tracked",
+        "failed", "failure", "idempotency_key", "is_block", "last_used_s", "opened", "read_only", "revision", "time",
+        "user", "writes",
+    )  # fmt: skip
+
+    def __init__(self, engine: Engine, user: str, *, tracked: bool = True, read_only: bool = False) -> None:
+        self._uses, self.missed_columns = None, False
+        self._engine = engine
+        self._snapshot = engine.snapshot()
+        self._shared: SharedSnapshot | None = None
+        self._tracked = tracked
+        self._reads: dict[tuple[str, str], int] = {}
+        self._ranges: set[tuple[str, str, str | None]] = set()
+        self._storages: dict[str, str] = {}
+        self._reaches: dict[str, Reach] = {}
+        """The keys that the user may read and write, for each namespace in which the user may not write all keys. The
+        namespaces have the names that the engine uses."""
+        self.opened: dict[str, Reach | None] = {}
+        """The namespaces that the current statement uses, and the keys that the user may read and write there. None
+        means all keys."""
+        self.writes = WriteSet()
+        self.user = user
+        self.idempotency_key = b""
+        self.revision = self._snapshot.revision
+        self.time = self._snapshot.time
+        self.read_only = read_only
+        self.failed = False
+        self.last_used_s = 0.0
+        self.is_block = False
+        """Whether this is a transaction between BEGIN and COMMIT, so that its snapshot may be old."""
+        self.failure = ""
+        """The reason why the server has rolled the transaction back, or "". After that, ROLLBACK TO is not possible."""
+        self._closed = False
+
+    # ── where pairs are ───────────────────────────────────────────────────────────────────────────────────────
+
+    def open(self, namespace: str, storage: str, reach: Reach | None = None) -> None:
+        """Record that the engine keeps the pairs of ``namespace`` under the name ``storage``, and which of them the
+        user may read and write. ``reach`` is None if the user may write all keys."""
+        self.opened[namespace] = reach
+        if storage != namespace:
+            self._storages[namespace] = storage
+        elif self._storages:
+            self._storages.pop(namespace, None)
+        if reach is not None:
+            self._reaches[storage] = reach
+        elif self._reaches:
+            self._reaches.pop(storage, None)
+
+    def storage(self, namespace: str) -> str:
+        """Return the name under which the engine keeps the pairs of a namespace."""
+        return self._storages.get(namespace, namespace)
+
+    def name(self, storage: str) -> str:
+        """Return the namespace whose pairs the engine keeps under the name ``storage``."""
+        return next((name for name, used in self._storages.items() if used == storage), storage)
+
+    def reach(self, namespace: str) -> Reach | None:
+        """Return which keys of the namespace the user may read and write; None if the user may write all keys."""
+        return self._reaches.get(self.storage(namespace)) if self._reaches else None
+
+    def readable(self, namespace: str, start: str = "", end: str | None = None) -> Iterable[Range]:
+        """Return the parts of a range of keys that the user may read."""
+        reach = self.reach(namespace)
+        return ((start, end),) if reach is None or reach.reads is None else reach.reads.within(start, end)
+
+    def _hides(self, storage: str, key: str) -> bool:
+        reach = self._reaches.get(storage)
+        return reach is not None and reach.hides(key)
+
+    def newest(self) -> Transaction:
+        """Return a transaction that reads the newest commits. The caller must close it."""
+        return Transaction(self._engine, self.user, tracked=False, read_only=True)
+
+    # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    @contextmanager
+    def looking(self) -> Iterator[None]:
+        """Read without conflicts: if a pair that is read inside this ``with`` block changes later, the transaction can
+        still commit."""
+        tracked, self._tracked = self._tracked, False
+        try:
+            yield
+        finally:
+            self._tracked = tracked
+
+    async def get(self, namespace: str, key: str, decided: Decided | None = None) -> Entry | None:
+        """Return the value and metadata of a key as this transaction sees it, or None if the key does not exist."""
+        namespace = self._storages.get(namespace, namespace)
+        if self._reaches and self._hides(namespace, key):
+            return None
+        if self.writes:
+            found, entry = await self._own(namespace, key, decided)
+            if found:
+                return entry
+        read = await self._snapshot.get(namespace, key)
+        if self._tracked:
+            self._reads[namespace, key] = 0 if read is None else read.revision
+        return read
+
+    def changed(self, namespace: str) -> int | None:
+        """Return the revision of the last commit that changed the namespace. None means that it is not known, or that
+        the transaction must read the pairs, because it has writes of its own or remembers what it reads."""
+        return None if self._tracked or self.is_block or self.writes else self._snapshot.changed(namespace)
+
+    async def get_newest(self, namespace: str, key: str) -> Entry | None:
+        """Return the newest committed value of a key, even if it is newer than this transaction. If it changes again,
+        this transaction cannot commit."""
+        namespace = self.storage(namespace)
+        if self._hides(namespace, key):
+            return None
+        newest = self._engine.snapshot()
+        try:
+            read = await newest.get(namespace, key)
+        finally:
+            newest.close()
+        if self._tracked:
+            self._reads[namespace, key] = 0 if read is None else read.revision
+        return read
+
+    async def get_many(self, namespace: str, keys: Sequence[str], decided: Decided | None = None) -> list[Entry | None]:
+        """Return the values and metadata of keys, in their order; None for missing keys. ``look`` has ``decided``."""
+        if len(keys) == 1 or self.writes or self._reaches:
+            return [await self.get(namespace, key, decided) for key in keys]
+        namespace = self._storages.get(namespace, namespace)
+        out = await self._snapshot.get_many(namespace, keys)
+        if self._tracked:
+            for key, entry in zip(keys, out, strict=True):
+                self._reads[namespace, key] = 0 if entry is None else entry.revision
+        return out
+
+    async def _own(self, namespace: str, key: str, decided: Decided | None) -> tuple[bool, Entry | None]:
+        """Return two things: whether this transaction has written or deleted the key, and the value and metadata that
+        it has written. The second is None if the pair does not exist after the write."""
+        own, cleared = decided or (self.writes.of(namespace), namespace in self.writes.cleared)
+        if (write := own.get(key)) is None:
+            return cleared, None
+        return True, await self._pending(write, cleared) if self._lives(write) else None
+
+    def _lives(self, write: Put | Delete) -> TypeGuard[Put]:
+        """Return whether the pair exists after this write: the write is not a deletion, and the pair has not
+        expired."""
+        return isinstance(write, Put) and (write.expires_at is None or write.expires_at > self.time)
+
+    async def written(self, namespace: str, keys: Sequence[str]) -> list[Entry | None]:
+        """Return the values and metadata that this transaction has written to these keys, even if the pairs have
+        expired. Returns None for all other keys."""
+        namespace = self.storage(namespace)
+        own = self.writes.of(namespace)
+        found, cleared = [own.get(key) for key in keys], namespace in self.writes.cleared
+        return [await self._pending(write, cleared) if isinstance(write, Put) else None for write in found]
+
+    async def _pending(self, put: Put, cleared: bool) -> Entry:
+        """Return the value and metadata of a pair that this transaction has written, but not committed. Its revision is
+        0."""
+        is_new = cleared or isinstance(put, PutNew)
+        before = None if is_new else await self._snapshot.get(put.namespace, put.key)
+        if isinstance(before, ForeignEntry):
+            return before.after(put)
+        return WholeEntry(
+            put.value,
+            0,
+            1 if before is None else before.version + 1,
+            self.time if before is None else before.created_at,
+            self.time,
+            self.user,
+            self.writes.comment,
+            put.expires_at,
+        )
+
+    def scan(
+        self, namespace: str, start: str = "", end: str | None = None, order: Order = "key"
+    ) -> AsyncIterator[Page]:
+        """Return the pairs with keys from ``start`` up to, but not including, ``end``, in pages. If another commit
+        changes this range, the transaction cannot commit."""
+        self.guard(namespace, start, end)
+        return self.look(namespace, start, end, order)
+
+    def look(
+        self,
+        namespace: str,
+        start: str = "",
+        end: str | None = None,
+        order: Order = "key",
+        decided: Decided | None = None,
+    ) -> AsyncIterator[Page]:
+        """Return the pairs with keys from ``start`` up to, but not including, ``end``, in pages. If they change later,
+        the transaction can still commit.
+
+        The pages include writes of this transaction: those in ``decided``, or by default all that it has made so far.
+        """
+        if self.reach(namespace) is None:
+            return self._look(namespace, start, end, order, decided)
+        return self._look_within(list(self.readable(namespace, start, end)), namespace, order, decided)
+
+    async def _look_within(
+        self, ranges: list[Range], namespace: str, order: Order, decided: Decided | None
+    ) -> AsyncIterator[Page]:
+        if order != "reverse":
+            order = "key"  # the other orders, ``any`` and ``entries``, are possible only if the whole namespace is read
+        for start, end in reversed(ranges) if order == "reverse" else ranges:
+            async for page in self._look(namespace, start, end, order, decided):
+                yield page
+
+    async def _look(
+        self, namespace: str, start: str, end: str | None, order: Order, decided: Decided | None
+    ) -> AsyncIterator[Page]:
+        namespace = self.storage(namespace)
+        decided = decided or Decided(self.writes.of(namespace), namespace in self.writes.cleared)
+        own = {key: write for key, write in decided.writes.items() if key >= start and (end is None or key < end)}
+        cleared = decided.cleared
+        pending: dict[str, Entry] = {}
+        for number, (key, write) in enumerate(own.items(), 1):
+            if self._lives(write):
+                pending[key] = await self._pending(write, cleared)
+            if not number % PAGE_WRITES:
+                # yield an empty page from time to time, so that the caller can let other requests run
+                yield Page((), ())
+        if cleared:
+            if pending:
+                yield Page.of(sorted(pending.items(), reverse=order == "reverse"))
+            return
+        if own and order == "entries":
+            order = "any"
+        pages = self._snapshot.scan(namespace, start, end, order)
+        if not own:
+            async for page in pages:
+                yield page
+            return
+        async for page in merge(pages, own, pending, order):
+            yield page
+
+    async def count(self, namespace: str, pause: base.Pause = base.at_once) -> int:
+        """Return the number of pairs in the namespace, as this transaction sees it. Calls ``pause`` from time to time,
+        to let other requests run."""
+        self.guard(namespace, "", None)
+        if self.reach(namespace) is not None:
+            return await base.counted(self.look(namespace, order="any"), pause)
+        namespace = self.storage(namespace)
+        own = self.writes.of(namespace)
+        puts = sum(map(self._lives, own.values()))
+        if namespace in self.writes.cleared:
+            return puts
+        total = await self._snapshot.count(namespace, pause) + puts
+        keys = list(own)
+        for at in range(0, len(keys), PAGE_WRITES):
+            await pause()
+            before = await self._snapshot.get_many(namespace, keys[at : at + PAGE_WRITES])
+            total -= sum(entry is not None for entry in before)
+        return total
+
+    def kinds(self, namespace: str) -> frozenset[type] | None:
+        """Return the types of the values in the namespace, or None if they are unknown."""
+        namespace = self.storage(namespace)
+        unknown = namespace in self.writes.writes or namespace in self._reaches
+        return None if unknown else self._snapshot.kinds(namespace)
+
+    def guard(self, namespace: str, start: str = "", end: str | None = None) -> None:
+        """Let the commit fail if another commit changes a key from ``start`` up to, but not including, ``end``."""
+        if self._tracked:
+            storage = self.storage(namespace)
+            self._ranges.update([(storage, first, last) for first, last in self.readable(namespace, start, end)])
+
+    def decided(self, namespace: str) -> Decided:
+        """Return a copy of the writes that the transaction has made to a namespace so far. A query reads this copy, so
+        that it does not see later writes."""
+        namespace = self.storage(namespace)
+        return Decided(dict(self.writes.of(namespace)), namespace in self.writes.cleared)
+
+    def share(self) -> SharedSnapshot:
+        """Return the snapshot (the pairs at one moment) for a result that is read after the transaction has ended. The
+        caller must call ``release`` on it."""
+        if self._shared is None:
+            self._shared = SharedSnapshot(self._snapshot)
+        self._shared.hold()
+        return self._shared
+
+    # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    def put(self, namespace: str, key: str, value: Any, expires_at: int | None) -> None:
+        self._check_writable(namespace, key)
+        namespace = self._storages.get(namespace, namespace)
+        own = self.writes.of(namespace).get(key)
+        is_new = own is not None and (isinstance(own, PutNew) or not self._lives(own))
+        put = (PutNew if is_new else Put)(namespace, key, value, expires_at)
+        self.writes.add(put, encoded_size(value))
+        if self.is_block and self._engine.indexes.enforced:
+            self.uses.unchecked.append(put)
+
+    def delete(self, namespace: str, key: str) -> None:
+        self._check_writable(namespace, key)
+        self.writes.add(Delete(self.storage(namespace), key), 0)
+
+    def clear(self, namespace: str) -> None:
+        """Delete all pairs of the namespace, including those that this transaction has written."""
+        self._check_writable(namespace)
+        self.writes.clear(self.storage(namespace))
+
+    def _check_writable(self, namespace: str, key: str | None = None) -> None:
+        """Raise an error if the transaction is read-only, or if the user may not write the key. Without ``key``, the
+        user must have the right to write all keys."""
+        if self.read_only:
+            raise errors.error(errors.READ_ONLY, "cannot write in a read-only transaction")
+        if self._reaches and (reach := self.reach(namespace)) is not None and not reach.may_write(key):
+            raise denied(namespace, key)
+
+    async def changes(
+        self, namespace: str, mark: Mark, turn: Callable[[], Awaitable[None]]
+    ) -> list[tuple[str, Entry | None, Entry | None]]:
+        """Return the keys that were written after the moment ``mark``, in no particular order. Each comes with its old
+        and its new value and metadata. Calls ``turn`` often, to let other requests run."""
+        namespace = self.storage(namespace)
+        now, cleared = self.writes.of(namespace), namespace in self.writes.cleared
+        before = await self.writes.before(namespace, mark, turn)
+        keys: Collection[str] = before.replaced
+        if before.own is not now:
+            keys = before.replaced.keys() | before.own.keys() | now.keys()
+        if cleared and not before.cleared:
+            keys = set(keys)
+            async for page in self._snapshot.scan(namespace):
+                keys.update(page.keys)
+                await turn()
+        out: list[tuple[str, Entry | None, Entry | None]] = []
+        for key in keys:
+            await turn()
+            earlier = before.write(key)
+            over = isinstance(earlier, Put) and not self._lives(earlier)
+            old = None if over else await self._entry(namespace, key, earlier, before.cleared)
+            current = await self._entry(namespace, key, now.get(key), cleared)
+            if old is not None or current is not None:
+                out.append((key, old, current))
+        return out
+
+    async def _entry(self, namespace: str, key: str, write: Put | Delete | None, cleared: bool) -> Entry | None:
+        """Return the value and metadata that a key has now. ``write`` is this transaction's last write to the key, or
+        None if it has not written the key."""
+        if write is None:
+            return None if cleared else await self._snapshot.get(namespace, key)
+        return await self._pending(write, cleared) if isinstance(write, Put) else None
+
+    # ── ending ────────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def commit(
+        self, *, at_once: bool = False, space: Space | None = None, work: Work | None = None
+    ) -> int | Conflict:
+        """Commit and close the transaction. Returns the revision of the commit. Without writes, this is the newest
+        revision that was read. If another commit has changed what the transaction has read, writes nothing and returns
+        the conflict. Raises error 23505 if a unique index forbids a write.
+
+        Set ``at_once`` only if no other request has run since the transaction began. With ``space``, raises error 53400
+        if the store has no space for the writes. With ``work``, other requests can run during a large commit.
+        """
+        if not self.writes:
+            return self.revision
+        if work is not None and work.yields and self.is_large:
+            return await self._outcome(self._commit_large(space, work), work)
+        return await self._outcome(self._commit_at_once(at_once, space), work)
+
+    async def _commit_at_once(self, at_once: bool, space: Space | None) -> base.CommitOutcome:
+        writes = list(chain.from_iterable(self.writes.pages()))
+        if space is not None:
+            await space.admit(writes)
+        transaction = base.Transaction(
+            list(chain.from_iterable(self._guards())),
+            writes,
+            self.user,
+            self.writes.comment,
+            self.idempotency_key,
+            self.time if at_once else 0,
+        )
+        self.close()  # close the snapshot before the commit: while it is open, the engine must keep all replaced values
+        return (await self._engine.commit_many([transaction]))[0]
+
+    async def _commit_large(self, space: Space | None, work: Work) -> base.CommitOutcome:
+        """Commit many writes page by page, so that other requests can run in between."""
+        if space is None:
+            return await self._commit_pages(work)
+        async with space.admitted(self.writes.pages, work.pause):
+            return await self._commit_pages(work)
+
+    async def _commit_pages(self, work: Work) -> base.CommitOutcome:
+        guards: list[Guard] = []
+        for page in self._guards():
+            guards += page
+            await work.turn()
+        transaction = base.Transaction(guards, (), self.user, self.writes.comment, self.idempotency_key)
+        self.close()
+
+        async def pages() -> AsyncIterator[list[base.Write]]:
+            for page in self.writes.pages():
+                await work.turn()
+                yield page
+
+        outcome = await self._engine.commit_large(transaction, pages(), work.pause)
+        await self.writes.drop_all(work.pause)
+        return outcome
+
+    @property
+    def is_large(self) -> bool:
+        """Whether the commit may take longer than a millisecond, so that other requests should run in between."""
+        return self.writes.is_large or len(self._reads) > PAGE_WRITES
+
+    @property
+    def reads_ranges(self) -> bool:
+        """Whether the transaction has read ranges of keys. If so, it cannot commit if another commit has changed these
+        ranges."""
+        return bool(self._ranges or (self._uses is not None and self._uses.guards))
+
+    def _guards(self) -> Iterator[list[Guard]]:
+        reads = iter(self._reads.items())
+        while page := list(islice(reads, PAGE_WRITES)):
+            yield [
+                Unchanged(namespace, key, revision) if revision else Absent(namespace, key, self.revision)
+                for (namespace, key), revision in page
+            ]
+        yield [RangeUnchanged(namespace, start, end, self.revision) for namespace, start, end in self._ranges]
+        if self._uses is not None:
+            yield list(self._uses.guards)
+
+    def abandon(self, why: str) -> None:
+        """Roll back because the server wants to, not the user. Later statements fail with the message ``why``, until
+        the user sends ROLLBACK."""
+        self.failed = True
+        self.failure = why
+        self.writes.forget_all()
+        self.close()
+
+    def close(self) -> None:
+        """End the transaction. Unless it was committed before, its writes are lost. Further calls do nothing."""
+        if self._closed:
+            return
+        self._closed = True
+        if self._uses is not None:
+            self._end_building(self._uses.built, committed=False)
+        if self._shared is not None:
+            self._shared.release()
+        else:
+            self._snapshot.close()

@@ -1,0 +1,1 @@
+"""The commands of the shell that begin with a backslash."""

@@ -1,0 +1,40 @@
+"""The command ``\\d``: list the namespaces and what they contain, or describe one of them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
+
+from kvql import ast
+from kvql.errors import Error
+from kvql.names import VALUE
+from kvql_shell.interrupt import Interrupt
+
+if TYPE_CHECKING:
+    from kvql.client import Client
+    from kvql_shell.display.output import Output
+    from kvql_shell.render import Row
+
+_COLUMNS: Final = ("namespace", "pairs", "bytes", "contents")
+
+
+def show(client: Client, output: Output) -> None:
+    """Write a row for each namespace that the user may read, with the names of its fields."""
+    assert output.results is not None, "a prompt always has this object"
+    with Interrupt(client.cancel) as interrupt:
+        try:
+            output.results.show(output, _COLUMNS, interrupt.watch(_rows(client)), "{rows}", may_stop=False)
+        except Error as e:
+            output.error(e)
+
+
+def _rows(client: Client) -> Iterator[Row]:
+    for name, _, count in client.run(ast.ShowNamespaces()).rows:
+        size, contents = None, []
+        for kind, what, text in client.run(ast.Describe(ast.Name(name))).rows:
+            if kind == "bytes":
+                size = int(text)
+            elif kind == "values":
+                # values that are not JSON objects have no fields: conditions test them as ``value``
+                contents.append(what if what not in (None, VALUE) else f"{VALUE} ({text.partition(' in ')[0]})")
+        yield name, count, size, ", ".join(contents)

@@ -1,0 +1,103 @@
+"""The command ``\\diff``: show how the pairs of a namespace differ from those at an earlier time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from datetime import datetime
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Final
+
+from kvql import ast, errors
+from kvql.errors import Error
+from kvql.result import Notice
+from kvql.values import parse_past
+from kvql_shell.exits import Misuse
+from kvql_shell.interrupt import Interrupt
+
+if TYPE_CHECKING:
+    from kvql.client import Client
+    from kvql_shell.display.output import Output
+    from kvql_shell.render import Row
+
+_COLUMNS: Final = ("change", "key", "old_value", "new_value")
+_KEY: Final = ast.Column(("key",))
+_VALUE: Final = ast.Column(("value",))
+_UPDATED_AT: Final = ast.Column(("key", "updated_at"))
+_CHUNK: Final = 500
+_USAGE: Final = "write the namespace and a time, such as \\diff orders 30m or \\diff orders yesterday"
+
+
+def show(client: Client, output: Output, argument: str) -> None:
+    """Carry out ``\\diff [NAMESPACE] TIME``. The time is written as after ``AS OF TIMESTAMP``."""
+    assert output.results is not None, "a prompt always has this object"
+    # use other connections, because reading in the user's transaction could make it fail
+    with Interrupt(client.cancel) as interrupt:
+        try:
+            with client.sibling() as history, client.sibling() as pairs:
+                name, then = _read(argument, client.namespace, pairs)
+                namespace = ast.Name(name)
+                missing = _missing(pairs, namespace, then)
+                if missing is not None:
+                    output.notice(Notice(missing.message, f"{missing.hint}, so all its pairs are new"))
+                rows = interrupt.watch(_changes(history, pairs, namespace, then, existed=missing is None))
+                output.results.show(output, _COLUMNS, rows, "{rows}", may_stop=False)
+        except Error as e:
+            output.error(e)
+
+
+def _read(argument: str, namespace: str, client: Client) -> tuple[str, datetime]:
+    """Return the namespace and the time that ``argument`` names."""
+    first, _, rest = argument.partition(" ")
+    ((now,),) = client.run("SELECT now()").rows
+    for name, text in ((namespace, argument), (first, rest)):
+        with suppress(Error):  # the text is not a time
+            return name, parse_past(text.strip("'"), now)
+    raise Misuse(_USAGE)
+
+
+def _missing(client: Client, namespace: ast.Name, then: datetime) -> Error | None:
+    """Return the error which says that the namespace did not exist at this time, or None if it existed.
+
+    Raise any other error, for example if the namespace keeps a shorter history.
+    """
+    try:
+        _values(client, namespace, ast.AsOf(timestamp=ast.Literal(then)), [""])
+    except Error as e:
+        if e.sqlstate == errors.COMPACTED and " did not exist " in e.message:
+            return e
+        raise
+    return None
+
+
+def _changes(history: Client, pairs: Client, namespace: ast.Name, then: datetime, *, existed: bool) -> Iterator[Row]:
+    newest = ast.AsOf(revision=ast.Literal(pairs.run(ast.Count(namespace)).revision))
+    changed = ast.Select(
+        (ast.Item(_KEY),),
+        distinct=True,
+        source=ast.Source(namespace, history=True),
+        where=ast.Compare(">", _UPDATED_AT, ast.Literal(then)),
+        order_by=(ast.Order(_KEY),),
+    )
+    rows = iter(history.run(changed).rows)
+    while keys := [key for (key,) in islice(rows, _CHUNK)]:
+        before = _values(pairs, namespace, ast.AsOf(timestamp=ast.Literal(then)), keys) if existed else {}
+        after = _values(pairs, namespace, newest, keys)
+        for key in keys:
+            if key not in before and key in after:
+                yield "PUT", key, None, after[key]
+            elif key in before and key not in after:
+                yield "DELETE", key, before[key], None
+            elif key in before and _differ(before[key], after[key]):
+                yield "UPDATE", key, before[key], after[key]
+
+
+def _differ(old: Any, new: Any) -> bool:
+    return type(old) is not type(new) or old != new  # in Python, 1 equals True
+
+
+def _values(client: Client, namespace: ast.Name, as_of: ast.AsOf, keys: Sequence[str]) -> dict[str, Any]:
+    """Return the values that these keys had at one time, without those that did not exist."""
+    where = ast.In(_KEY, tuple(map(ast.Literal, keys)))
+    found = ast.Select((ast.Item(_KEY), ast.Item(_VALUE)), source=ast.Source(namespace, as_of), where=where)
+    return dict(client.run(found).rows)

@@ -1,0 +1,395 @@
+"""Runs what is entered at a prompt: statements, and the commands of the shell itself.
+
+Commands begin with a backslash, as in psql, so that they never hide a statement. ``help``, ``exit`` and ``quit`` also
+work without one, because no statement begins with them. Only these commands start programs for the user. Files and
+pipes are read by the module ``script``, which knows no commands, so a statement in them can start nothing.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext, suppress
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Final
+
+import kvql
+from kvql.names import nearest
+from kvql.redaction import redact
+from kvql_shell import exits
+from kvql_shell.arguments import format_named
+from kvql_shell.commands import programs
+from kvql_shell.display.output import Output
+from kvql_shell.display.progress import Progress
+from kvql_shell.display.results import Results
+from kvql_shell.exits import Misuse
+from kvql_shell.render import Format, screen
+from kvql_shell.scripts import script, sources
+from kvql_shell.scripts.questions import lacks_end
+from kvql_shell.session import Session
+
+if TYPE_CHECKING:
+    from kvql_shell.scripts.undo import Undo
+
+_LEAVING: Final = frozenset({"exit", "quit", ".exit", ".quit", "\\q", "\\quit"})
+_WATCH: Final = "\\watch"
+_VERTICAL: Final = frozenset({"\\gx", "\\G"})
+"""The commands of psql and MySQL that show a single result with a block for each row."""
+_INSTEAD: Final = {"\\du": "SHOW USERS", "\\copy": "IMPORT FROM 'f' INTO n", "\\!": "SELECT … \\| PROGRAM"}
+"""Commands of psql that this shell does not have, and what to type instead."""
+
+
+class Shell:
+    """A session at a prompt. The editor reads the user's input and passes each entry to the method ``run``."""
+
+    def __init__(
+        self, session: Session, output: Output, parameters: dict[str, Any] | None = None, *, vi: bool = False
+    ) -> None:
+        self.session = session
+        self.output = output
+        self.parameters = parameters or {}
+        self.left = False
+        self.vi = vi
+        """Whether the prompt has the editing keys of vi instead of those of Emacs."""
+        self.ask: script.Ask | None = None
+        """A function that asks the user a yes-or-no question. The editor sets it, because it controls the terminal."""
+        self.edit: Callable[[str], None] | None = None
+        """A function that opens a text in the user's own editor. None if the terminal cannot move the cursor."""
+        self.pasted = ""
+        """The texts that the user has pasted since the last entry."""
+        self.undo: Undo | None = None
+        """The statement that undoes the last change. The prompt suggests it."""
+        self.waiting: AbstractContextManager[Any] = nullcontext()
+        """Shows that a long statement is still running."""
+        self.took_long: Callable[[], bool] = lambda: False
+        """Tells whether ``waiting`` has shown something since the last call. Then the user also sees the time."""
+        self.on_commit: Callable[[int, int, int], None] | None = None
+        """Shows the progress of a statement with BATCHES."""
+        self._timing = False
+        output.results = Results()
+        self._entry = ""
+        self._failed = ("", 0)
+        self._file: Output | None = None
+        """Writes to the file that the command ``\\o`` has opened."""
+        self._commands: dict[str, Callable[[str], None]] = {
+            # psql has the first four, and SQLite the last one
+            **dict.fromkeys(("\\d", "\\dt", "\\dn", "\\l", ".tables"), self._describe),
+            "\\c": self._use,
+            "\\diff": self._diff,
+            "\\e": self._edit,
+            "\\i": self._include,
+            "\\o": self._redirect,
+            _WATCH: self._repeat,
+            "\\format": self._format,
+            "\\last": self._last,
+            "\\x": self._expanded,
+            "\\timing": self._toggle_timing,
+            "\\vi": self._toggle_vi,
+            "\\reconnect": lambda _: self._reconnect(),
+            **dict.fromkeys(("help", "\\help", "\\h", "\\?", "?"), self._help),
+        }
+
+    # ── output ────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def banner(self) -> None:
+        target = self.session.access.target
+        where = "store in" if target.parsed.kind in ("folder", "memory") else "connected to"
+        opened = f"{where} {redact(target.text)}" if self.session.file is None else self.session.file.banner
+        self.say(f"KVQL {kvql.__version__}, {opened}")
+        if (process := self.session.client.process) is not None:
+            self.say(f"it is open in another program, too (process {process})")
+        self.say('type "help" for help, Ctrl-D to leave')
+
+    def prompt(self) -> str:
+        """Return the text of the prompt, such as ``ann@shop > ``.
+
+        In a transaction, a ``*`` stands before the ``>``. If the transaction has failed, it is a ``!``.
+        """
+        client = self.session.client
+        if label := self.session.access.target.parsed.label:
+            return f"{client.namespace}{label} > "
+        mark = {"open": "*", "failed": "!"}.get(client.transaction_state, "")
+        namespace = f"@{client.namespace}" if client.namespace else ""
+        return f"{screen.safe(client.user or 'kvql')}{namespace}{mark} > "
+
+    def farewell(self) -> None:
+        """Warn the user if a transaction is open, because it is rolled back when the shell ends."""
+        if self.session.client.transaction_state != "none":
+            self.say(script.ROLLED_BACK)
+
+    def say(self, text: str) -> None:
+        self.output.out.write(text + "\n")
+        self.output.out.flush()
+
+    # ── entries ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def is_command(self, text: str) -> bool:
+        """Return whether ``text`` is a command of the shell, or empty. Such a command needs no ``;`` at its end."""
+        words = text.split(None, 1)
+        if not words:
+            return True
+        first = words[0].rstrip(";").lower()
+        return first in _LEAVING or first in self._commands or first.startswith("\\")
+
+    def is_ready(self, text: str) -> bool:
+        """Return whether the Enter key runs ``text``, because it is complete.
+
+        A statement that may change a whole namespace is only complete with its ``;``.
+        """
+        if self.is_command(text):
+            return True
+        from kvql.parser import is_complete  # imported with the first entry, so that the first prompt appears sooner
+
+        return is_complete(text) and not lacks_end(text)
+
+    def run(self, text: str) -> None:
+        """Run what the user has entered: a command of the shell, or statements up to the first error."""
+        entry = text.strip()
+        pasted, self.pasted = self.pasted, ""
+        if not entry:
+            return
+        if self.is_command(entry):
+            self._command(entry.rstrip("; \n"))
+            return
+        statements, command = programs.split(entry)
+        word = "".join(command.rstrip("; \n").split(None, 1)[:1])
+        if command.startswith(programs.PIPE):
+            self._entry = entry
+            self._pipe(statements, command.removeprefix(programs.PIPE).strip(), pasted=programs.PIPE in pasted)
+        elif word == _WATCH:
+            self._entry = statements
+            self._command(command.rstrip("; \n"))
+        elif word in _VERTICAL:
+            self._entry = statements
+            self.execute(statements, replace(self._file or self.output, form=Format.VERTICAL))
+        elif word:
+            self.output.info(
+                f"unknown command {screen.safe(word)}; behind a statement, write \\| PROGRAM, \\watch or \\gx"
+            )
+        else:
+            self._entry = entry
+            mistake = self.execute(entry).mistake
+            if mistake is not None:
+                self._failed = (text, text.index(entry) + mistake)
+
+    def execute(self, text: str, output: Output | None = None) -> script.Outcome:
+        """Run statements up to the first error.
+
+        Their results go to ``output``. By default this is the file that ``\\o`` has opened, or else the terminal.
+        """
+        return self._run(script.Text(iter((text,))), output or self._file or self.output)
+
+    def _run(self, text: script.Text, output: Output, progress: Progress | None = None) -> script.Outcome:
+        start, before = time.perf_counter(), self.session.client.namespace
+        self.session.client.on_commit(progress.changed if progress else self.on_commit)
+        runner = script.Runner(
+            self.session.client,
+            output,
+            self.parameters,
+            progress=progress or Progress(),
+            ask=self.ask if text.name is None else None,
+            waiting=self.waiting,
+            undo=self.undo,
+        )
+        try:
+            outcome = runner.run(text)
+        except OSError as e:
+            if output is not self._file or isinstance(e, BrokenPipeError):
+                raise
+            self.output.info(f"cannot write the results: {e.strerror}")
+            self._close_file()
+            return runner.outcome
+        self.undo = runner.undo
+        runner.progress.clear()
+        if text.name is not None:
+            self.output.info(script.summary(outcome) + script.place(self.session.client, before))
+        elif outcome.ended and outcome.done:
+            self.output.info(script.summary(outcome))
+        elapsed = time.perf_counter() - start
+        if self.session.file is not None:
+            self.session.file.report_changes(self.output)
+        if self._timing or self.took_long():
+            self.say(f"time: {_duration(elapsed)}")
+        if outcome.code == exits.CONNECTION:
+            self._reconnect(shows_error=False)  # the error of the statement says the same
+        return outcome
+
+    def _agreed(self, what: str) -> bool:
+        """Ask whether to go on. Without a terminal that can ask, go on."""
+        return self.ask is None or self.ask(f"{what}. Go on? [y/N] ")
+
+    def mistake_in(self, entry: str) -> int | None:
+        """Return the position of the mistake in the last entry that has failed, if it is ``entry``."""
+        failed, place = self._failed
+        return min(place, len(entry)) if entry and entry == failed else None
+
+    def _command(self, entry: str) -> None:
+        word, _, rest = entry.partition(" ")
+        name = word.lower()
+        if name in _LEAVING:
+            self.left = True
+        elif name in self._commands:
+            try:
+                self._commands[name](rest.strip())
+            except Misuse as e:
+                self.output.info(str(e))
+        else:
+            meant = _INSTEAD.get(name) or nearest(name, [*self._commands, *_LEAVING])
+            self.output.info(f"unknown command {screen.safe(word)};{_suggestion(meant)} help commands lists them")
+
+    # ── programs and files ────────────────────────────────────────────────────────────────────────────────────────
+
+    def _pipe(self, statements: str, program: str, *, pasted: bool) -> None:
+        if not program:
+            self.output.info("write the name of a program after \\|, for example \\| sort")
+            return
+        if pasted and not self._agreed(f"the pasted text starts a program: {screen.safe(program)}"):
+            self.output.info("nothing was run")
+            return
+        with programs.started(program, self.output) as output:
+            self.execute(statements, output)
+
+    def _repeat(self, interval: str) -> None:
+        from kvql_shell.commands.repeat import repeat
+
+        repeat(self, programs.split(self._entry)[0], interval)
+
+    def _edit(self, _: str) -> None:
+        if self.edit is None:
+            raise Misuse("\\e needs a terminal that can move the cursor")
+        self.edit(self._entry)
+
+    def _include(self, name: str) -> None:
+        from kvql_shell.commands import paths
+
+        path = _path(name)
+        if not path:
+            raise Misuse("write the name of a file: \\i stock.kvql")
+        if not os.path.exists(path) and name in (queries := paths.queries()):
+            path = queries[name]
+        output = replace(self._file or self.output, messages=False)
+        progress = Progress(self.output.err, shown=self.output.err.isatty(), bytes_total=sources.size(path))
+        with sources.opener(path)() as text:
+            self._run(text, output, progress)
+
+    def _redirect(self, name: str) -> None:
+        from kvql_shell.commands import output_file
+
+        if not name:
+            self.say("results are shown here" + (" again" if self._file else ""))
+        self._close_file()
+        path = self._file_to_write(name)
+        if not path:
+            return
+        self._file = output_file.opened(path, self.output)
+        self.say(f"results go to {path} in the format {self._file.form}; \\o shows them here again")
+
+    def _file_to_write(self, name: str) -> str:
+        """Return the path of a file that the user has named. If the user does not want to replace its content, return
+        an empty string."""
+        path = _path(name)
+        is_filled = os.path.isfile(path) and os.path.getsize(path) > 0
+        if not is_filled or self._agreed(f"this replaces {path}"):
+            return path
+        self.output.info("nothing was written")
+        return ""
+
+    def _close_file(self) -> None:
+        if self._file is not None:
+            with suppress(OSError):  # the disk may be full
+                self._file.out.close()
+            self._file = None
+
+    # ── settings and help ─────────────────────────────────────────────────────────────────────────────────────────
+
+    def _format(self, name: str) -> None:
+        if name:
+            self.output.form = format_named(name)
+        self.say(f"format: {self.output.form}")
+
+    def _describe(self, namespace: str) -> None:
+        if namespace:
+            self.execute(f"DESCRIBE {namespace}")
+        else:
+            from kvql_shell.commands.contents import show
+
+            show(self.session.client, self.output)
+
+    def _use(self, namespace: str) -> None:
+        if not namespace:
+            raise Misuse("write the name of a namespace: \\c orders")
+        self.execute(f"USE {namespace}")
+
+    def _diff(self, argument: str) -> None:
+        from kvql_shell.commands.diff import show
+
+        show(self.session.client, self.output, argument)
+
+    def _last(self, argument: str) -> None:
+        from kvql_shell.commands.last import last
+
+        last(self.output, argument, self._file_to_write)
+
+    def _expanded(self, _: str) -> None:
+        vertical = self.output.form is Format.VERTICAL
+        self._format(Format.TABLE if vertical else Format.VERTICAL)
+
+    def _toggle_timing(self, _: str) -> None:
+        self._timing = not self._timing
+        self.say(f"timing: {'on' if self._timing else 'off'}")
+
+    def _toggle_vi(self, _: str) -> None:
+        self.vi = not self.vi
+        self.say(f"editing keys: {'vi' if self.vi else 'emacs'}")
+
+    def _help(self, topic: str) -> None:
+        from kvql_shell import manual
+        from kvql_shell.display.pager import Pager, default_pager, screen_size
+
+        size = screen_size(self.output.out)
+        columns = min(size.columns, manual.COLUMNS_MAX) if size else manual.COLUMNS_MAX
+        text = manual.listing(topic.lower(), columns) or manual.topic(topic, columns) if topic else manual.overview()
+        if text is None:
+            if found := manual.mentions(topic):
+                raise Misuse(f"there is no topic {screen.safe(topic)}; see help for {', '.join(found)}")
+            meant = _suggestion(nearest(topic.split()[0], manual.names()))
+            raise Misuse(f"there is no help for {screen.safe(topic)};{meant} help lists the topics")
+        with Pager(self.output.out, self.output.pager or default_pager() if size else None) as pager:
+            pager.write(text + "\n")
+
+    def _reconnect(self, *, shows_error: bool = True) -> None:
+        from kvql import ast
+        from kvql.errors import Error
+
+        was_open = self.session.client.transaction_state != "none"
+        try:
+            self.session.reopen()
+        except Error as e:
+            if was_open:
+                with suppress(Error):  # otherwise the next statement would fail until ROLLBACK
+                    self.session.client.run(ast.Rollback())
+            if shows_error:
+                self.output.error(e)
+            self.output.info("not connected; the next statement tries again")
+            return
+        self.output.info("connected again" + (", the open transaction was rolled back" if was_open else ""))
+
+
+def _path(name: str) -> str:
+    """Return the path of a file that the user has typed, perhaps in quotes."""
+    if len(name) > 1 and name[0] == name[-1] and name[0] in "'\"":
+        name = name[1:-1].replace(name[0] * 2, name[0])
+    return os.path.expanduser(name if name != sources.STANDARD_INPUT else f"./{name}")
+
+
+def _duration(seconds: float) -> str:
+    """Return a length of time as people read it: ``12.3 ms``, ``2.35 s`` or ``3 min 5 s``."""
+    if seconds < 1:
+        return f"{seconds * 1000:.1f} ms"
+    minutes, rest = divmod(seconds, 60)
+    return f"{minutes:.0f} min {rest:.0f} s" if minutes else f"{rest:.2f} s"
+
+
+def _suggestion(meant: str | None) -> str:
+    return f" did you mean {meant}?" if meant else ""

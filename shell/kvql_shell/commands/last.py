@@ -1,0 +1,80 @@
+"""The command ``\\last``: show the last result whole or in another format, or write it to a file."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, TextIO, cast
+
+from kvql.files.writers.delimited import Formulas
+from kvql.names import KEY, VALUE
+from kvql_shell.arguments import format_named
+from kvql_shell.commands.flattening import columns_of
+from kvql_shell.display.output import Escaped
+from kvql_shell.display.pager import Pager, default_pager
+from kvql_shell.display.results import Recent, footer, screen_columns
+from kvql_shell.exits import Misuse
+from kvql_shell.render import PEOPLE, Format, Style, plural, screen, write_rows
+from kvql_shell.render.excerpt import Excerpt, write_whole
+
+if TYPE_CHECKING:
+    from kvql_shell.display.output import Output
+
+BY_ENDING: Final = {**{f".{form}": form for form in Format}, ".md": Format.MARKDOWN}
+
+
+def last(output: Output, argument: str, file_to_write: Callable[[str], str]) -> None:
+    """Carry out ``\\last [FORMAT] [> FILE]``.
+
+    ``file_to_write`` returns the path of a file, or an empty string if the user does not want to replace it.
+    """
+    recent = output.results.recent if output.results else None
+    if recent is None:
+        raise Misuse("there is no result yet")
+    name, wants_file, file = map(str.strip, argument.partition(">"))
+    form = BY_ENDING.get(Path(file).suffix.lower(), output.form) if wants_file else output.form
+    if name:
+        form = format_named(name)
+    if form is Format.KVQL and {KEY, VALUE} <= {*recent.names} and "key.expires_at" not in recent.names:
+        raise Misuse("the last result does not contain when pairs expire; run \\format kvql and the statement again")
+    if not wants_file:
+        _show(recent, form, output)
+        output.tell_formulas()
+        return
+    if not file:
+        raise Misuse("the name of the file is missing: \\last csv > FILE")
+    if not recent.is_whole:
+        kept = f"only the first {len(recent.kept):,} rows of the last result are kept"
+        raise Misuse(f"{kept}; to write all, run \\o {file} and the statement again")
+    path = file_to_write(file)
+    if path:
+        formulas = Formulas(escapes=True)
+        _save(recent, form, path, Style(header=output.style.header, formulas=formulas))
+        output.out.write(f"{plural(recent.count, 'row', separators=True)} written to {screen.safe(path)}\n")
+        if formulas.count:
+            output.notice(formulas.notice())
+
+
+def _save(recent: Recent, form: Format, path: str, style: Style) -> None:
+    try:
+        with open(path, "w", encoding="utf-8", errors="backslashreplace", newline="") as out:
+            names, rows = columns_of(recent.names, recent.kept, form)
+            write_rows(form, names, rows, out, style, recent.foot)
+    except OSError as e:
+        raise Misuse(f"{path}: {e.strerror}") from None
+
+
+def _show(recent: Recent, form: Format, output: Output) -> None:
+    columns = screen_columns(output.out)
+    command = output.pager or default_pager() if columns else None
+    try:
+        with Pager(output.out, command) as pager:
+            if columns and form in PEOPLE:
+                write_whole(form, recent.names, recent.kept, pager.write, output.style, columns)
+                pager.write(footer(recent, Excerpt("", len(recent.kept)), columns, hints=False))
+            else:
+                out = cast(TextIO, Escaped(cast(TextIO, pager)) if columns else pager)
+                names, rows = columns_of(recent.names, recent.kept, form)
+                write_rows(form, names, rows, out, output.style, recent.foot)
+    except KeyboardInterrupt:  # there is no pager, and the user has seen enough
+        output.out.write("\n")

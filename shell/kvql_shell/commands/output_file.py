@@ -1,0 +1,28 @@
+"""Write results to a file from the prompt: the command ``\\o``."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+from kvql.files.writers.delimited import Formulas
+from kvql_shell.commands.last import BY_ENDING
+from kvql_shell.display.output import Output
+from kvql_shell.exits import Misuse
+from kvql_shell.render import Style
+
+
+def opened(path: str, output: Output) -> Output:
+    """Create a file, and return an ``Output`` that writes results to it. Errors and messages stay on the terminal.
+
+    The end of the name, such as ``.csv``, sets the format. Other files get the format that the terminal has.
+    """
+    try:
+        file = open(path, "w", encoding="utf-8", errors="backslashreplace", newline="")  # noqa: SIM115 - the shell closes it later
+    except OSError as e:
+        raise Misuse(f"{path}: {e.strerror}") from None
+    form = BY_ENDING.get(Path(path).suffix.lower(), output.form)
+    style = Style(header=output.style.header, formulas=Formulas(escapes=True))
+    return replace(
+        output, out=file, form=form, style=style, has_told_formulas=False, pager=None, results=None, terminal=output
+    )

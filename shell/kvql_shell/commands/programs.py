@@ -1,0 +1,70 @@
+"""Pass the result of a statement to a program, as in ``SELECT key \\| sort``.
+
+Only the prompt may import this module. Statements in a script, in a pipe or in a file that is read may come from
+somebody else, so they must never start a program.
+"""
+
+from __future__ import annotations
+
+import io
+import re
+import signal
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from typing import Final
+
+from kvql_shell.display.output import Output
+from kvql_shell.render import PEOPLE, Format
+
+PIPE: Final = "\\|"
+_FORMATS: Final = {"jq": Format.JSONL}
+"""The formats for programs that cannot read a table."""
+_BEHIND_NAME: Final = re.compile(r"(SELECT\s.*\w)(\\(?:G|gx)\s*;?\s*)", re.IGNORECASE | re.DOTALL)
+"""A query with a command directly behind a name, as in ``SELECT * FROM orders\\G``. No name contains a backslash."""
+
+
+def split(entry: str) -> tuple[str, str]:
+    """Split an entry into its statements and the command of the shell behind them, such as ``\\| sort``.
+
+    A backslash begins a command only where the statement could end. In a text, a key, a value or a comment it does not:
+    a key called ``\\|sort``, which somebody else may have written, is only a key.
+    """
+    from kvql.parser import is_complete, tokens
+
+    if behind_name := _BEHIND_NAME.fullmatch(entry):
+        return behind_name[1], behind_name[2]
+    mistake = next((token for token in tokens(entry) if token.kind == "error"), None)
+    if mistake is None or entry[mistake.start] != "\\" or not is_complete(entry[: mistake.start]):
+        return entry, ""
+    return entry[: mistake.start].rstrip(), entry[mistake.start :]
+
+
+@contextmanager
+def started(command: str, output: Output) -> Iterator[Output]:
+    """Start a program with the system's shell, and yield an ``Output`` that writes to it. Then wait for its end."""
+    form = _FORMATS.get(command.split()[0], output.form) if output.form in PEOPLE else output.form
+    output.out.flush()
+    process = subprocess.Popen(command, shell=True, stdin=subprocess.PIPE)
+    assert process.stdin is not None
+    stream = io.TextIOWrapper(process.stdin, encoding="utf-8", errors="backslashreplace", newline="")
+    try:
+        # a program such as ``head`` may end before it has read everything; this is no error
+        with suppress(BrokenPipeError):
+            yield replace(
+                output, out=stream, form=form, style=replace(output.style, color=False), pager=None, results=None
+            )
+        with suppress(BrokenPipeError):
+            stream.close()
+    finally:
+        _wait(process)
+        if process.returncode in (-signal.SIGINT, 128 + signal.SIGINT):
+            output.out.write("\n")  # the terminal has printed ^C
+
+
+def _wait(process: subprocess.Popen[bytes]) -> None:
+    """Wait until the program ends. It decides itself what Ctrl-C does: ``less`` goes on, ``sort`` ends."""
+    while process.returncode is None:
+        with suppress(KeyboardInterrupt):
+            process.wait()

@@ -1,0 +1,1 @@
+"""Send results, messages and progress to the terminal, a pager or a pipe. ``render`` makes their text."""

@@ -1,0 +1,240 @@
+"""Prints rows and messages to standard output, and notices and errors to standard error."""
+
+from __future__ import annotations
+
+import io
+import os
+import sys
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final, TextIO, cast
+
+from kvql import ast, errors
+from kvql.errors import Error
+from kvql.files.writers.delimited import Formulas
+from kvql.result import Notice, Result
+from kvql.span import Position
+from kvql.values.texts import shorten
+from kvql.visible import safe_data
+from kvql_shell.render import PEOPLE, Format, Style, plural, screen, write_rows
+from kvql_shell.render.messages import footer, message
+
+if TYPE_CHECKING:
+    from kvql_shell.display.results import Results
+
+_QUERIES: Final = (ast.Select, ast.ShowKeys, ast.ShowData)
+"""Statements that change nothing and can have a very long result."""
+
+
+def colored(stream: TextIO) -> bool:
+    """Return whether to write colours to ``stream``.
+
+    Only terminals get colours, and only if the variable ``NO_COLOR`` is not set (no-color.org).
+    """
+    return stream.isatty() and not os.environ.get("NO_COLOR") and os.environ.get("TERM", "") not in ("", "dumb")
+
+
+@dataclass(slots=True)
+class Output:
+    """The streams to which the shell writes, and the output format.
+
+    With ``messages``, the shell prints a line for a statement without rows, such as ``1 pair put``.
+    """
+
+    out: TextIO
+    err: TextIO
+    form: Format
+    style: Style
+    color_errors: bool = False
+    messages: bool = True
+    pager: str | None = None
+    results: Results | None = None
+    """Shows results at a prompt, as much as fits on the screen. If it is None, results are written whole."""
+    terminal: Output | None = None
+    """Gets the messages if ``out`` is a file that the command ``\\o`` has opened."""
+    has_told_formulas: bool = False
+
+    @classmethod
+    def standard(
+        cls, form: Format | None, *, header: bool = True, pager: str | None = None, escapes: bool = False
+    ) -> Output:
+        """Create an ``Output`` that writes to standard output and standard error.
+
+        The default format is a table on a terminal, and TSV otherwise. ``escapes`` is ``--escape-formulas``.
+        """
+        _use_utf8(sys.stdout)
+        _use_utf8(sys.stderr)
+        return cls(
+            sys.stdout,
+            sys.stderr,
+            form or (Format.TABLE if sys.stdout.isatty() else Format.TSV),
+            Style(color=colored(sys.stdout), header=header, formulas=Formulas(escapes)),
+            color_errors=colored(sys.stderr),
+            pager=pager if sys.stdout.isatty() else None,
+        )
+
+    def stream(self, out: Any = None) -> TextIO:
+        """Return the stream for rows. On a terminal, it replaces control characters in formats for programs.
+
+        ``out`` is a pager, or None for the stream of the output itself.
+        """
+        out = out or self.out
+        return cast(TextIO, Escaped(out) if self.form not in PEOPLE and self.out.isatty() else out)
+
+    def refusal(self, statement: ast.Statement) -> Error | None:
+        """Return an error if the output format cannot show the result of ``statement``. Call this before it runs."""
+        if self.form not in (Format.JSON, Format.JSONL):
+            return None
+        from kvql_shell.render import objects
+
+        return objects.refusal(statement)
+
+    def result(
+        self,
+        statement: ast.Statement | None,
+        result: Result,
+        watch: Callable[[Iterable[Any]], Iterable[Any]] = iter,
+        *,
+        may_stop: bool = False,
+    ) -> None:
+        """Write the rows or the message of a result, then its notices.
+
+        ``watch`` is a function that wraps the rows, so that Ctrl-C can end the output. With ``may_stop``, a long query
+        is stopped after as many rows as a prompt can keep. In a transaction, this would make the transaction fail.
+        """
+        if result.columns is not None:
+            names = [column.name for column in result.columns]
+            rows, foot = watch(result.rows), footer(statement)
+            if self.results is not None:
+                stops = may_stop and isinstance(statement, _QUERIES)
+                self.results.show(self, names, rows, foot, may_stop=stops)
+                if stops and (close := getattr(result.rows, "close", None)):
+                    close()
+            elif self.pager:
+                from kvql_shell.display.pager import Pager
+
+                with Pager(self.out, self.pager) as pager:
+                    write_rows(self.form, names, rows, self.stream(pager), self.style, foot)
+            else:
+                count = write_rows(self.form, names, rows, self.stream(), self.style, foot)
+                if self.terminal is not None:
+                    self.out.flush()  # a full disk is an error
+                    self.tell(f"{plural(count, 'row', separators=True)} written to the file")
+        elif self.shows_messages and statement is not None:
+            text = message(statement, result, separators=self.out.isatty())
+            if text is not None:
+                self.tell(text)
+        for notice in result.notices:
+            self.notice(notice)
+        self.tell_formulas()
+
+    def tell_formulas(self) -> None:
+        """Report the texts that a spreadsheet would run as formulas. Do this once for each output."""
+        formulas = self.style.formulas
+        if formulas is None or not formulas.count or self.has_told_formulas:
+            return
+        self.has_told_formulas = True
+        if formulas.escapes:
+            self.notice(formulas.notice())
+        else:
+            hint = "HINT: if the output is for a spreadsheet, add --escape-formulas"
+            self.warning(f"a spreadsheet would run the cell {shorten(formulas.first)} as a formula\n{hint}")
+
+    def events(self, result: Result, interrupted: Callable[[], object]) -> None:
+        """Write the events of a WATCH as they arrive.
+
+        If the watch is cancelled, raise its error. But if ``interrupted`` returns true, the user has ended the watch,
+        and this is no error.
+        """
+        from kvql_shell.render.live import Live
+
+        assert result.columns is not None
+        columns = None
+        if self.results is not None:
+            from kvql_shell.display.results import screen_columns
+
+            columns = screen_columns(self.out)
+        if self.out.isatty() and self.err.isatty():
+            self.info("waiting for changes; Ctrl-C ends")
+        live = Live(self.form, [column.name for column in result.columns], self.stream(), self.style, columns)
+        try:
+            live.write(pages(result.rows))
+        except Error as e:
+            if e.sqlstate != errors.CANCELLED or not interrupted():
+                raise
+        finally:
+            live.finish()
+            self.tell_formulas()
+
+    @property
+    def shows_messages(self) -> bool:
+        """Whether statements without rows print a message."""
+        return self.messages and (self.terminal or self).form in PEOPLE
+
+    def tell(self, text: str) -> None:
+        """Write the message of a statement, if statements print messages."""
+        if self.shows_messages:
+            (self.terminal or self).out.write(text + "\n")
+
+    def notice(self, notice: Notice) -> None:
+        hint = [f"HINT: {notice.hint}"] if notice.hint else []
+        self.info(errors.join_lines(f"NOTICE: {notice.message}", *hint), screen.YELLOW)
+
+    def error(self, error: Error, where: str | None = None, first: Position | None = None) -> None:
+        """Write an error and the line in which it occurred. Mark the place in the line with a caret (^).
+
+        ``where`` is the name of the file. ``first`` is the position of the statement in it.
+        """
+        # the size is 0 if the terminal does not know it
+        size = os.get_terminal_size(self.err.fileno()).columns if self.err.isatty() else 0
+        text = error.render(where=where, first=first, columns=size - 1 if size else None)
+        self.info(text, screen.RED)
+
+    def warning(self, text: str) -> None:
+        self.info(f"WARNING: {text}", screen.YELLOW)
+
+    def info(self, text: str, color: str = "") -> None:
+        """Write ``text`` to standard error. Only the part before the first colon has the colour ``color``."""
+        self.out.flush()
+        shown = screen.safe_lines(text)
+        if self.color_errors and color:
+            word = shown.split(":", 1)[0]
+            shown = f"{screen.BOLD}{color}{word}{screen.RESET}{shown[len(word) :]}"
+        self.err.write(shown + "\n")
+        self.err.flush()
+
+
+def pages(rows: Any) -> Iterator[Sequence[Any]]:
+    """Yield the rows of a result in lists. Each list is returned as soon as its rows arrive."""
+    more = getattr(rows, "more", None)
+    if more is None:
+        if rows := list(rows):
+            yield rows
+        return
+    while page := more():
+        yield page
+
+
+class Escaped:
+    """Writes formats for programs, such as JSON, to a terminal.
+
+    Control characters and invisible characters are replaced by escapes such as ``\\u200b``.
+    """
+
+    def __init__(self, out: TextIO) -> None:
+        self._out = out
+
+    def write(self, text: str) -> int:
+        return self._out.write(safe_data(text))
+
+    def flush(self) -> None:
+        self._out.flush()
+
+    def isatty(self) -> bool:
+        return True
+
+
+def _use_utf8(stream: TextIO) -> None:
+    """Make the stream use UTF-8 in every locale, and leave line ends as they are."""
+    if isinstance(stream, io.TextIOWrapper):  # only tests use other types of streams, which need no change
+        stream.reconfigure(encoding="utf-8", errors="backslashreplace", newline="")

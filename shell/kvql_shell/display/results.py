@@ -1,0 +1,147 @@
+"""Show results at a prompt: as much of them as fits on the screen. Keep the last one for the command ``\\last``.
+
+The modules that write tables are imported with the first result, so that the first prompt appears sooner.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
+from sys import getsizeof
+from typing import TYPE_CHECKING, Final, TextIO
+
+from kvql.values import Json
+from kvql_shell.render import PEOPLE, Row, plural, write_rows
+
+if TYPE_CHECKING:
+    from kvql_shell.display.output import Output
+    from kvql_shell.render.excerpt import Excerpt
+
+KEPT_BYTES: Final = 32 << 20
+"""The memory for the rows of the last result."""
+_COLUMNS_MIN: Final = 20
+_ROWS_MIN: Final = 5
+_OTHER_LINES: Final = 5
+"""The lines on the screen besides the rows: the statement, the names of the columns, a rule, the footer, the prompt."""
+
+
+def screen_columns(out: TextIO) -> int | None:
+    """Return the width of the lines for the terminal that ``out`` writes to, or None if it is not a terminal."""
+    from kvql_shell.display.pager import screen_size
+
+    size = screen_size(out)
+    return None if size is None else max(size.columns, _COLUMNS_MIN)
+
+
+def screen_lines(out: TextIO) -> int:
+    """Return the height of the terminal that ``out`` writes to. It must be a terminal."""
+    from kvql_shell.display.pager import screen_size
+
+    size = screen_size(out)
+    assert size is not None
+    return size.lines
+
+
+class Recent:
+    """A result whose rows are kept as they are read, until they need ``KEPT_BYTES``.
+
+    ``foot`` is the text of the last line, with ``{rows}`` for the number of rows.
+    """
+
+    def __init__(self, names: Sequence[str], foot: str, rows: Iterable[Row]) -> None:
+        self.names = names
+        self.foot = foot
+        self.kept: list[Row] = []
+        self.count = 0
+        """The number of rows that were read."""
+        self.ended = False
+        """Whether all rows were read."""
+        self._room = KEPT_BYTES
+        self._source = self._read(rows)
+
+    def __iter__(self) -> Iterator[Row]:
+        """Return an iterator over the rows that were not read yet."""
+        return self._source
+
+    def _read(self, rows: Iterable[Row]) -> Iterator[Row]:
+        for row in rows:
+            self.count += 1
+            if not self.is_full:
+                self.kept.append(row)
+                self._room -= getsizeof(row) + sum([getsizeof(v.text if type(v) is Json else v) for v in row])
+            yield row
+        self.ended = True
+
+    @property
+    def is_full(self) -> bool:
+        return self._room <= 0
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether all rows are kept."""
+        return self.ended and self.count == len(self.kept)
+
+
+class Results:
+    """Shows results at a prompt, and keeps the last one."""
+
+    def __init__(self) -> None:
+        self.recent: Recent | None = None
+
+    def show(self, output: Output, names: Sequence[str], rows: Iterable[Row], foot: str, *, may_stop: bool) -> None:
+        """Write the part of a result that fits on the screen, or open the pager that the user has configured.
+
+        Read all rows, to count them. But if ``may_stop`` is true, read no more than can be kept.
+        """
+        from kvql_shell.display.pager import Pager
+        from kvql_shell.render.excerpt import ROWS_MAX, Excerpt, excerpt, write_whole
+
+        recent = self.recent = Recent(names, foot, rows)
+        columns = screen_columns(output.out)
+        if columns is None or output.form not in PEOPLE:
+            with Pager(output.out, output.pager) as pager:
+                write_rows(output.form, names, recent, output.stream(pager), output.style, foot)
+            return
+        if output.pager:
+            with Pager(output.out, output.pager) as pager:
+                write_whole(output.form, names, recent, pager.write, output.style, columns)
+                pager.write(footer(recent, Excerpt("", recent.count), columns))
+            _read_rest(recent, may_stop)
+            return
+        rows_max = min(ROWS_MAX, max(screen_lines(output.out) - _OTHER_LINES, _ROWS_MIN))
+        shown = excerpt(output.form, names, list(islice(recent, rows_max)), output.style, columns)
+        output.out.write(shown.text)
+        output.out.flush()
+        _read_rest(recent, may_stop)
+        output.out.write(footer(recent, shown, columns))
+
+
+def _read_rest(recent: Recent, may_stop: bool) -> None:
+    for _ in recent:
+        if may_stop and recent.is_full:
+            return
+
+
+def footer(recent: Recent, shown: Excerpt, columns: int, *, hints: bool = True) -> str:
+    """Return the last line of a result: the number of rows, and with ``hints`` how to see what is not ``shown``.
+
+    Break the line if it is wider than ``columns``.
+    """
+    import textwrap
+
+    total = plural(recent.count, "row", separators=True)
+    if not recent.ended:
+        total = f"more than {total}"
+    parts = [recent.foot.format(rows=total)]
+    hint = "\\last shows everything" if shown.columns or shown.cut else ""
+    if shown.rows < recent.count or not recent.ended:
+        # "40 of 3,001 rows deleted" would mean that only 40 were deleted
+        parts = [f"{shown.rows} of {total}"] if recent.foot == "{rows}" else [*parts, f"{shown.rows} shown"]
+        hint = "\\last shows them all" if recent.is_whole else f"\\last shows the first {len(recent.kept):,}"
+    if shown.columns:
+        parts.append(shown.columns)
+    count = f"({', '.join(parts)})"
+    hint = hint if hints else ""
+    if len(count) + 2 + len(hint) <= columns:
+        return f"{count}  {hint}".rstrip() + "\n"
+    return "".join([textwrap.fill(line, columns) + "\n" for line in (count, hint) if line])

@@ -1,0 +1,1 @@
+"""The prompt: editing, colours, completion and history."""

@@ -1,0 +1,176 @@
+"""Completion of keywords, keys, namespaces, users, columns and files at the prompt.
+
+``parser.expected`` returns the keywords that the parser accepts at the cursor, and whether a name may stand there.
+``names`` gets keys, namespaces and users from the server.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from itertools import islice
+from typing import Final, Protocol
+
+from prompt_toolkit.completion import CompleteEvent, Completer, Completion
+from prompt_toolkit.document import Document
+
+from kvql.names import EVENT, KEY, METADATA, VALUE, quoted
+from kvql.values import quote
+from kvql_shell.prompt.fields import Field, compared_field, namespace_at, outer_fields, written
+from kvql_shell.render import screen
+
+_OFFERED_MAX: Final = 200
+_BEHIND_KEY: Final = re.compile(r"\bkey\.\Z", re.IGNORECASE)
+_HISTORY: Final = re.compile(r"\bFROM\s+HISTORY\s+OF\b", re.IGNORECASE)
+
+
+class Names(Protocol):
+    """Provides the names of existing namespaces, users and keys.
+
+    Its methods must return quickly, even if the lists are then incomplete.
+    """
+
+    def namespaces(self) -> list[str]: ...
+
+    def users(self) -> list[str]: ...
+
+    def keys(self, prefix: str, namespace: str | None = None) -> list[str]: ...
+
+    def fields(self, namespace: str | None, outer: Sequence[str] = ()) -> list[Field]: ...
+
+
+class KvqlCompleter(Completer):
+    def __init__(self, names: Names) -> None:
+        self._names = names
+
+    def get_completions(self, document: Document, complete_event: CompleteEvent) -> Iterable[Completion]:
+        """Yield the completions, but none if the only one is what the user has typed already.
+
+        prompt_toolkit removes such a completion when no more follow, even if Tab has selected it meanwhile. Then the
+        next key would fail.
+        """
+        found = iter(self._completions(document, complete_event))
+        first = list(islice(found, 2))
+        before = document.text_before_cursor
+        if len(first) != 1 or before[len(before) + first[0].start_position :] != first[0].text:
+            yield from first
+            yield from found
+
+    def _completions(self, document: Document, complete_event: CompleteEvent) -> Iterable[Completion]:
+        # imported with the first key, so that the first prompt appears sooner
+        from kvql.parser import expected
+        from kvql_shell.commands import paths
+        from kvql_shell.prompt import command_words
+
+        text, cursor = document.text, document.cursor_position
+        if command_words.BEGINS.match(text, 0, cursor):
+            yield from command_words.completions(text[:cursor], self._names.namespaces())
+            return
+        wanted = expected(text, cursor)
+        start = wanted.replace_start - cursor
+        prefix = text[wanted.replace_start : cursor]
+        begins = text[:cursor].endswith("\n") or text[:cursor].rstrip()[-1:] in ("", ";")
+        if not prefix and begins and not complete_event.completion_requested:
+            # show no menu for an empty line: it would take over the arrow keys, which select from the history here
+            return
+        if "text" in wanted.notions and paths.STATEMENTS.search(text, 0, wanted.replace_start):
+            closed = text[cursor : cursor + 1] == "'"
+            yield from command_words.files(prefix if prefix[:1] == "'" else f"'{prefix}", start, closed=closed)
+        if not {"column", "name"}.isdisjoint(wanted.notions):
+            yield from self._fields(text, cursor, wanted.replace_start)
+        # if the user types keywords in lower case, complete them in lower case
+        lower = (prefix or text.lstrip()[:1]).islower()
+        keywords = [
+            Completion(keyword.lower() if lower else keyword, start, display_meta="keyword")
+            for keyword in _matching(wanted.keywords, prefix)
+            if "value" not in wanted.notions or prefix or (keyword == "SET" and self._is_namespace(text, cursor))
+        ]
+        if "column" not in wanted.notions:
+            yield from keywords
+        metadata = (*METADATA, EVENT) if _HISTORY.search(text) else METADATA
+        if "name" in wanted.notions and _BEHIND_KEY.search(text, 0, wanted.replace_start):
+            for name in _matching(metadata, prefix.lower(), exact=True):
+                yield Completion(name, start, display_meta="metadata")
+        if "column" in wanted.notions:
+            for name in _matching((KEY, VALUE), prefix.lower(), exact=True):
+                yield Completion(name, start, display_meta="column")
+            # complete the columns of metadata also without the prefix ``key.``: ``ttl`` becomes ``key.ttl``
+            for name in _matching(metadata, prefix.lower(), exact=True) if prefix else ():
+                yield Completion(f"{KEY}.{name}", start, display_meta="metadata")
+            if prefix:
+                from kvql_shell.manual import functions
+
+                for name, heading in functions().items():
+                    if name.startswith(prefix.lower()):
+                        yield Completion(f"{name}(", start, display=name, display_meta=heading)
+            yield from keywords  # in an expression, people need names more often
+        if "namespace" in wanted.notions:
+            for name in _matching(self._names.namespaces(), prefix, exact=True):
+                yield Completion(name, start, display=screen.safe(name), display_meta="namespace")
+        if "user" in wanted.notions:
+            for name in _matching(self._names.users(), prefix.removeprefix('"'), exact=True):
+                yield Completion(quoted(name), start, display=screen.safe(name), display_meta="user")
+        if "key" in wanted.notions:
+            yield from self._keys(prefix, start)
+
+    def _is_namespace(self, text: str, cursor: int) -> bool:
+        """Return whether the name after UPDATE is that of a namespace. Otherwise it is a key, and its value follows."""
+        return namespace_at(text, cursor) in self._names.namespaces()
+
+    def _keys(
+        self, prefix: str, start: int, namespace: str | None = None, *, as_text: bool = False
+    ) -> Iterable[Completion]:
+        """Yield the keys that begin with ``prefix``. With ``as_text``, they all stand in quotes."""
+        # imported only when the user types a word, so that the first prompt appears sooner
+        from kvql.printer.words import bare
+
+        in_quotes = prefix.startswith("'")
+        for name in self._names.keys(prefix[1:].replace("''", "'") if in_quotes else prefix, namespace):
+            shown = quote(name) if as_text or in_quotes or not bare(name) else name
+            yield Completion(shown, start, display=screen.safe(name), display_meta="key")
+
+    def _fields(self, text: str, cursor: int, start: int) -> Iterable[Completion]:
+        """Yield the fields of the namespace. After ``city =``, yield the usual values of the field ``city`` first.
+        After ``key =``, yield keys."""
+        prefix = text[start:cursor]
+        namespace = namespace_at(text, cursor)
+        known = self._names.fields(namespace)
+        names = {field.name for field in known}
+        outer = outer_fields(text[:start])
+        for path in (outer, outer[1:]):  # the first name can also be ``value``, or that of the namespace
+            if path and path[0] in names:
+                known = self._names.fields(namespace, path)
+                break
+        compared = compared_field(text[:start])
+        if compared is not None and compared.lower() == KEY:
+            yield from self._keys(prefix, start - cursor, namespace, as_text=True)
+        for field in known:
+            for value in field.values if field.name == compared else ():
+                if value.lower().startswith(prefix.lower()) or value[1:].lower().startswith(prefix.lower()):
+                    yield Completion(value, start - cursor, display=screen.safe(value), display_meta=field.name)
+        described = {field.name: field.text for field in known}
+        for name in _matching(described, prefix.removeprefix('"')):
+            meta = screen.safe(described[name])
+            yield Completion(written(name), start - cursor, display=screen.safe(name), display_meta=meta)
+
+
+def _matching(words: Iterable[str], prefix: str, *, exact: bool = False) -> list[str]:
+    """Return the words that fit what the user has typed (``prefix``).
+
+    Words that begin with ``prefix`` come first. Words that only contain its letters in the same order follow, the
+    shortest first. Without ``exact``, upper and lower case do not differ.
+    """
+    typed = prefix if exact else prefix.upper()
+    starts, holds = [], []
+    for word in words:
+        compared = word if exact else word.upper()
+        if compared.startswith(typed):
+            starts.append(word)
+        elif typed and compared[:1] == typed[0] and _holds(compared, typed):
+            holds.append(word)
+    return (sorted(starts) + sorted(holds, key=lambda w: (len(w), w)))[:_OFFERED_MAX]
+
+
+def _holds(word: str, letters: str) -> bool:
+    rest = iter(word)
+    return all(letter in rest for letter in letters)

@@ -1,0 +1,146 @@
+"""Fetches the names of namespaces, keys and users for completion at the prompt.
+
+This happens in a background thread with its own connection. The user's connection may have an open transaction. Reading
+keys in it could make the transaction fail with a conflict.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import TimeoutError as NotYet
+from typing import Any, Final
+
+from kvql import ast
+from kvql.errors import Error
+from kvql.names import VALUE, part
+from kvql_shell.prompt.fields import Field, fields, inner_fields
+
+WAIT_S: Final = 0.05
+_FRESH_S: Final = 5.0
+_FIELDS_FRESH_S: Final = 60.0
+"""Fields are kept longer than names, because to find them the server reads a sample of the pairs."""
+_FIELDS: Final = "\0fields"
+"""Marks the fields of a namespace in the cache. No key that a user types begins like this."""
+_KEYS_MAX: Final = 100
+_SAMPLE_MAX: Final = 50
+"""The number of pairs that are read to find the fields inside of another one."""
+_CACHE_MAX: Final = 256
+_log = logging.getLogger(__name__)
+
+
+def _first_column(rows: Iterable[Any]) -> list[Any]:
+    return [row[0] for row in rows]
+
+
+class ServerNames:
+    """Caches the names of namespaces and keys for some seconds.
+
+    ``open_client`` opens a connection when the first name is needed. ``namespace`` returns the namespace that the user
+    works in. The methods wait at most ``WAIT_S`` seconds for the server. Then they return the names in the cache,
+    which may be old or missing.
+    """
+
+    def __init__(self, open_client: Callable[[], Any], namespace: Callable[[], str | None]) -> None:
+        self._open = open_client
+        self._namespace = namespace
+        self._client: Any = None
+        self._refused = False
+        self._lock = threading.Lock()
+        self._known: dict[tuple[str, str], tuple[float, list[Any]]] = {}
+        self._asked: dict[tuple[str, str], Future[list[Any]]] = {}
+        self._thread: ThreadPoolExecutor | None = None
+
+    def namespaces(self) -> list[str]:
+        """Return the namespaces that the user may read."""
+        return self._get(("", ""), ast.ShowNamespaces())
+
+    def users(self) -> list[str]:
+        """Return the users and roles that the user may see."""
+        return self._get(("", "users"), ast.ShowUsers()) + self._get(("", "roles"), ast.ShowRoles())
+
+    def keys(self, prefix: str, namespace: str | None = None) -> list[str]:
+        """Return up to 100 keys of a namespace that begin with ``prefix``. By default, it is the one in use."""
+        namespace = namespace or self._namespace()
+        if not namespace:
+            return []
+        pattern = ast.Literal(prefix.replace("\\", "\\\\").replace("%", "\\%").replace("_", "\\_") + "%")
+        limit = ast.Literal(_KEYS_MAX)
+        return self._get((namespace, prefix), ast.ShowKeys(ast.Name(namespace), pattern, limit))
+
+    def fields(self, namespace: str | None, outer: Sequence[str] = ()) -> list[Field]:
+        """Return the fields of the values in a namespace, by default the one in use.
+
+        With ``outer``, return the fields inside of another one, such as ``("customer", "address")``.
+        """
+        namespace = namespace or self._namespace()
+        if not namespace:
+            return []
+        if not outer:
+            return self._get((namespace, _FIELDS), ast.Describe(ast.Name(namespace)), fields)
+        # without a condition: the server would read this field of all pairs
+        items = (ast.Item(ast.Column((VALUE, part(outer[0])))),)
+        some = ast.Select(items, source=ast.Source(ast.Name(namespace)), limit=ast.Literal(_SAMPLE_MAX))
+        return self._get((namespace, "\0".join((_FIELDS, *outer))), some, lambda rows: inner_fields(rows, outer[1:]))
+
+    def forget(self) -> None:
+        """Forget all names, but not the fields. Call this after a statement that may have created or removed names."""
+        with self._lock:
+            self._known = {
+                what: found for what, found in self._known.items() if what[1].startswith(_FIELDS) and found[1]
+            }
+
+    def close(self) -> None:
+        """Stop the thread and close its connection."""
+        if self._thread is not None:
+            self._thread.submit(self._disconnect)
+            self._thread.shutdown(wait=False)
+
+    def _get(
+        self, what: tuple[str, str], statement: ast.Statement, read: Callable[[Any], list[Any]] = _first_column
+    ) -> list[Any]:
+        now = time.monotonic()
+        with self._lock:
+            at, known = self._known.get(what, (0.0, []))
+            fresh_s = _FIELDS_FRESH_S if what[1].startswith(_FIELDS) and known else _FRESH_S
+            if self._refused or now - at < fresh_s:
+                return known
+            asked = self._asked.get(what)
+            if asked is None:
+                if self._thread is None:
+                    self._thread = ThreadPoolExecutor(1, "kvql-names")
+                asked = self._asked[what] = self._thread.submit(self._ask, what, statement, read)
+        try:
+            return asked.result(WAIT_S)
+        except NotYet:
+            return known
+
+    def _ask(self, what: tuple[str, str], statement: ast.Statement, read: Callable[[Any], list[Any]]) -> list[Any]:
+        found: list[Any] = []
+        try:
+            if self._client is None:
+                self._client = self._open()
+            result = self._client.run(statement, timeout=2.0)
+            found = read(result.rows)
+        except Error as e:
+            # ignore the error: the prompt works without completion, and the next statement reports a broken connection
+            _log.debug("no names for completion: %s", e.message)
+            if e.sqlstate[:2] == "28":  # after several failed logins, the server would refuse the user's own
+                self._refused = True
+        finally:
+            with self._lock:
+                if len(self._known) >= _CACHE_MAX:
+                    self._known.clear()
+                self._known[what] = (time.monotonic(), found)
+                self._asked.pop(what, None)
+        return found
+
+    def _disconnect(self) -> None:
+        if self._client is not None:
+            try:
+                self._client.close()
+            except Error as e:
+                _log.debug("closing the connection for completion: %s", e.message)

@@ -1,0 +1,188 @@
+"""The prompt on a terminal, with colours, completion and history.
+
+The package ``commands`` runs what the user enters.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from contextvars import copy_context
+from typing import Any, Final
+
+from prompt_toolkit import PromptSession
+from prompt_toolkit.application import get_app, run_in_terminal
+from prompt_toolkit.auto_suggest import AutoSuggestFromHistory, Suggestion
+from prompt_toolkit.buffer import Buffer
+from prompt_toolkit.completion import ThreadedCompleter
+from prompt_toolkit.cursor_shapes import ModalCursorShapeConfig
+from prompt_toolkit.document import Document
+from prompt_toolkit.enums import EditingMode
+from prompt_toolkit.filters import Condition, is_done
+from prompt_toolkit.formatted_text import StyleAndTextTuples
+from prompt_toolkit.history import History as BaseHistory
+from prompt_toolkit.history import InMemoryHistory
+from prompt_toolkit.input.typeahead import get_typeahead, store_typeahead
+from prompt_toolkit.key_binding import KeyPress
+from prompt_toolkit.layout.processors import ConditionalProcessor
+from prompt_toolkit.output.color_depth import ColorDepth
+
+from kvql_shell import exits
+from kvql_shell.commands.dispatch import Shell
+from kvql_shell.display.output import Output, colored
+from kvql_shell.prompt import guide, key_bindings
+from kvql_shell.prompt.completion import KvqlCompleter, Names
+from kvql_shell.prompt.highlight import STYLE, Highlighter
+from kvql_shell.prompt.history import History, history_path
+from kvql_shell.prompt.names import ServerNames
+from kvql_shell.prompt.waiting import Waiting
+from kvql_shell.scripts.questions import ANSWERS, QUIET_S
+
+_log: Final = logging.getLogger(__name__)
+
+
+def loop(shell: Shell) -> int:
+    """Read what the user enters and run it, until the user leaves the shell."""
+    session = shell.session
+    names = ServerNames(lambda: session.client.sibling(), lambda: session.client.namespace)
+    prompt = make_prompt(shell, names, _history(shell.output))
+    drafts: list[str] = []
+    shell.ask = lambda question: ask(question, prompt)
+    shell.edit = drafts.append
+    shell.waiting = waiting = Waiting(shell.output.err)
+    shell.took_long = waiting.took_long
+    shell.on_commit = waiting.changed
+    shell.banner()
+    try:
+        while not shell.left:
+            try:
+                text = read(prompt, shell, drafts.pop() if drafts else None)
+            except KeyboardInterrupt:  # at the prompt, Ctrl-C only clears the line
+                continue
+            except EOFError:
+                break
+            shell.run(text)
+            names.forget()
+    finally:
+        names.close()
+    shell.farewell()
+    return exits.FINE
+
+
+def read(prompt: PromptSession[str], shell: Shell, draft: str | None) -> str:
+    """Return the next entry. If ``draft`` is a text, open it in the user's editor first."""
+
+    def begin() -> None:
+        here = copy_context()
+        loop = asyncio.get_running_loop()
+        loop.set_exception_handler(lambda _, details: here.run(_report, prompt, shell.output, details))
+        if draft is not None:
+            prompt.default_buffer.open_in_editor()
+
+    prompt.editing_mode = EditingMode.VI if shell.vi else EditingMode.EMACS
+    prompt.cursor = ModalCursorShapeConfig() if shell.vi else None
+    prompt.bottom_toolbar = None
+    prompt.reserve_space_for_menu = 0
+    return prompt.prompt(lambda: _fragments(shell), default=draft or "", pre_run=begin, set_exception_handler=False)
+
+
+def _report(prompt: PromptSession[str], output: Output, details: dict[str, Any]) -> None:
+    """Report an unexpected error of the editor, and let the user go on with the entry.
+
+    prompt_toolkit would print a traceback and wait for Enter. Close the menu, because its state may be the cause.
+    """
+    error = details.get("exception")
+    _log.debug("%s", details["message"], exc_info=error)
+    prompt.default_buffer.complete_state = None
+    if prompt.app.is_running:  # otherwise the entry has been read already, and there is nothing to go on with
+        run_in_terminal(lambda: output.info(f"internal error of the prompt: {error or details['message']!r}"))
+
+
+def make_prompt(shell: Shell, names: Names, history: BaseHistory, **streams: Any) -> PromptSession[str]:
+    """Create the editor of the prompt. Tests pass prompt_toolkit's ``input`` and ``output`` as ``streams``."""
+    prompt: PromptSession[str] = PromptSession(
+        lexer=Highlighter(),
+        style=STYLE,
+        completer=ThreadedCompleter(KvqlCompleter(names)),
+        # if Tab follows at once, it must find no unfinished menu: it would only select the first completion
+        complete_while_typing=Condition(lambda: not get_app().key_processor.input_queue),
+        auto_suggest=Suggestions(shell),
+        history=history,
+        multiline=True,
+        # a line that the terminal wraps gets no mark, so that it can be copied
+        prompt_continuation=lambda width, number, wrapped: "" if wrapped else " " * max(width - 4, 0) + "... ",
+        input_processors=[ConditionalProcessor(guide.MissingEnd(), ~is_done)],
+        key_bindings=key_bindings.bindings(shell),
+        tempfile_suffix=".kvql",
+        enable_suspend=True,
+        enable_history_search=False,
+        color_depth=None if colored(shell.output.out) else ColorDepth.DEPTH_1_BIT,
+        **streams,
+    )
+    guide.show_syntax(prompt)
+    guide.place_menu(prompt)
+    return prompt
+
+
+class Suggestions(AutoSuggestFromHistory):
+    """Suggests the statement that undoes the last change, and otherwise entries of the history."""
+
+    def __init__(self, shell: Shell) -> None:
+        self._shell = shell
+
+    def get_suggestion(self, buffer: Buffer, document: Document) -> Suggestion | None:
+        typed, undo = document.text, self._shell.undo
+        if undo is not None and typed.strip() and undo.text.lower().startswith(typed.lower()):
+            return Suggestion(undo.text[len(typed) :])
+        return super().get_suggestion(buffer, document)
+
+
+def ask(question: str, prompt: PromptSession[str]) -> bool:
+    """Ask a yes-or-no question on the terminal of ``prompt``. Ctrl-C and Ctrl-D mean no.
+
+    Text that was typed or pasted before the question is not an answer. The next prompt gets it after a yes, and it is
+    dropped after a no.
+    """
+    asking: PromptSession[str] = PromptSession(input=prompt.input, output=prompt.output, enable_suspend=True)
+    try:
+        ahead = _typed_ahead(prompt)
+        agreed = asking.prompt(question).strip().lower() in ANSWERS
+    except (KeyboardInterrupt, EOFError):
+        agreed = False
+    if not agreed:
+        _typed_ahead(prompt)
+        return False
+    store_typeahead(prompt.input, ahead + get_typeahead(prompt.input))
+    return True
+
+
+def _typed_ahead(prompt: PromptSession[str]) -> list[KeyPress]:
+    """Wait until the user presses no more keys, and return the keys that have arrived."""
+    source = prompt.input
+    keys = get_typeahead(source)
+    with source.raw_mode():
+        while True:
+            time.sleep(QUIET_S)
+            more = source.read_keys()
+            if not more:
+                return keys
+            keys += more
+
+
+def _history(output: Output) -> BaseHistory:
+    path = history_path()
+    try:
+        return History(path)
+    except OSError as e:
+        output.warning(f"no history: {path}: {e.strerror}")
+        return InMemoryHistory()
+
+
+def _fragments(shell: Shell) -> StyleAndTextTuples:
+    """Return the text of the prompt. The mark of an open transaction is coloured."""
+    text = shell.prompt()
+    for mark in ("* > ", "! > "):
+        if text.endswith(mark):
+            return [("", text[: -len(mark)]), ("class:prompt.state", mark[0]), ("", mark[1:])]
+    return [("", text)]

@@ -1,0 +1,107 @@
+"""Open a data file as a namespace in memory: ``kvql orders.csv``. The file itself is only read."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import unicodedata
+from pathlib import PurePath
+from typing import TYPE_CHECKING, Final
+
+from kvql import ast, errors
+from kvql.errors import Error
+from kvql.files import formats
+from kvql.files.host import counted
+from kvql.files.importing import import_file
+from kvql.files.source import PACKED_ENDINGS, Source
+from kvql.parser import parse
+from kvql.values import NAMESPACE_LENGTH_MAX, quote
+from kvql_shell.exits import Misuse
+from kvql_shell.interrupt import Interrupt
+from kvql_shell.render.screen import safe
+from kvql_shell.scripts import transfer
+
+if TYPE_CHECKING:
+    from kvql.client import Client
+    from kvql_shell.display.output import Output
+
+_TEXT_KEYS: Final = (ast.Option(ast.Name("keys"), ast.Literal("text")),)
+
+
+def namespace_of(path: str) -> str:
+    """Return the letters and digits of a file's name without its endings, or ``data`` if there are none."""
+    name = PurePath(path)
+    stem = PurePath(name.stem).stem if name.suffix.lower() in PACKED_ENDINGS else name.stem
+    return re.sub("[^A-Za-z0-9]", "", unicodedata.normalize("NFKD", stem))[:NAMESPACE_LENGTH_MAX] or "data"
+
+
+def _typed(namespace: str) -> str:
+    """Return the name as a query needs it: in double quotes if it is a keyword or begins with a digit."""
+    try:
+        (query,) = parse(f"SELECT key FROM {namespace}")
+    except Error:
+        return f'"{namespace}"'
+    return namespace if isinstance(query, ast.Select) and query.source is not None else f'"{namespace}"'
+
+
+class Opened:
+    """A file whose rows were read into the store in memory of ``client``."""
+
+    def __init__(self, path: str, client: Client, output: Output) -> None:
+        """Read the file, and print the notices about it. Raise ``Misuse`` if it is not a data file."""
+        self._path, self._client = path, client
+        self._stamp = self._stamp_now()
+        name = ast.Name(namespace_of(path))
+        statement = ast.Import(path=ast.Literal(path))
+        with Interrupt(client.cancel) as interrupt, transfer.watched(client, output, interrupt) as host:
+            with Source(host, statement.path) as source:
+                self._check_format(source, statement)
+            client.run(ast.CreateNamespace(name, options=_TEXT_KEYS))
+            client.run(ast.Use(name))
+            try:
+                result = import_file(host, statement, is_opening=True).result
+            except Error as e:
+                if interrupt.count:
+                    raise KeyboardInterrupt from None
+                e.message = e.message if path in e.message else f"{path}: {e.message}"
+                e.hint = "; ".join(filter(None, [e.hint, self._options_hint([e.hint])])) or None
+                raise
+        for notice in result.notices:
+            output.notice(notice)
+        if hint := self._options_hint([notice.hint for notice in result.notices]):
+            output.info(f"HINT: {hint}")
+        self.banner = f"{counted(result.row_count, 'row')} of {safe(path)} in memory, as namespace {_typed(name.text)}"
+        self._revision = self._revision_now()
+
+    def _check_format(self, source: Source, statement: ast.Import) -> None:
+        try:
+            is_data = formats.of_source(source, statement, None, False) != formats.KVQL
+        except Error as e:
+            if e.sqlstate != errors.INVALID or formats.by_ending(self._path):
+                raise
+            is_data = False
+        if not is_data:
+            raise Misuse(f"{self._path} is a file; to run its statements: kvql run {self._path} TARGET")
+
+    def _options_hint(self, hints: list[str | None]) -> str | None:
+        """Say where the user can give an option, if one of the hints names one."""
+        if not any(re.search(r"\b(WITH|KEY|FORMAT)\b", hint or "") for hint in hints):
+            return None
+        statement = f"IMPORT FROM {quote(self._path)} WITH (…); SELECT …"
+        shown = shlex.quote(statement) if re.search(r'["$`\\!]', statement) else f'"{statement}"'
+        return f"options belong to IMPORT: kvql :memory: -c {shown}"
+
+    def report_changes(self, output: Output) -> None:
+        """Print a notice if statements have changed the store since the last call, because the file stays as it is."""
+        if self._client.transaction_state != "none":
+            return
+        before, self._revision = self._revision, self._revision_now()
+        if self._revision != before and self._stamp == self._stamp_now():  # EXPORT may have replaced the file
+            output.info(f"NOTICE: the change is only in memory, and {self._path} is unchanged; EXPORT writes a file")
+
+    def _revision_now(self) -> int:
+        return self._client.run(ast.ShowNamespaces()).revision
+
+    def _stamp_now(self) -> int | None:
+        return os.stat(self._path).st_mtime_ns if os.path.exists(self._path) else None

@@ -1,0 +1,74 @@
+"""Carry out IMPORT and EXPORT, which read and write files of the client."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Final
+
+from kvql import ast
+from kvql.files import statements
+from kvql.files.host import Folder, Host
+from kvql_shell.display.progress import Progress
+from kvql_shell.scripts.sources import STANDARD_INPUT_NAME
+
+if TYPE_CHECKING:
+    from kvql.client import Client
+    from kvql_shell.display.output import Output
+    from kvql_shell.interrupt import Interrupt
+    from kvql_shell.scripts.script import Runner, Text
+
+_WHOLE: Final = 10_000
+
+
+@contextmanager
+def watched(client: Client, output: Output, interrupt: Interrupt) -> Iterator[Host]:
+    """Return a host that shows the progress on a terminal, and stops at Ctrl-C."""
+    progress, done = Progress(output.err, shown=output.err.isatty(), bytes_total=_WHOLE), [0]
+    progress.position = lambda: done[0]
+
+    def step(rows: int, share: float) -> None:
+        done[0] = int(share * _WHOLE)
+        progress.step(rows) if rows else progress.read()
+
+    try:
+        yield Host(client, check=interrupt.check, progress=step)
+    finally:
+        progress.clear()
+
+
+def run(runner: Runner, statement: ast.Statement, source: str, text: Text, interrupt: Interrupt) -> None:
+    """Carry out an IMPORT or EXPORT, and print its outcome."""
+    runner.progress.clear()
+
+    def ask(question: str) -> bool:
+        with interrupt.lifted():
+            return runner.ask is None or runner.ask(question)
+
+    with watched(runner.client, runner.output, interrupt) as host:
+        host.folder, host.variables, host.ask = _folder(text.name), runner.parameters, ask
+        host.ends_at_closed_pipe = runner.ask is None
+        if not sys.stdin.isatty() and text.name != STANDARD_INPUT_NAME and runner.ask is None:
+            host.stdin = getattr(sys.stdin, "buffer", None)
+        message, result = statements.run(host, statement, runner.parameters, source)
+    if isinstance(statement, ast.Export) and result.row_count < 0:  # the user keeps the old file
+        runner.output.info(message)
+        return
+    if result.columns is not None:
+        runner.output.result(statement, result, interrupt.watch)
+        result.notices = []
+    if result.columns is None or runner.ask is not None:
+        runner.tell(message)
+    for notice in result.notices:
+        runner.output.notice(notice)
+
+
+def _folder(script: str | None) -> Folder | None:
+    """Return the folder whose files a script may use. Somebody else may have written the script, and must neither read
+    nor replace the user's other files."""
+    if script is None:
+        return None
+    hint = "run the statement with kvql -c, or at the prompt"
+    return Folder(os.path.dirname(script), "a script uses only files in its own folder", hint)

@@ -1,0 +1,119 @@
+"""Find the statement that undoes a change or a deletion of pairs."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, NamedTuple
+
+from kvql import ast
+from kvql.errors import Error
+from kvql.names import KEY
+from kvql_shell.scripts.questions import COUNT, names_keys
+
+if TYPE_CHECKING:
+    from kvql.client import Client
+    from kvql.result import Result
+
+
+class Undo(NamedTuple):
+    """The statement that undoes the last change."""
+
+    text: str = ""
+    pairs: int = 0
+    """The number of pairs that the change has written or deleted."""
+
+
+def revision_before(client: Client, statement: ast.Statement | None) -> int | None:
+    """Return the newest revision if ``statement`` has BATCHES, and None for others. Call this just before it runs."""
+    if client.transaction_state != "none" or getattr(statement, "batch_size", None) is None:
+        return None
+    return client.run(ast.Select((ast.Item(ast.Literal(1)),))).revision
+
+
+def undoing(client: Client, statement: ast.Statement | None, result: Result, since: int | None = None) -> Undo | None:
+    """Return the RESTORE that undoes ``statement``, which has just run. It leaves out pairs that change later.
+
+    ``since`` is the result of ``revision_before``. Return None if the statement has changed no pairs, or only created
+    new ones, or if this needs no RESTORE because a transaction is open. Also return None if the namespace keeps too
+    little history, or if others have changed it between the commits of a statement with BATCHES.
+    """
+    several = result.completed > 1  # this is so after a statement with BATCHES
+    first = result.revision if since is None or not several else since + 1
+    before = ast.AsOf(revision=ast.Literal(first - 1))
+    created: ast.Expression | None = None
+    """Selects the pairs that the statement has perhaps created. If there was none of them, there is nothing to undo."""
+    where: ast.Expression | None = None
+    keys: tuple[ast.Operand, ...] = ()
+    namespace = ast.Name(client.namespace)
+    match statement:
+        case ast.Delete(namespace, where) | ast.Update(namespace, _, where):
+            pass
+        case ast.Restore(_, _, ast.Name() as namespace, where):
+            pass
+        case ast.Truncate(namespace):
+            pass
+        case ast.DeleteKeys(keys) | ast.Restore(_, keys, None):
+            pass
+        case ast.UpdateKey(ast.Pair(key)) | ast.Expire(key) | ast.Persist(key):
+            keys = (key,)
+        case ast.RenameKey(key, new_key):
+            keys = (key, new_key)
+        case ast.Upsert(pairs):
+            keys = tuple([pair.key for pair in pairs])
+            created = ast.In(ast.Column((KEY,)), keys)
+        case _:
+            return None
+    if result.row_count <= 0 or client.transaction_state != "none" or (several and since is None):
+        return None
+    from kvql.printer import unparse  # imported with the first change, so that the first query ends sooner
+
+    with suppress(Error):
+        limit = ast.Literal(0 if created is None else 1)
+        state = ast.Select((ast.Item(ast.Star()),), source=ast.Source(namespace, before), where=created, limit=limit)
+        if [*client.run(state).rows] or created is None:
+            # the condition on the keys only saves reading all pairs
+            named = [ast.In(ast.Column((KEY,)), keys)] if len(keys) > 1 else [_is(keys[0])] if keys else _keys_of(where)
+            changed = _changed(first, result.revision)
+            # if no other commits lie between, there is no need to read the history, which takes as long as the change
+            alone = result.revision - first + 1 == max(result.completed, 1)
+            if not alone and _count(client, namespace, changed) != result.row_count:
+                return None
+            condition = ast.And((*named, changed)) if named else changed
+            text = unparse(ast.Restore(before, namespace=namespace, where=condition))
+            return Undo(f"{text};", len(keys) if isinstance(statement, ast.RenameKey) else result.row_count)
+    return None
+
+
+def _changed(first: int, last: int) -> ast.Expression:
+    revision = ast.Column((KEY, "revision"))
+    if first == last:
+        return ast.Compare("=", revision, ast.Literal(last))
+    return ast.Between(revision, ast.Literal(first), ast.Literal(last))
+
+
+def _count(client: Client, namespace: ast.Name, changed: ast.Expression) -> int:
+    """Return the number of changes in the history of a namespace that satisfy a condition."""
+    source = ast.Source(namespace, history=True)
+    ((count,),) = client.run(ast.Select((COUNT,), source=source, where=changed)).rows
+    return int(count)
+
+
+def left_out(undo: Undo, result: Result) -> str | None:
+    """Return a message if the statement ``undo`` has restored fewer pairs than the change had written."""
+    count = undo.pairs - result.row_count
+    if count <= 0:
+        return None
+    if count == 1:
+        return "1 pair was not restored: it has changed again, or is as it was before"
+    return f"{count:,} pairs were not restored: they have changed again, or are as they were before"
+
+
+def _is(key: ast.Operand) -> ast.Expression:
+    return ast.Compare("=", ast.Column((KEY,)), key)
+
+
+def _keys_of(where: ast.Expression | None) -> list[ast.Expression]:
+    """Return the parts of a condition that name keys."""
+    if isinstance(where, ast.And):
+        return [part for term in where.terms for part in _keys_of(term)]
+    return [where] if where is not None and names_keys(where) else []

@@ -1,0 +1,1 @@
+"""The commands ``kvql check``, ``fmt``, ``ping`` and ``copy``."""

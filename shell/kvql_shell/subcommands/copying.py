@@ -1,0 +1,356 @@
+"""The command ``kvql copy``: make a namespace equal to another one, for example to a database of Redis.
+
+A *pass* reads all pairs of the source, compares them with the target, and writes the different ones. So a pass that
+writes nothing shows that both are equal. If programs still write to the source, further passes follow them.
+
+A Redis is not read with statements, which show some bytes as escapes. Its pairs are compared by their bytes, and a pair
+that would arrive with other content is rejected.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import sys
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from datetime import UTC, datetime, timedelta
+from itertools import islice
+from pathlib import Path
+from queue import Empty, SimpleQueue
+from tempfile import TemporaryFile
+from threading import Thread
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from kvql import ast, errors
+from kvql.errors import Error
+from kvql.files.pages import Origin
+from kvql.files.rejected import Rejected
+from kvql.node import changed
+from kvql.values import Json, display, encoded_size, from_micros, to_micros
+from kvql_shell import exits
+from kvql_shell.display.progress import Progress
+
+if TYPE_CHECKING:
+    from kvql_server.engines.foreign.redis import RedisStore
+    from kvql_server.engines.foreign.redis.originals import Original
+
+    from kvql.client import Client
+    from kvql_shell.display.output import Output
+
+PAGE: Final = 1_000
+_BYTES_MAX: Final = 1 << 20
+"""The size of the values that one statement writes."""
+_READ_BYTES_MAX: Final = 16 << 20
+"""The size of the values that should be read together."""
+_PAUSE_S: Final = 1.0
+_EXPIRY: Final = timedelta(seconds=5)
+"""By how much times of expiry can differ, because a Redis returns only the time that is left."""
+_MICROS_MAX: Final = to_micros(datetime.max.replace(tzinfo=UTC))
+_OF_PAIRS: Final = frozenset({"0A", "22", "23", "53", "54", errors.TYPE_MISMATCH})
+"""The errors, and classes of errors, that concern a single pair. All others end the copy."""
+_READ: Final = "SELECT key, value, key.expires_at WHERE key = ''"
+_KEYS: Final = "SELECT key WHERE key = ''"
+_WRITE: Final = """INSERT (key, value, key.expires_at) VALUES ('', '', NULL)
+    ON CONFLICT DO UPDATE SET value = EXCLUDED.value, key.expires_at = EXCLUDED.key.expires_at"""
+
+
+class Pair(NamedTuple):
+    """A pair to compare or to write. ``original`` has its bytes if it was read from a Redis."""
+
+    key: bytes
+    value: Any
+    expires_at: datetime | None
+    original: Original | None = None
+
+
+class Pass(NamedTuple):
+    """The numbers of pairs that one pass has compared, written, deleted and rejected."""
+
+    pairs: int
+    written: int
+    deleted: int
+    rejected: int
+    converted: Counter[str]
+    """The numbers of pairs that have the same content in another form, by a description of the change."""
+
+
+class _Side:
+    """The source or the target. Keys are bytes here, because a Redis and KVQL have different texts for some."""
+
+    def __init__(self, client: Client) -> None:
+        self.client = client
+        self.redis: RedisStore | None = client.foreign
+        self._read, _ = client.read(_READ)
+        self._keys, _ = client.read(_KEYS)
+
+    def text(self, key: bytes) -> str | None:
+        """Return the text for a key in statements, or None if the key cannot exist here."""
+        try:
+            return key.decode() if self.redis is None else self.redis.text_of(key)
+        except UnicodeDecodeError:
+            return None
+
+    def _key(self, text: str) -> bytes:
+        return text.encode() if self.redis is None else self.redis.bytes_of_text(text) or b""
+
+    def among(self, keys: Iterable[bytes]) -> ast.Expression:
+        texts = [text for text in map(self.text, keys) if text is not None] or [""]
+        return ast.In(ast.Column(("key",)), tuple(map(ast.Literal, texts)))
+
+    def pages(self) -> Iterator[list[bytes]]:
+        return (list(map(self._key, page)) for page in _pages(self.client))
+
+    def existing(self, keys: Sequence[bytes]) -> set[bytes]:
+        return {self._key(key) for (key,) in self.client.run(changed(self._keys, where=self.among(keys))).rows}
+
+    def pairs(self, keys: Sequence[bytes], *, as_bytes: bool) -> dict[bytes, Pair | str]:
+        """Return the pairs that exist. For one that cannot be read exactly, return the reason."""
+        if self.redis is None:
+            rows = self.client.run(changed(self._read, where=self.among(keys))).rows
+            return {key.encode(): Pair(key.encode(), value, ends) for key, value, ends in rows}
+        return {
+            key: one if isinstance(one, str) else _pair_of(key, one)
+            for key, one in self.redis.originals(self.client.namespace, keys, as_bytes=as_bytes)
+        }
+
+
+class Copy:
+    """Copies the pairs of one client's namespace to that of another."""
+
+    def __init__(self, source: Client, target: Client, rejected: str) -> None:
+        self._source = _Side(source)
+        self._target = _Side(target)
+        self._rejected = rejected
+        self._is_empty = False
+        """Whether the target has no pairs yet, so that there is nothing to compare."""
+        self._at_once = 16
+        """The number of pairs that are read together. It is small if the last pairs were large."""
+        self._write, _ = source.read(_WRITE)
+
+    def prepare(self, *, replace: bool) -> None:
+        """Create the target namespace. Refuse one that has pairs, unless they may be replaced."""
+        target = self._target.client
+        name = target.namespace
+        if self._target.redis is None:  # the databases of a Redis exist already
+            target.run(f"CREATE NAMESPACE IF NOT EXISTS {name} WITH (keys = 'text')")
+        self._is_empty = next(iter(target.run("SHOW KEYS LIMIT 1").rows), None) is None
+        if not replace and not self._is_empty:
+            raise exits.Misuse(
+                f"namespace {name} is not empty; --replace makes it equal to the source and deletes its other pairs"
+            )
+
+    def run(self) -> Pass:
+        """Make one pass. Pairs that cannot be copied are written to a file, with the reason."""
+        pairs = written = 0
+        converted = Counter[str]()
+        progress = Progress(shown=sys.stderr.isatty())
+        Path(self._rejected).unlink(missing_ok=True)
+        with Rejected(self._rejected) as rejected:
+            for keys in self._source.pages():
+                while keys:
+                    some, keys = keys[: self._at_once], keys[self._at_once :]
+                    here = self._source.pairs(some, as_bytes=self._target.redis is not None)
+                    pairs += len(here)
+                    written += self._copy(here, rejected, converted)
+                    progress.step(len(some))
+                    size = 1 + sum([encoded_size(pair.value) for pair in here.values() if isinstance(pair, Pair)])
+                    self._at_once = max(1, min(PAGE, 2 * self._at_once, self._at_once * _READ_BYTES_MAX // size))
+            self._is_empty = False
+            deleted = self._delete_others()
+            progress.clear()
+            return Pass(pairs, written, deleted, rejected.count, converted)
+
+    def _copy(self, here: dict[bytes, Pair | str], rejected: Rejected, converted: Counter[str]) -> int:
+        """Write those pairs of the source that differ in the target, and return their number."""
+        there = {} if self._is_empty else self._target.pairs(list(here), as_bytes=True)
+        different, changes = list[Pair](), dict[bytes, str]()
+        for key, pair in here.items():
+            other = there.get(key)
+            try:
+                if isinstance(pair, str):
+                    raise _refused(pair)
+                if isinstance(other, str):
+                    raise _refused(f"the pair in the target cannot be compared: {other}")
+                made, changes[key] = self._for_target(pair, other)
+                if other is None or not _equal(made, other):
+                    different.append(made)
+            except Error as e:
+                self._reject(key, e, rejected)
+        failed = self._put(different, rejected)
+        converted.update([change for key, change in changes.items() if change and key not in failed])
+        return len(different) - len(failed)
+
+    def _for_target(self, pair: Pair, other: Pair | None) -> tuple[Pair, str]:
+        """Return the pair as the target will store it, and how this changes its form. Raise an error if it would get
+        another key or other content. ``other`` is the pair that the target has now."""
+        original = pair.original
+        if self._target.redis is not None:
+            if original is not None and original.kind != "string" and not (other and _equal(pair, other)):
+                raise _refused(f"a {original.kind} would become a string; only strings are copied into a Redis")
+            is_hash = other is not None and other.original is not None and other.original.kind == "hash"
+            is_object = type(pair.value) is Json and pair.value.text.startswith("{")
+            return pair, "a JSON object becomes a string, not a hash" if is_object and not is_hash else ""
+        if original is None or self._source.redis is None:
+            return pair, ""
+        if self._target.text(pair.key) is None:
+            raise errors.error(errors.INVALID, "a key must be UTF-8 text")
+        if self._source.redis.plain and original.kind in ("sorted set", "stream"):
+            raise _refused(f"Redis clients cannot use a {original.kind} in KVQL; without values=text it becomes JSON")
+        if type(pair.value) is Json:
+            pair = pair._replace(value=Json.parse(pair.value.text))
+        change = original.changes(pair.value)
+        if change is None:
+            raise _refused(original.loses)
+        return pair, change
+
+    def _put(self, pairs: Sequence[Pair], rejected: Rejected) -> set[bytes]:
+        """Write pairs, and return the keys of those that the target refuses."""
+        failed = set[bytes]()
+        for some in _batches(pairs):
+            rows = tuple([tuple(map(ast.Literal, (self._target.text(one.key), *one[1:3]))) for one in some])
+            try:
+                self._target.client.run(changed(self._write, rows=rows))
+            except Error as e:
+                if not _OF_PAIRS & {e.sqlstate, e.sqlstate[:2]}:
+                    raise
+                if len(some) == 1:
+                    self._reject(some[0].key, e, rejected)
+                    failed.add(some[0].key)
+                else:
+                    failed = failed.union(*[self._put((pair,), rejected) for pair in some])
+        return failed
+
+    def _delete_others(self) -> int:
+        """Delete the pairs of the target that the source does not have, and return their number."""
+        target, count = self._target, 0
+        for keys in target.pages():
+            if gone := set(keys) - self._source.existing(keys):
+                count += target.client.run(ast.Delete(ast.Name(target.client.namespace), target.among(gone))).row_count
+        return count
+
+    def _reject(self, key: bytes, error: Error, rejected: Rejected) -> None:
+        shown = self._source.text(key)
+        rejected.add(Origin(rejected.count + 1, shown or "", {"key": shown}), error)
+
+
+def _equal(one: Pair, other: Pair) -> bool:
+    """Return whether the pair ``other`` of the target is a copy of ``one``."""
+    if one.expires_at is None or other.expires_at is None:
+        if one.expires_at != other.expires_at:
+            return False
+    elif abs(one.expires_at - other.expires_at) >= _EXPIRY:
+        return False
+    if other.original is not None:
+        if one.original is not None:
+            return one.original.has_content_of(other.original)
+        return other.original.changes(one.value) is not None
+    if type(one.value) is not type(other.value):
+        return False
+    if one.original is not None and one.original.changes(other.value) is None:
+        return False
+    is_unordered = one.original is not None and one.original.kind == "hash"
+    # compare the texts: NaN is not equal to itself, but 1.5 is to 1.50
+    return is_unordered or display(one.value) == display(other.value)
+
+
+def _pair_of(key: bytes, original: Original) -> Pair | str:
+    micros = original.expires_at
+    if micros is not None and micros > _MICROS_MAX:
+        return "the pair expires later than a TIMESTAMP can show"
+    return Pair(key, original.value, None if micros is None else from_micros(micros), original)
+
+
+def _refused(reason: str) -> Error:
+    return errors.error(errors.NOT_SUPPORTED, reason)
+
+
+def _pages(client: Client) -> Iterator[list[str]]:
+    """Yield all keys of a namespace.
+
+    Read them first, and keep them in a temporary file: a server ends a query whose rows are read too slowly.
+    """
+    with TemporaryFile("w+", encoding="utf-8") as file:
+        keys = (row[0] for row in client.run("SHOW KEYS").rows)
+        while page := list(islice(keys, PAGE)):
+            file.write(json.dumps(page) + "\n")
+        file.seek(0)
+        yield from map(json.loads, file)
+
+
+def _batches(pairs: Sequence[Pair]) -> Iterator[list[Pair]]:
+    some: list[Pair] = []
+    size = 0
+    for pair in pairs:
+        size += encoded_size(pair.value)
+        if some and size > _BYTES_MAX:
+            yield some
+            some, size = [], encoded_size(pair.value)
+        some.append(pair)
+    if some:
+        yield some
+
+
+# ── the command ───────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def copy(source: Client, target: Client, output: Output, *, follow: bool, replace: bool, rejected: str) -> int:
+    """Copy all pairs, compare both namespaces, and return the exit code."""
+    made = Copy(source, target, rejected)
+    made.prepare(replace=replace)
+
+    def report(name: str, one: Pass) -> None:
+        output.info(f"{name}: {one.pairs:,} pairs compared, {one.written:,} written, {one.deleted:,} deleted")
+
+    if follow:
+        with _stops() as stops:
+            report("copied", made.run())
+            output.info("press Enter when no program writes to the source any more, or send SIGTERM")
+            while not _has_come(stops):
+                if (one := made.run()).written or one.deleted:
+                    report("copied", one)
+    report("copied", made.run())
+    last = made.run()
+    is_equal = not (last.rejected or last.written or last.deleted)
+    report("verified" if is_equal else "checked", last)
+    for change, count in last.converted.items():
+        output.warning(f"{_were(count)} converted: {change}")
+    if last.rejected:
+        output.warning(f"{_were(last.rejected)} not copied; {rejected} contains the key and the reason of each")
+    if last.written or last.deleted:
+        output.warning("the source has changed meanwhile; stop the programs that write to it, or use --follow")
+    return exits.FINE if is_equal else exits.FAILED
+
+
+def _were(count: int) -> str:
+    return "1 pair was" if count == 1 else f"{count:,} pairs were"
+
+
+@contextmanager
+def _stops() -> Iterator[SimpleQueue[None]]:
+    """Return a queue that gets an item for Enter and for SIGTERM. The end of the input is not a request to stop: under
+    systemd or nohup, it is empty from the start."""
+    stops = SimpleQueue[None]()
+
+    def read() -> None:
+        with suppress(OSError):
+            if os.read(0, 1 << 10):
+                stops.put(None)
+
+    if sys.stdin is not None:  # otherwise the descriptor 0 belongs to another file
+        Thread(target=read, daemon=True).start()  # on Windows, select() accepts only sockets
+    before = signal.signal(signal.SIGTERM, lambda *_: stops.put(None))
+    try:
+        yield stops
+    finally:
+        signal.signal(signal.SIGTERM, before)
+
+
+def _has_come(stops: SimpleQueue[None]) -> bool:
+    try:
+        stops.get(timeout=_PAUSE_S)
+    except Empty:
+        return False
+    return True
