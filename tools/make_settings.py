@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from kvql_server.main import start
-from kvql_server.settings import Settings
+from kvql_server.system.settings import Settings
 
 PAGE: Final = Path(__file__).parent.parent / "docs" / "settings.md"
 HEAD: Final = """\

@@ -6,8 +6,8 @@ import dataclasses
 import re
 from pathlib import Path
 
-from kvql_server import config
-from kvql_server.settings import Settings
+from kvql_server.system import config
+from kvql_server.system.settings import Settings
 
 from tools import make_settings
 

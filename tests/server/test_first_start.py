@@ -139,7 +139,7 @@ def test_two_first_starts_at_once(tmp_path: Path, elsewhere: Path) -> None:
             [
                 sys.executable,
                 "-c",
-                f"from pathlib import Path; from kvql_server import certs\n"
+                f"from pathlib import Path; from kvql_server.system import certs\n"
                 f"certs.make(Path({each.certs!r}), ['localhost'])",
             ]
         )

@@ -57,7 +57,8 @@ def branches(node: ast.expr) -> list[ast.expr]:
 
 
 def sentences() -> Iterator[tuple[str, str]]:
-    for path in [*sorted((SERVER / "engines" / "hashtable").glob("*.py")), *sorted((SERVER / "tools").glob("*.py"))]:
+    folders = ("engines/hashtable", "engines/disk", "tools")
+    for path in sorted(path for folder in folders for path in (SERVER / folder).glob("*.py")):
         for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
             found: list[ast.expr] = []
             if isinstance(node, ast.Call):
