@@ -148,6 +148,8 @@ def decode_values(values: pb.Values, *, expressions: bool = False, intervals: bo
         texts = values.texts
         if len(texts) == 1:
             return [texts[0]]
+    if types == b"\x03" and len(values.integers) == 1 and not _other_payloads(values, "integers"):
+        return [values.integers[0]]
     kinds = set(types)
     if len(kinds) == 1:
         # fast path: if all values are texts, or all are integers, they need no conversion

@@ -235,7 +235,7 @@ class Oracle:
 
     # ── committing ────────────────────────────────────────────────────────────────────────────────────────────
 
-    async def commit_puts(self, run: base.PutRun) -> int | None:
+    async def commit_puts(self, run: base.PutRun, relied: Sequence[base.Guard] = ()) -> int | None:
         return None
 
     async def commit_large(
@@ -244,8 +244,12 @@ class Oracle:
         writes = [write async for page in pages for write in page]
         return (await self.commit_many([msgspec.structs.replace(transaction, writes=writes)]))[0]
 
-    async def commit_many(self, transactions: Sequence[base.Transaction]) -> list[base.CommitOutcome]:
+    async def commit_many(
+        self, transactions: Sequence[base.Transaction], relied: Sequence[base.Guard] = ()
+    ) -> list[base.CommitOutcome]:
         self._check()
+        if not all(map(self._holds, relied)):
+            raise base.Outdated
         now = self._clock.now()
         self._expire(transactions[0].time if len(transactions) == 1 and transactions[0].time else now)
         outcomes: list[base.CommitOutcome] = []

@@ -87,15 +87,15 @@ FAULTS: Final = (
     ),
     Fault(
         "a prefix does not apply to the fast way of a PUT", "statements.write.single", "write_pair",
-        "        or limited\n", "", random_statements,
+        " or check(snapshot, call, run, namespace, record)", "", random_statements,
     ),
     Fault(
         "a prefix does not apply to the events of a watch", "watching.events", "Condition.limit",
         "self.keys = None if reach is None else reach.reads", "self.keys = None", random_watches,
     ),
     Fault(
-        "a prefix does not apply to many PUTs in a message", "statements.write.writes", "checked",
-        "        forbid(snapshot, run, namespace, batch.failures)\n", "", random_statements,
+        "a prefix does not apply to many PUTs in a message", "statements.write.runs", "check",
+        "_forbid(reach, run, namespace, failures)", "pass", random_statements,
     ),
 )  # fmt: skip
 

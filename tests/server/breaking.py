@@ -21,11 +21,13 @@ class Breaking(Oracle):
     full_at: Sequence[int] = ()
     commits = 0
 
-    async def commit_many(self, transactions: Sequence[base.Transaction]) -> list[base.CommitOutcome]:
+    async def commit_many(
+        self, transactions: Sequence[base.Transaction], relied: Sequence[base.Guard] = ()
+    ) -> list[base.CommitOutcome]:
         self.commits += 1
         if self.commits in self.full_at:
             raise base.StoreFull("no space left")
-        return await super().commit_many(transactions)
+        return await super().commit_many(transactions, relied)
 
 
 class Store:

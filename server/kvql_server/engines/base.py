@@ -40,6 +40,7 @@ from kvql_server.engines.errors import Locked as Locked
 from kvql_server.engines.errors import Nested as Nested
 from kvql_server.engines.errors import NewerFormat as NewerFormat
 from kvql_server.engines.errors import OutcomeUnknown as OutcomeUnknown
+from kvql_server.engines.errors import Outdated as Outdated
 from kvql_server.engines.errors import Served as Served
 from kvql_server.engines.errors import StoreFull as StoreFull
 from kvql_server.engines.errors import Unusable as Unusable
@@ -437,11 +438,14 @@ class Engine(Protocol):
 
     # committing
 
-    async def commit_many(self, transactions: Sequence[Transaction]) -> list[CommitOutcome]:
+    async def commit_many(
+        self, transactions: Sequence[Transaction], relied: Sequence[Guard] = ()
+    ) -> list[CommitOutcome]:
         """Commit the transactions one after the other. Each one can fail alone, and sees the writes of those before it.
 
-        Raises :class:`StoreFull`, and commits nothing, if the disk has no space for all of them. Raises
-        :class:`OutcomeUnknown` if the engine has stopped.
+        All of them rely on the guards ``relied``, which are checked once, first; if one fails, raises
+        :class:`Outdated`. Raises :class:`StoreFull`, and commits nothing, if the disk has no space for all of them.
+        Raises :class:`OutcomeUnknown` if the engine has stopped.
         """
 
     async def commit_large(
@@ -449,11 +453,11 @@ class Engine(Protocol):
     ) -> CommitOutcome:
         """Commit one transaction with many writes. Read them from ``pages``; ``transaction.writes`` is not used."""
 
-    async def commit_puts(self, run: PutRun) -> int | None:
+    async def commit_puts(self, run: PutRun, relied: Sequence[Guard] = ()) -> int | None:
         """Commit many puts, each with its own revision. Return the first revision; the others follow without gaps.
 
         Return None, and commit nothing, if a key exists or occurs twice, or if the engine has no fast way to do this.
-        The caller then uses ``commit_many``.
+        The caller then uses ``commit_many``, which also explains ``relied``.
         """
 
     @property

@@ -69,3 +69,7 @@ class Closed(EngineError):
 
 class BadAddress(EngineError):
     """Raised if the address of a store is not valid."""
+
+
+class Outdated(Exception):
+    """Raised if a guard fails on which all transactions of a call rely. None was committed: check them again."""

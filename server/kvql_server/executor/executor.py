@@ -6,8 +6,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from functools import partial
-from itertools import islice
 from typing import Final, NamedTuple
 
 from kvql import errors
@@ -19,7 +17,7 @@ from kvql_server.access.auth import Access, Principal
 from kvql_server.access.catalog import Catalog
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict, Engine
-from kvql_server.executor import batches, modes, transactions
+from kvql_server.executor import batches, modes, transactions, write_roads
 from kvql_server.executor.space import Space
 from kvql_server.executor.write_block import LOOK_S, Hold
 from kvql_server.expressions.generated import placed
@@ -28,7 +26,7 @@ from kvql_server.model import rules
 from kvql_server.request import idempotency, time_slices
 from kvql_server.request.context import Call, Lane, Pages, Work
 from kvql_server.request.errors import engine_error
-from kvql_server.request.idempotency import Key, Overtaken, Progress, Remembered, Step, progress
+from kvql_server.request.idempotency import Key, Remembered
 from kvql_server.request.sessions import Sessions
 from kvql_server.statements import keys, lists
 from kvql_server.statements.admin import (
@@ -44,7 +42,7 @@ from kvql_server.statements.admin import (
 )
 from kvql_server.statements.read import assertions, select, watch
 from kvql_server.statements.read.plans import Plans
-from kvql_server.statements.write import insert, repeated_runs, restore, runs, single, update_delete, writes
+from kvql_server.statements.write import insert, restore, update_delete, writes
 from kvql_server.system.clock import Clock, SystemClock
 from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
@@ -250,30 +248,12 @@ class Executor:
             modes.check(call.request.mode, command)
             return await self._in_mode(call, statement, command)
         if command == "write":
-            return await self._write(call)
+            return await write_roads.write(self, call)
         if batches.are_asked(call.request, command):
             return await batches.carry_out(self, call, statement, command)
         if COMMANDS[command].writes:
             return await self.autocommit(call, statement, Key.of(call))
         return await self._read(call, statement)
-
-    async def _write(self, call: Call) -> Result:
-        if self.hold.call is not None:
-            await self.hold.passed(call)
-        request = call.request
-        key = Key.of(call) if request.idempotency_key or request.repeat_key else None
-        if len(request.write.keys) == 1:
-            result = await single.write_pair(call, key)
-            if result is not None:
-                return result
-        run = single.is_run(request.write)
-        reads = await keys.many(call, len(request.write.values.expressions), runs.reads_old, request.write)
-        is_long = call.work.yields and len(request.write.keys) > keys.AT_ONCE_MAX
-        if not run and (key is not None or reads or is_long):
-            return await self.autocommit(call, writes.write, key)
-        if reads or request.idempotency_key:
-            return await self._one_by_one(call, key)
-        return await (writes.write_run(call) if key is None else repeated_runs.write_run(call, key))
 
     async def _in_mode(self, call: Call, statement: Statement, command: str) -> Result:
         """Carry out a statement with EXPLAIN, EXPLAIN ANALYZE or DRY RUN outside a transaction."""
@@ -414,63 +394,6 @@ class Executor:
                 call.work.scheduler = None
             elif call.work.yields and (tried >= TRIES_FREE or time.monotonic() > call.work.begun_s + FREE_S):
                 self.hold.take(call, transaction, outcome)
-
-    async def _one_by_one(self, call: Call, key: Key | None) -> Result:
-        """Carry out many writes that were sent in one message, in order. Each has its own transaction, which sees the
-        writes before it.
-
-        If the request has an idempotency key, each commit also records how many of the writes are done. If the client
-        sends the request again, it continues there.
-        """
-        run = await runs.read(call)
-        while True:
-            total, index, _ = Progress(Result(row_count=0), 0) if key is None else await progress(call, key)
-            if index == idempotency.WHOLE:
-                return total
-            try:
-                revisions = [
-                    await self._one_of_run(call, run, at, bounds, total, key)
-                    for at, bounds in enumerate(islice(run.bounds(), index, None), index)
-                ]
-                if key is not None:
-                    return await self.autocommit(call, _nothing(total), key)
-            except Overtaken:
-                continue
-            if call.request.write.tell_revisions:
-                total.revisions = [revision for revision in revisions if revision]
-            return total
-
-    async def _one_of_run(
-        self, call: Call, run: runs.Run, index: int, bounds: tuple[int, int], total: Result, key: Key | None
-    ) -> int:
-        """Carry out one of many writes that were sent in one message, and add its result to ``total``. Returns the
-        revision of its commit, or 0 if it failed."""
-        try:
-            await call.work.turn()
-            statement = partial(writes.carry_out, run=run, bounds=bounds)
-            result = await self.autocommit(call, statement, None if key is None else Step(key, index, total))
-        except Error as e:
-            e.statement = index
-            if run.stop or run.count == 1:
-                raise
-            total.failed += 1
-            if len(total.errors) < keys.ERRORS_MAX:
-                total.errors.append(e)
-            return 0
-        total.row_count += result.row_count
-        total.completed += 1
-        total.revision = result.revision
-        return result.revision
-
-
-def _nothing(total: Result) -> Statement:
-    """Return a statement that changes no data. Its commit stores the result of many writes that were sent in one
-    message, under the idempotency key of this message."""
-
-    async def nothing(transaction: Transaction, call: Call) -> Result:
-        return total
-
-    return nothing
 
 
 def _in_mode(statement: Statement, call: Call, command: str) -> Statement:

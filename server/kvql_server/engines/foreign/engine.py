@@ -125,7 +125,10 @@ class ForeignEngine(MemoryEngine):
     def size(self, namespace: str) -> tuple[int, int]:
         return self.store.count(namespace), 0
 
-    async def commit_many(self, transactions: Sequence[base.Transaction]) -> list[base.CommitOutcome]:
+    async def commit_many(
+        self, transactions: Sequence[base.Transaction], relied: Sequence[base.Guard] = ()
+    ) -> list[base.CommitOutcome]:
+        """``relied`` needs no check: the catalog of a foreign store never changes."""
         outcomes: list[base.CommitOutcome] = []
         for transaction in transactions:
             if all(write.namespace == SYSTEM_NAMESPACE for write in transaction.writes):
@@ -140,7 +143,7 @@ class ForeignEngine(MemoryEngine):
         writes = [write async for page in pages for write in page]
         return (await self.commit_many([msgspec.structs.replace(transaction, writes=writes)]))[0]
 
-    async def commit_puts(self, run: base.PutRun) -> int | None:
+    async def commit_puts(self, run: base.PutRun, relied: Sequence[base.Guard] = ()) -> int | None:
         return None
 
     def _commit_there(self, transaction: base.Transaction) -> base.CommitOutcome:

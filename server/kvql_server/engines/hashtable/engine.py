@@ -179,10 +179,14 @@ class HashTableEngine:
 
     # ── committing ────────────────────────────────────────────────────────────────────────────────────────────
 
-    async def commit_many(self, transactions: Sequence[base.Transaction]) -> list[CommitOutcome]:
+    async def commit_many(
+        self, transactions: Sequence[base.Transaction], relied: Sequence[base.Guard] = ()
+    ) -> list[CommitOutcome]:
         self._check()
         store = self._store
         with store.mutex:
+            if relied and store.guards.broken(relied) is not None:
+                raise base.Outdated
             now = self._clock.now()
             due = transactions[0].time if len(transactions) == 1 and transactions[0].time else now
             if store.wheel.earliest <= due:
@@ -237,10 +241,12 @@ class HashTableEngine:
             except asyncio.CancelledError:  # if the event loop is closing, apply all remaining writes now
                 backlog.finish()
 
-    async def commit_puts(self, run: base.PutRun) -> int | None:
+    async def commit_puts(self, run: base.PutRun, relied: Sequence[base.Guard] = ()) -> int | None:
         self._check()
         store = self._store
         with store.mutex:
+            if relied and store.guards.broken(relied) is not None:
+                raise base.Outdated
             now = self._clock.now()
             if store.wheel.earliest <= now:
                 self._expire(now)

@@ -6,6 +6,8 @@ also on another server.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from kvql import errors
 from kvql.errors import Error
 from kvql.result import Result
@@ -14,15 +16,15 @@ from kvql_server.model import rules
 from kvql_server.request.context import Call
 from kvql_server.request.errors import engine_error
 from kvql_server.request.idempotency import WHOLE, Key, Progress, progress
+from kvql_server.statements.write.own_commits import Batch, add, checked, copies, outdated, write_together
 from kvql_server.statements.write.runs import Run, compute, read
-from kvql_server.statements.write.writes import Batch, add, checked, copies, write_together
 
 
 async def write_run(call: Call, key: Key) -> Result:
     """Carry out PUT, UPDATE or UPSERT statements outside BEGIN … COMMIT, which have not been carried out yet."""
     run = await read(call)
     rules.check_comment(call.request.comment)
-    done = await progress(call, key)
+    done, tries = await progress(call, key), call.settings.conflict_retries_max
     while done.next != WHOLE:
         part = next(run.parts(run.at_once, done.next))
         try:
@@ -31,14 +33,17 @@ async def write_run(call: Call, key: Key) -> Result:
             # check the rights before the group begins, because others may run during the search for similar names, and
             # their commits must not get into the group
             batch = await checked(call, part)
+            batch.key = key
             with call.engine.together:
                 newest = await progress(call, key)
                 if newest.next != done.next:  # the same request runs a second time, and has written this part already
                     done = newest
                     continue
                 next_statement, error = await _write(key, run, batch, newest)
-        except (Error, base.StoreFull) as e:
-            error = e if isinstance(e, Error) else engine_error(e)
+        except (Error, base.StoreFull, base.Outdated) as e:
+            if isinstance(e, base.Outdated) and (tries := tries - 1) >= 0:
+                continue
+            error = e if isinstance(e, Error) else outdated() if isinstance(e, base.Outdated) else engine_error(e)
             error.statement = done.next + (error.statement or 0)
             if done.next and not run.stop:
                 # the statements before stay committed; all others get the error
@@ -70,14 +75,14 @@ async def _write(key: Key, run: Run, batch: Batch, done: Progress) -> tuple[int,
     end = done.next + size
     next_statement = WHOLE if end == run.count else end
     if end:
-        await _remember(call, key, done.result, next_statement)
+        await _remember(call, key, done.result, next_statement, () if batch.completed else batch.relied)
     return next_statement, error
 
 
-async def _remember(call: Call, key: Key, result: Result, next_statement: int) -> None:
+async def _remember(call: Call, key: Key, result: Result, next_statement: int, relied: Sequence[base.Guard]) -> None:
     try:
         put = key.put(result, call.clock.now(), next_statement)
-        (revision,) = await call.engine.commit_many([base.Transaction((), (put,), call.principal.name)])
+        (revision,) = await call.engine.commit_many([base.Transaction((), (put,), call.principal.name)], relied)
     except (Error, base.StoreFull) as e:
         raise errors.error(
             errors.OUTCOME_UNKNOWN, f"the statements were carried out, but their result could not be stored: {e}"

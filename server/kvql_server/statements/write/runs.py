@@ -1,7 +1,7 @@
 """Decode and check PUT, UPDATE and UPSERT.
 
-A *run* is one or more of these statements that a client sends in one message. ``read`` decodes the run, ``access``
-checks whether the user may write, ``compute`` computes the values of expressions, and ``find_errors`` checks keys and
+A *run* is one or more of these statements that a client sends in one message. ``read`` decodes the run, ``granted``
+checks whether the user may write, ``compute`` computes the values of expressions, and ``check`` checks keys and
 values.
 """
 
@@ -23,22 +23,19 @@ from kvql_server.access.auth import WRITE
 from kvql_server.access.catalog import Field, Namespace
 from kvql_server.expressions import Builder, Scope
 from kvql_server.model import rules
-from kvql_server.model.key_ranges import denied
+from kvql_server.model.key_ranges import Reach, denied
 from kvql_server.model.rules import KeyRule
 from kvql_server.request.context import Call
 from kvql_server.request.time_slices import aside
+from kvql_server.statements.key_rule import allows_text, rule_of
 from kvql_server.statements.keys import AT_ONCE_MAX, PUTS_AT_ONCE_MAX, UPDATE_HINT, exists, many, missing
 from kvql_server.statements.write import declared
-from kvql_server.statements.write.assignments import stored
+from kvql_server.statements.write.assignments import stored, words_only
 from kvql_server.transaction import Transaction
 
 DEFAULT_TTL: Final = "default_ttl"
 """The name of the namespace option for pairs that are written without a time to live. Its value is their time to live
 in milliseconds."""
-
-EVERYWHERE: Final = KeyRule(text=True)
-"""The rule by which keys are checked if the user may not write to the namespace. It is the same for all namespaces, so
-the errors do not reveal which keys this one allows."""
 
 PUT, UPDATE, UPSERT = pb.WRITE_MODE_PUT, pb.WRITE_MODE_UPDATE, pb.WRITE_MODE_UPSERT
 
@@ -159,25 +156,35 @@ def reads_old(command: pb.WriteCommand) -> bool:
 # ── rules ─────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def find_errors(run: Run, words: bool, rule: KeyRule, fields: Sequence[Field] = ()) -> dict[int, Error]:
-    """Check the keys and values of PUT, UPDATE or UPSERT statements, without reading any pairs. Return the errors by
-    the index of their statement."""
+def check(transaction: Transaction, call: Call, run: Run, namespace: str, record: Namespace) -> dict[int, Error]:
+    """Check statements against the rules of their namespace and the keys that the user may write, without reading any
+    pairs. Return the errors by the index of their statement. Call ``granted`` first."""
+    failures, words = run.not_computed.copy(), words_only(call, record)
+    if record.fields:
+        _conform(run, record.fields, failures)
+    if (
+        failures
+        or not rules.keys_are_valid(run.keys, allows_text(record), run.mode != UPDATE)
+        or not rules.values_are_valid(run.values, words)
+        or (run.mode == PUT and run.sizes is not None and not _are_different(run.keys))
+    ):
+        failures = _errors(run, words, rule_of(transaction, namespace, record), failures)
+    if (reach := transaction.reach(namespace)) is not None:
+        _forbid(reach, run, namespace, failures)
+    return failures
+
+
+def invalid_everywhere(run: Run) -> dict[int, Error]:
+    """Return the errors of statements that no namespace accepts. They reveal nothing about the rules of a namespace to
+    a user who may not write to it."""
+    return _errors(run, False, KeyRule(text=True), run.not_computed.copy())
+
+
+def _errors(run: Run, words: bool, rule: KeyRule, failures: dict[int, Error]) -> dict[int, Error]:
     rule = rule._replace(new=run.mode != UPDATE)
-    failures = dict(run.not_computed)
-    if fields:
-        _conform(run, fields, failures)
-    fine = (
-        not failures
-        and rules.keys_are_valid(run.keys, rule.text, rule.new)
-        and rules.values_are_valid(run.values, words)
-    )
-    if fine and (run.mode != PUT or run.sizes is None or _are_different(run.keys)):
-        return failures
     for index, (start, end) in enumerate(run.bounds()):
-        if index not in failures:
-            error = _statement_error(run, start, end, words, rule)
-            if error is not None:
-                failures[index] = error
+        if index not in failures and (error := _statement_error(run, start, end, words, rule)) is not None:
+            failures[index] = error
     return failures
 
 
@@ -236,11 +243,8 @@ def _conform(run: Run, fields: Sequence[Field], failures: dict[int, Error]) -> N
                 failures.setdefault(index, e)
 
 
-def forbid(transaction: Transaction, run: Run, namespace: str, failures: dict[int, Error]) -> None:
+def _forbid(reach: Reach, run: Run, namespace: str, failures: dict[int, Error]) -> None:
     """Add an error for each statement that writes a key that the user may not write."""
-    reach = transaction.reach(namespace)
-    if reach is None:
-        return
     for index, (start, end) in enumerate(run.bounds()):
         for item, key in enumerate(run.keys[start:end], 1):
             if not reach.may_write(key):
@@ -274,7 +278,7 @@ async def access(transaction: Transaction, call: Call, run: Run, namespace: str)
         return await granted(transaction, call, run, namespace)
     except Error:
         await compute(call, run, transaction.time)
-        failures = find_errors(run, words=False, rule=EVERYWHERE)
+        failures = await many(call, len(run.keys), invalid_everywhere, run)
         if 0 in failures:
             raise failures[0] from None
         raise

@@ -1,0 +1,97 @@
+"""Choose how a PUT, UPDATE or UPSERT outside BEGIN … COMMIT is carried out (``docs/architecture.md``)."""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from kvql.errors import Error
+from kvql.result import Result
+from kvql_server.request import idempotency
+from kvql_server.request.context import Call
+from kvql_server.request.idempotency import Key, Overtaken, Progress, Step, progress
+from kvql_server.statements import keys
+from kvql_server.statements.write import own_commits, repeated_runs, runs, single, writes
+from kvql_server.transaction import Transaction
+
+if TYPE_CHECKING:
+    from kvql_server.executor.executor import Executor, Statement
+
+
+async def write(executor: Executor, call: Call) -> Result:
+    if executor.hold.call is not None:
+        await executor.hold.passed(call)
+    request = call.request
+    key = Key.of(call) if request.idempotency_key or request.repeat_key else None
+    if len(request.write.keys) == 1:
+        result = await single.write_pair(call, key)
+        if result is not None:
+            return result
+    run = single.is_run(request.write)
+    reads = await keys.many(call, len(request.write.values.expressions), runs.reads_old, request.write)
+    is_long = call.work.yields and len(request.write.keys) > keys.AT_ONCE_MAX
+    if not run and (key is not None or reads or is_long):
+        return await executor.autocommit(call, writes.write, key)
+    if reads or request.idempotency_key:
+        return await _one_by_one(executor, call, key)
+    return await (own_commits.write_run(call) if key is None else repeated_runs.write_run(call, key))
+
+
+async def _one_by_one(executor: Executor, call: Call, key: Key | None) -> Result:
+    """Carry out many writes that were sent in one message, in order. Each has its own transaction, which sees the
+    writes before it.
+
+    If the request has an idempotency key, each commit also records how many of the writes are done. If the client
+    sends the request again, it continues there.
+    """
+    run = await runs.read(call)
+    while True:
+        total, index, _ = Progress(Result(row_count=0), 0) if key is None else await progress(call, key)
+        if index == idempotency.WHOLE:
+            return total
+        try:
+            revisions = [
+                await _one_of_run(executor, call, run, at, bounds, total, key)
+                for at, bounds in enumerate(islice(run.bounds(), index, None), index)
+            ]
+            if key is not None:
+                return await executor.autocommit(call, _nothing(total), key)
+        except Overtaken:
+            continue
+        if call.request.write.tell_revisions:
+            total.revisions = [revision for revision in revisions if revision]
+        return total
+
+
+async def _one_of_run(
+    executor: Executor, call: Call, run: runs.Run, index: int, bounds: tuple[int, int], total: Result, key: Key | None
+) -> int:
+    """Carry out one of many writes that were sent in one message, and add its result to ``total``. Returns the
+    revision of its commit, or 0 if it failed."""
+    try:
+        await call.work.turn()
+        statement = partial(writes.carry_out, run=run, bounds=bounds)
+        result = await executor.autocommit(call, statement, None if key is None else Step(key, index, total))
+    except Error as e:
+        e.statement = index
+        if run.stop or run.count == 1:
+            raise
+        total.failed += 1
+        if len(total.errors) < keys.ERRORS_MAX:
+            total.errors.append(e)
+        return 0
+    total.row_count += result.row_count
+    total.completed += 1
+    total.revision = result.revision
+    return result.revision
+
+
+def _nothing(total: Result) -> Statement:
+    """Return a statement that changes no data. Its commit stores the result of many writes that were sent in one
+    message, under the idempotency key of this message."""
+
+    async def nothing(transaction: Transaction, call: Call) -> Result:
+        return total
+
+    return nothing

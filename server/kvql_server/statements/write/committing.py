@@ -1,0 +1,70 @@
+"""Build and commit the transactions of PUT, UPDATE and UPSERT statements that run outside BEGIN … COMMIT.
+
+These statements are checked against a snapshot that does not record what is read. So their commit has guards for all
+that a check can read: the catalog, and the result under the request's repeat key. If another server has changed one of
+these since the snapshot, the engine raises ``Outdated``, and the statements are checked again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import repeat
+
+from kvql_server.access.catalog import NAMESPACE, ROLE, USER
+from kvql_server.engines import base
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Put, RangeUnchanged
+from kvql_server.model.key_ranges import prefix_end
+from kvql_server.request.context import Call
+from kvql_server.request.idempotency import Key
+from kvql_server.statements.write.runs import PUT, Run
+
+_NAMESPACES, _ROLES, _USERS = [(prefix, prefix_end(prefix)) for prefix in (NAMESPACE, ROLE, USER)]
+
+
+def relied(call: Call, revision: int, key: Key | None = None) -> list[base.Guard]:
+    """Return the guards for a check at this revision: rights, options and the result under ``key`` are unchanged."""
+    guards: list[base.Guard] = [RangeUnchanged(SYSTEM_NAMESPACE, *_NAMESPACES, revision)]
+    if not call.principal.local:  # the owner of a store in process has all rights
+        guards += (
+            RangeUnchanged(SYSTEM_NAMESPACE, *_ROLES, revision),
+            RangeUnchanged(SYSTEM_NAMESPACE, *_USERS, revision),
+        )
+    if key is not None:
+        guards.append(RangeUnchanged(SYSTEM_NAMESPACE, key.name, key.name + "\0", revision))
+    return guards
+
+
+def built(call: Call, run: Run, storage: str, indexes: Sequence[int]) -> list[base.Transaction]:
+    """Return a transaction for each of the PUT or UPSERT statements with these indexes."""
+    user, comment, expires_at = call.principal.name, call.request.comment, call.expires_at(run.ttl_ms)
+    keys, values, is_put = run.keys, run.values, run.mode == PUT
+    if run.sizes is None:
+        return [
+            base.Transaction(
+                (Absent(storage, keys[at]),) if is_put else (),
+                (Put(storage, keys[at], values[at], expires_at),),
+                user,
+                comment,
+            )
+            for at in indexes
+        ]
+    bounds = list(run.bounds())
+    return [
+        base.Transaction(
+            tuple(map(Absent, repeat(storage), keys[first:last])) if is_put else (),
+            tuple(map(Put, repeat(storage), keys[first:last], values[first:last], repeat(expires_at))),
+            user,
+            comment,
+        )
+        for first, last in map(bounds.__getitem__, indexes)
+    ]
+
+
+async def commit(
+    call: Call, transactions: Sequence[base.Transaction], guards: Sequence[base.Guard]
+) -> list[base.CommitOutcome]:
+    """Commit the transactions if the store and the quotas have space for all. Otherwise raise 53400."""
+    call.work.check()
+    if call.space is not None:
+        await call.space.admit([write for transaction in transactions for write in transaction.writes])
+    return await call.engine.commit_many(transactions, guards)

@@ -1,0 +1,402 @@
+"""Carry out a run of PUT, UPDATE or UPSERT statements outside BEGIN … COMMIT, each as a commit of its own.
+
+All statements are checked against the same snapshot, and then the engine gets all commits in one call.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Iterable, Sequence
+from contextlib import closing, suppress
+from dataclasses import replace
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.result import Result
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.access.catalog import NAMESPACE, Namespace, encode
+from kvql_server.engines import base
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Conflict, Duplicate, Put, Unchanged
+from kvql_server.history import retention
+from kvql_server.model import rules
+from kvql_server.model.key_ranges import Reach
+from kvql_server.request.context import Call
+from kvql_server.request.errors import engine_error
+from kvql_server.request.idempotency import Key
+from kvql_server.statements.keys import ERRORS_MAX, UPDATE_HINT, exists, missing
+from kvql_server.statements.write import committing
+from kvql_server.statements.write.runs import PUT, UPDATE, Run, check, compute, granted, invalid_everywhere, read
+from kvql_server.transaction import Transaction
+from kvql_server.transaction.conflicts import duplicate_error
+
+
+async def write_run(call: Call) -> Result:
+    """Carry out PUT, UPDATE or UPSERT statements outside BEGIN … COMMIT. Each statement is a commit of its own."""
+    run = await read(call)
+    rules.check_comment(call.request.comment)
+    if not call.work.yields or run.count <= run.at_once:
+        return await _write(call, run)
+    revisions: list[int] = []
+    total, start = Result(row_count=0, revisions=revisions), 0
+    for part in run.parts(run.at_once):
+        try:
+            await call.work.turn()
+            result = await _write(call, part)
+            revisions += result.revisions
+            add(total, result, start)
+        except (Error, base.StoreFull) as e:
+            error = e if isinstance(e, Error) else engine_error(e)
+            if not start or run.stop:
+                error.statement = None if error.statement is None else start + error.statement
+                raise error from None
+            # the statements that were committed before the error stay committed; all others get the error
+            add(total, Result(failed=run.count - start, errors=copies(error, run.count - start)), start)
+            break
+        start += part.count
+    return total
+
+
+def add(total: Result, part: Result, start: int) -> None:
+    """Add the result of some statements to the result of the whole message. ``start`` is the index of the first of
+    these statements."""
+    total.row_count += part.row_count
+    total.completed += part.completed
+    total.failed += part.failed
+    total.revision = max(total.revision, part.revision)
+    for error in part.errors[: ERRORS_MAX - len(total.errors)]:
+        error.statement = start + (error.statement or 0)
+        total.errors.append(error)
+
+
+def copies(error: Error, count: int) -> list[Error]:
+    """Return the error once for each of ``count`` statements, but not more often than the server may return errors for
+    one message."""
+    made = [copy.copy(error) for _ in range(min(count, ERRORS_MAX))]
+    for index, one in enumerate(made):
+        one.statement = index
+    return made
+
+
+async def _write(call: Call, run: Run) -> Result:
+    await compute(call, run, call.clock.now())
+    for _ in range(call.settings.conflict_retries_max + 1):
+        # the check applies the namespace's fields and time to live to the run, and these may change
+        batch = await checked(call, replace(run, values=run.values.copy()))
+        with suppress(base.Outdated):
+            await write_together(batch)
+            return batch.result()
+    raise outdated()
+
+
+def outdated() -> Error:
+    return errors.error(errors.CONFLICT, "could not serialize access: the namespace or the user's rights have changed")
+
+
+async def checked(call: Call, run: Run) -> Batch:
+    """Check several PUT, UPDATE or UPSERT statements, whose values must be computed already. Other requests can run
+    meanwhile only if the user may write none of them."""
+    namespace = call.namespace()
+    batch = Batch(call, run, namespace)
+    snapshot = Transaction(call.engine, call.principal.name, tracked=False)
+    try:
+        call.work.saw(snapshot.revision)
+        batch.checked_at = snapshot.revision
+        try:
+            record, new = await granted(snapshot, call, run, namespace)
+        except Error as e:
+            batch.refuse(e)
+            return batch
+        batch.storage, batch.reach = snapshot.storage(namespace), snapshot.reach(namespace)
+        batch.creates = record if new else None
+        batch.failures = check(snapshot, call, run, namespace, record)
+    finally:
+        snapshot.close()
+    return batch
+
+
+async def write_together(batch: Batch) -> None:
+    """Commit the statements that :func:`checked` has found to be valid. Raises ``Outdated``, and commits none, if they
+    must be checked again."""
+    await (_update(batch) if batch.run.mode == UPDATE else _put(batch))
+
+
+class Batch:
+    """The statements of one message while they are being committed, and the results so far."""
+
+    def __init__(self, call: Call, run: Run, namespace: str) -> None:
+        self.call = call
+        self.run = run
+        self.namespace = namespace
+        self.storage = namespace
+        """The internal name under which the engine stores the pairs of the namespace."""
+        self.reach: Reach | None = None
+        """The keys that the user may read and write; None means all keys."""
+        self.checked_at = 0
+        """The revision up to which the check of the statements is known to hold."""
+        self.key: Key | None = None
+        """The repeat key whose stored result must be unchanged at the first commit."""
+        self.creates: Namespace | None = None
+        self.failures: dict[int, Error] = {}
+        self.completed = 0
+        self.pairs = 0
+        self.revisions: dict[int, int] | None = {} if call.request.write.tell_revisions else None
+        """The revision of each committed statement, by the index of the statement. It is None if the client does not
+        ask for revisions."""
+
+    @property
+    def relied(self) -> list[base.Guard]:
+        return committing.relied(self.call, self.checked_at, None if self.completed else self.key)
+
+    def refuse(self, error: Error) -> None:
+        """Handle the error that the user may not write to the namespace. An invalid statement gets the error for its
+        own mistake instead, as if it had been sent alone."""
+        wrong = invalid_everywhere(self.run)
+        if self.run.stop or self.run.count == 1 or not wrong:
+            raise wrong.get(0, error) from None
+        self.failures = {index: wrong.get(index) or copy.copy(error) for index in range(self.run.count)}
+
+    def give_up(self, indexes: Iterable[int], why: Error | base.StoreFull) -> None:
+        """Stop because of an error. If no statement is committed yet, raise it. Otherwise only the statements with
+        these indexes get the error."""
+        if not self.completed:
+            raise why
+        error = why if isinstance(why, Error) else engine_error(why)
+        for index in indexes:
+            self.failures.setdefault(index, copy.copy(error))
+
+    async def commit(self, indexes: Sequence[int], transactions: list[base.Transaction]) -> list[int]:
+        """Commit the statements with these indexes, each with its own transaction. A statement fails if another commit
+        has changed its pairs. Return the failed statements, as positions in ``indexes``.
+
+        A statement also fails if a unique index forbids it. It is not returned, because it would fail again.
+        """
+        if not transactions:
+            return []
+        engine = self.call.engine
+        if len(transactions) > 1 and (
+            not engine.abilities.commits_many or (self.run.stop and engine.indexes.has_unique(self.storage))
+        ):
+            # one by one: a foreign store can refuse some, and none may follow the first that an index forbids
+            return await self._commit_each(indexes, transactions)
+        creates, sent = self.creates, transactions
+        if creates is not None:
+            sent = [_creating(transactions[0], self.namespace, creates), *transactions[1:]]
+        try:
+            outcomes = await committing.commit(self.call, sent, self.relied)
+        except base.Outdated:
+            if not self.completed:
+                raise
+            raise outdated() from None
+        except Error as e:
+            # If the quota of the namespace is exceeded, some of the statements may still fit, so commit them one by
+            # one. Only this error names the namespace. If the whole store is full, no statement fits.
+            if len(transactions) == 1 or e.part != pb.PART_NAMESPACE:
+                raise
+            return await self._commit_each(indexes, transactions)
+        self.creates = None
+        if creates is not None and type(outcomes[0]) is int:
+            retention.follow(self.call, sent[0].writes)
+        last = next((outcome for outcome in reversed(outcomes) if type(outcome) is int), None)
+        if last is not None:
+            self.checked_at = last
+            self.call.work.saw(last)
+        if set(map(type, outcomes)) == {int}:
+            self.completed += len(outcomes)
+            self.pairs += len(outcomes) if self.run.sizes is None else sum(map(self.run.size, indexes))
+            if self.revisions is not None:
+                self.revisions.update(zip(indexes, outcomes, strict=True))  # type: ignore[arg-type]  # no conflict
+            return []
+        failed: list[int] = []
+        for at, outcome in enumerate(outcomes):
+            if isinstance(outcome, Conflict):
+                failed.append(at)
+                guard = outcome.guard
+                if isinstance(guard, Absent):
+                    self.failures[indexes[at]] = exists(guard.key, outcome.index + 1)
+            elif isinstance(outcome, Duplicate):
+                self.failures[indexes[at]] = duplicate_error(outcome, self.reach)
+            else:
+                self.completed += 1
+                self.pairs += self.run.size(indexes[at])
+                if self.revisions is not None:
+                    self.revisions[indexes[at]] = outcome
+        # an error such as "key exists" tells the client what others have committed, so those commits must be on the
+        # disk before the answer is sent
+        current = self.call.engine.snapshot()
+        self.call.work.saw(current.revision)
+        current.close()
+        return failed
+
+    async def _commit_each(self, indexes: Sequence[int], transactions: list[base.Transaction]) -> list[int]:
+        """Commit the statements one after the other, each in its own call of the engine."""
+        failed = []
+        for at, index in enumerate(indexes):
+            try:
+                if await self.commit((index,), [transactions[at]]):
+                    failed.append(at)
+            except Error as e:
+                self.failures[index] = e
+            if self.run.stop and index in self.failures:
+                break
+        return failed
+
+    def result(self) -> Result:
+        """Return the result of all statements in the message. If the client has asked to stop at errors, raise the
+        first one."""
+        run = self.run
+        for index, error in self.failures.items():
+            error.statement = index
+        if self.failures and (run.stop or run.count == 1):
+            raise self.failures[min(self.failures)]
+        shown = [self.failures[index] for index in sorted(self.failures)[:ERRORS_MAX]]
+        return Result(
+            row_count=self.pairs,
+            completed=self.completed,
+            failed=len(self.failures),
+            errors=shown,
+            revision=self.call.work.revision,
+            revisions=[revision for _, revision in sorted((self.revisions or {}).items())],
+        )
+
+
+def _creating(transaction: base.Transaction, namespace: str, record: Namespace) -> base.Transaction:
+    """Return a copy of a transaction that creates the namespace before it writes."""
+    key = NAMESPACE + namespace
+    return base.Transaction(
+        (*transaction.guards, Absent(SYSTEM_NAMESPACE, key)),
+        (*transaction.writes, Put(SYSTEM_NAMESPACE, key, encode(record))),
+        transaction.user,
+        transaction.comment,
+        transaction.idempotency_key,
+    )
+
+
+async def _put(batch: Batch) -> None:
+    """Commit the PUT or UPSERT statements of one message."""
+    run, failures = batch.run, batch.failures
+    if await _plain_puts(batch):
+        return
+    if run.stop and run.count > 1:
+        end = min(failures, default=run.count)
+        if run.mode == PUT:
+            end = await _first_existing(batch, end)
+        for later in [index for index in failures if index > end]:
+            del failures[later]
+    else:
+        end = run.count
+    indexes = [index for index in range(end) if index not in failures] if failures else range(end)
+    await batch.commit(indexes, committing.built(batch.call, run, batch.storage, indexes))
+
+
+async def _plain_puts(batch: Batch) -> bool:
+    """Commit many PUT statements in a single call of the engine, which is faster. This is possible only if each one
+    writes one new pair. Return False if it is not possible."""
+    run, end = batch.run, batch.run.count
+    if run.sizes is not None or end < 2 or run.ttl_ms or batch.creates is not None or batch.failures:
+        return False
+    call = batch.call
+    call.work.check()
+    keys, values = run.keys[:end], run.values[:end]
+    puts = base.PutRun(batch.storage, keys, values, call.principal.name, call.request.comment)
+    if call.space is not None and not await call.space.admits_run(puts):
+        return False
+    first = await call.engine.commit_puts(puts, batch.relied)
+    if first is None:
+        return False
+    call.work.saw(first + end - 1)
+    batch.completed += end
+    batch.pairs += end
+    if batch.revisions is not None:
+        batch.revisions = dict(enumerate(range(first, first + end)))
+    return True
+
+
+async def _first_existing(batch: Batch, end: int) -> int:
+    """Find the first PUT statement whose key exists already, and record its error. Return its index, or ``end`` if no
+    statement before ``end`` has such a key."""
+    run = batch.run
+    with closing(batch.call.engine.snapshot()) as snapshot:
+        entries = await snapshot.get_many(batch.storage, run.keys)
+    if not any(entries) and len(set(run.keys)) == len(run.keys):
+        return end
+    seen: set[str] = set()
+    for index, (first, last) in enumerate(run.bounds()):
+        if index == end:
+            break
+        for item, at in enumerate(range(first, last), 1):
+            if entries[at] is not None or run.keys[at] in seen:
+                batch.failures[index] = exists(run.keys[at], item)
+                return index
+        seen.update(run.keys[first:last])
+    return end
+
+
+async def _update(batch: Batch) -> None:
+    """Commit the UPDATE statements of one message in several groups. If two statements update the same key, the second
+    one must see the result of the first, so it belongs to a later group."""
+    waiting = list(enumerate(batch.run.bounds()))
+    waiting.reverse()
+    tries = batch.call.settings.conflict_retries_max
+    while waiting:
+        wave, ended = await _next_wave(batch, waiting)
+        try:
+            failed = await batch.commit([index for index, _ in wave], [transaction for _, transaction in wave])
+        except (Error, base.StoreFull) as e:
+            batch.give_up([index for index, _ in (*wave, *waiting)], e)
+            return
+        if failed:
+            # These UPDATE statements have failed because a pair expired after they were checked. Check them again.
+            bounds = list(batch.run.bounds())
+            waiting += [(wave[at][0], bounds[wave[at][0]]) for at in reversed(failed)]
+            tries -= 1
+            if tries < 0:
+                why = errors.error(errors.CONFLICT, "could not serialize access: a pair kept changing")
+                batch.give_up([index for index, _ in waiting], why)
+                return
+        elif ended or (batch.run.stop and waiting and min(batch.failures, default=batch.run.count) < waiting[-1][0]):
+            return
+
+
+async def _next_wave(
+    batch: Batch, waiting: list[tuple[int, tuple[int, int]]]
+) -> tuple[list[tuple[int, base.Transaction]], bool]:
+    """Take the next UPDATE statements that can be committed together from the list ``waiting``. Also return whether no
+    more statements follow."""
+    run, storage, request = batch.run, batch.storage, batch.call.request
+    snapshot = batch.call.engine.snapshot()
+    wave: list[tuple[int, base.Transaction]] = []
+    taken: set[str] = set()
+    try:
+        while waiting:
+            index, (first, last) = waiting[-1]
+            keys = run.keys[first:last]
+            if not taken.isdisjoint(keys):
+                return wave, False
+            error = batch.failures.get(index)
+            entries = [] if error else await snapshot.get_many(storage, keys)
+            if None in entries:
+                at = entries.index(None)
+                error = batch.failures[index] = missing(keys[at], at + 1, UPDATE_HINT)
+            if error is not None:
+                waiting.pop()
+                if run.stop:
+                    waiting.clear()
+                    for later in [other for other in batch.failures if other > index]:
+                        del batch.failures[later]
+                    return wave, True
+                continue
+            expires = any(entry is not None and entry.expires_at is not None for entry in entries)
+            if expires and wave:
+                return wave, False
+            waiting.pop()
+            taken.update(keys)
+            pairs = list(zip(keys, run.values[first:last], entries, strict=True))
+            guards = tuple([Unchanged(storage, key, entry.revision) for key, _, entry in pairs if entry is not None])
+            writes = tuple([Put(storage, k, value, entry.expires_at) for k, value, entry in pairs if entry is not None])
+            transaction = base.Transaction(guards, writes, batch.call.principal.name, request.comment)
+            wave.append((index, transaction))
+            if expires:
+                return wave, False
+        return wave, True
+    finally:
+        snapshot.close()
