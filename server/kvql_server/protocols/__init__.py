@@ -1,1 +1,1 @@
-"""What gRPC, the Redis port and stores in process share: logins, statements as text, and answers."""
+"""The code that gRPC, the Redis port and stores in process share: logins, statements as text, and answers."""

@@ -1,1 +1,1 @@
-"""What the server needs of its process and machine: settings, clock, log, certificates and exit codes."""
+"""The process and its machine: settings, clock, log, certificates and exit codes."""
