@@ -73,6 +73,12 @@ def quoted(builder: Builder, item: Item, beside: Item) -> Item:
     return item
 
 
+def is_quoted_json(builder: Builder, item: Item, beside: Item) -> bool:
+    """Return whether ``quoted`` finds JSON. The code is used again only for constants with the same answer."""
+    known = quoted(builder, item, beside).known
+    return item.is_given and known is not None and builder.constants.derive(type, known).value is Quoted
+
+
 def item_of(builder: Builder, item: Item) -> Item:
     """Convert a constant that is searched among the items of a JSON array."""
     return _read(builder, item, readings.OF_FIELD)

@@ -16,7 +16,7 @@ from kvql_server.expressions import meetings
 from kvql_server.expressions.items import HAS_ELSE, HAS_OPERAND, PIECE, WIDE, Item, deepest, malformed, only, types_of
 from kvql_server.expressions.library import casts
 from kvql_server.expressions.library.functions import FUNCTIONS
-from kvql_server.expressions.library.readings import ANY, NUMBERS, OF_FIELD, Quoted, Types
+from kvql_server.expressions.library.readings import ANY, NUMBERS, OF_FIELD, Types
 
 if TYPE_CHECKING:
     from kvql_server.expressions.builder import Builder
@@ -172,7 +172,7 @@ def _one_of(code: str, depth: int, results: list[Item]) -> Item:
 def _coalesce(builder: Builder, operands: list[Item]) -> Item:
     """Translate ``coalesce`` to Python code. It returns the first value that is not NULL, and the values after it are
     not computed."""
-    if builder.is_new_value and any(meetings.quoted(builder, o, operands[0]).kind is Quoted for o in operands[1:]):
+    if builder.is_new_value and any(meetings.is_quoted_json(builder, o, operands[0]) for o in operands[1:]):
         meetings.note(builder, "JSON in single quotes stays TEXT in coalesce", "write it without quotes: [] or {}")
     if len(operands) > PIECE:
         pieces = [_coalesce(builder, operands[at : at + PIECE]) for at in range(0, len(operands), PIECE)]
