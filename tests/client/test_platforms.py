@@ -42,6 +42,12 @@ def test_a_store_in_memory_works_on_windows(tmp_path: Path) -> None:
     assert (done.returncode, done.stdout) == (0, "value\n1\n"), done.stderr
 
 
+def test_columns_in_memory_work_on_windows(tmp_path: Path) -> None:
+    (tmp_path / "rows.csv").write_text("n,rest\n" + "".join(f"{n},{n % 2}\n" for n in range(20_000)))
+    done = on_windows(tmp_path, "kvql_shell.main", "rows.csv", "-c", "EXPLAIN ANALYZE SELECT sum(n) GROUP BY rest")
+    assert (done.returncode, "columns" in done.stdout) == (0, True), done.stderr
+
+
 def test_a_folder_is_refused_on_windows(tmp_path: Path) -> None:
     done = on_windows(tmp_path, "kvql_shell.main", "./shop", "-c", "PUT a 1")
     assert done.returncode != 0 and "stores in folders need Linux or macOS" in done.stderr

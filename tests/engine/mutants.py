@@ -154,7 +154,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "a checkpoint is not read back", "hashtable.checkpoint_job", "Job._write",
-        "length = checkpoint.verify(files, beside)", "length = self.bytes",
+        "length = checkpoint_file.verify(files, beside)", "length = self.bytes",
         "tests",
     ),
     # ── recovery ──────────────────────────────────────────────────────────────────────────────────────────────────
@@ -278,7 +278,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "a checkpoint leaves out history", "hashtable.checkpoint_job", "Job._write_history",
-        "writer.add_payload(checkpoint.HISTORY, payload, steps)", "pass",
+        "writer.add_payload(checkpoint_file.HISTORY, payload, steps)", "pass",
     ),
     Mutant(
         "recovery takes a step for a put where there was a state before", "hashtable.checkpoint_history", "Past.add",

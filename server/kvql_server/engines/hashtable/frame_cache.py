@@ -55,7 +55,8 @@ def _after_fork() -> None:
     _Import.has_begun = _Import.has_ended
 
 
-os.register_at_fork(after_in_child=_after_fork)
+if hasattr(os, "register_at_fork"):  # Windows has no fork
+    os.register_at_fork(after_in_child=_after_fork)
 
 
 def import_in_thread(*others: str) -> None:
