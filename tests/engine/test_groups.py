@@ -45,7 +45,7 @@ def test_a_crash_keeps_all_of_a_group_or_nothing(tmp_path: Path) -> None:
         again = HashTableEngine.open(tmp_path / "copy")
         assert state_of(again) == (whole if cut == end else {"before": 0})
         abandon(again)
-        again._lock.release()
+        again.lock.release()
 
 
 def test_a_group_after_a_checkpoint(tmp_path: Path) -> None:
