@@ -79,6 +79,7 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
 GOALS = {
     "load200k": "0.75× against `redis-cli --pipe`, and 1.5× against sqlite3.",
     "load1m": "1× against `redis-cli --pipe`, and 3× against sqlite3.",
+    "import": "at most 6 times the time of sqlite3 for CSV (0.17×), and 5× against sqlite-utils.",
     "gets": "at most 0.9 of the time of etcd (1.11×).",
     "put64": "2× against redis.asyncio.",
     "get64": "2.7× against redis.asyncio.",
