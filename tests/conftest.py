@@ -4,6 +4,8 @@ transcripts."""
 from __future__ import annotations
 
 import os
+import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -30,6 +32,18 @@ def pytest_configure(config: pytest.Config) -> None:
     settings.load_profile("kvql")
     # Hypothesis also takes examples from the constants of loaded modules, and these depend on the tests before
     providers._get_local_constants = providers.Constants
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
+    """Run a test with the mark ``alone`` in a new process."""
+    if pyfuncitem.get_closest_marker("alone") is None or "KVQL_TEST_ALONE" in os.environ:
+        return None
+    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", pyfuncitem.nodeid]
+    environment = {**os.environ, "KVQL_TEST_ALONE": "1"}
+    done = subprocess.run(command, cwd=pyfuncitem.config.rootpath, env=environment, capture_output=True, text=True)
+    assert done.returncode == 0 and "1 passed" in done.stdout, done.stdout + done.stderr
+    return True
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

@@ -183,6 +183,7 @@ def count(target: dict[str, Any]) -> int:
 
 
 @pytest.mark.long
+@pytest.mark.alone
 def test_multiprocessing(server: Server) -> None:
     target = {"target": f"{server.url}/main", "password": PASSWORD, "ca": str(server.ca)}
     with kvql.connect(**target, autocommit=True) as connection:
@@ -192,6 +193,7 @@ def test_multiprocessing(server: Server) -> None:
         assert connection.execute("COUNT").fetchone() == (2,)
 
 
+@pytest.mark.alone
 async def test_tasks(server: Server) -> None:
     target = {"target": f"{server.url}/main", "password": PASSWORD, "ca": str(server.ca)}
     async with kvql.aio.connect(**target) as connection:

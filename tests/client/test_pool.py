@@ -128,6 +128,7 @@ def test_a_server_that_was_restarted(server: Server) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.alone
 def test_after_a_fork(server: Server) -> None:
     target = {"target": f"{server.url}/main", "password": PASSWORD, "ca": str(server.ca)}
 
