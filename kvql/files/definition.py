@@ -35,7 +35,7 @@ class Definition:
 
     @classmethod
     def of_script(cls, start: str) -> Definition:
-        """Read the definition at the start of a script. It is empty if there is none. Raise 22023 if it is damaged."""
+        """Read the definition at the start of a script. Without one, it is empty. Raise 22023 if it is damaged."""
         if not start.startswith(_START):
             return cls()
         try:
