@@ -28,6 +28,7 @@ class FieldDef:
     name: Name
     type: TypeName
     not_null: bool = False
+    default: Expression | None = None
     span: Span | None = hidden(default=None, kw_only=True)
 
 
@@ -42,11 +43,13 @@ class CreateNamespace:
 
 @node
 class AlterNamespace:
-    """The statement ``ALTER NAMESPACE n SET (…)``, or ``ALTER NAMESPACE n OWNER TO u`` if ``owner`` is set."""
+    """The statement ``ALTER NAMESPACE n``, with one of ``SET (…)``, ``OWNER TO u`` and ``ADD COLUMN …``."""
 
     namespace: Name
     options: tuple[Option, ...] = ()
     owner: Name | None = None
+    added: tuple[FieldDef, ...] = ()
+    if_not_exists: bool = False
     span: Span | None = hidden(default=None, kw_only=True)
 
 

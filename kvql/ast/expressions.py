@@ -12,7 +12,7 @@ from kvql.span import Span
 from kvql.values import Value
 
 if TYPE_CHECKING:
-    from kvql.ast.sql import Select
+    from kvql.ast.sql import Order, Select
 
 
 @node
@@ -118,6 +118,9 @@ class TestKind(Enum):
 
     NULL = "NULL"
     MISSING = "MISSING"
+    TRUE = "TRUE"
+    FALSE = "FALSE"
+    UNKNOWN = "UNKNOWN"
 
 
 @node
@@ -163,9 +166,35 @@ class Between:
 
 @node
 class In:
+    """``a IN (1, 2)``, or ``a IN (SELECT …)`` if ``select`` is set. Then ``items`` is empty."""
+
     operand: Expression
     items: tuple[Expression, ...]
     negated: bool = False
+    select: Select | None = None
+    span: Span | None = hidden(default=None, kw_only=True)
+
+
+@node
+class Quantified:
+    """A comparison with each item of an array, or with each row of a query: ``a = ANY (tags)``, ``a > ALL (SELECT …)``.
+
+    ``operator`` is one of ``= <> < <= > >= ~ ~* !~ !~* ^=``, ``[NOT] LIKE`` and ``[NOT] ILIKE``. ``every`` is true for
+    ALL, and false for ANY and SOME.
+    """
+
+    operator: str
+    left: Expression
+    right: Expression | Select
+    every: bool = False
+    span: Span | None = hidden(default=None, kw_only=True)
+
+
+@node
+class Row:
+    """Two or more expressions in brackets, which are compared with others: ``(a, b) > (1, 2)``."""
+
+    items: tuple[Expression, ...]
     span: Span | None = hidden(default=None, kw_only=True)
 
 
@@ -173,7 +202,7 @@ class In:
 class Chain:
     """A series of operators of equal precedence, such as ``a + b - c``. ``first`` is a; ``rest`` is (+, b) and (-, c).
 
-    The operators of a series are all ``||``, or all ``+`` and ``-``, or all ``*``, ``/`` and ``%``.
+    The operators of a series are of one of these groups: ``|| -> ->> #> #>> #- @> <@``, ``+ -``, ``* / %``, or ``^``.
     """
 
     first: Expression
@@ -227,13 +256,51 @@ class Field:
 
 
 @node
+class FrameEnd:
+    """The start or the end of a window frame. ``kind`` is ``PRECEDING``, ``CURRENT ROW`` or ``FOLLOWING``. Before
+    PRECEDING and FOLLOWING, an ``offset`` of None means UNBOUNDED."""
+
+    kind: str
+    offset: Expression | None = None
+    span: Span | None = hidden(default=None, kw_only=True)
+
+
+@node
+class Frame:
+    """The rows that a window function reads for a row. ``unit`` is ``ROWS``, ``RANGE`` or ``GROUPS``."""
+
+    unit: str
+    start: FrameEnd
+    end: FrameEnd
+    span: Span | None = hidden(default=None, kw_only=True)
+
+
+@node
+class Window:
+    """The clause after OVER. ``name`` is that of a window of the WINDOW clause, to which the other fields add."""
+
+    name: Name | None = None
+    partition_by: tuple[Expression, ...] = ()
+    order_by: tuple[Order, ...] = ()
+    frame: Frame | None = None
+    span: Span | None = hidden(default=None, kw_only=True)
+
+
+@node
 class Call:
-    """A call of a function, such as ``lower(key)`` or ``count(*)``. ``name`` is in lower case; ``*`` is a ``Star``."""
+    """A call of a function, such as ``lower(key)`` or ``count(*)``. ``name`` is in lower case; ``*`` is a ``Star``.
+
+    ``order_by`` stands inside the brackets, or after WITHIN GROUP if ``within_group`` is set. SQL's spellings with
+    keywords are calls, too: ``extract(year FROM t)`` is ``extract('year', t)``.
+    """
 
     name: str
     arguments: tuple[Expression, ...] = ()
     distinct: bool = False
     filter: Expression | None = None
+    order_by: tuple[Order, ...] = ()
+    within_group: bool = False
+    over: Window | None = None
     span: Span | None = hidden(default=None, kw_only=True)
 
 
@@ -249,7 +316,21 @@ class Case:
 
 @node
 class Subquery:
-    """A SELECT in brackets that returns one value for an expression. Only the statements ASSERT and LET allow it."""
+    """A query in brackets that returns one value for an expression."""
+
+    select: Select
+    span: Span | None = hidden(default=None, kw_only=True)
+
+
+@node
+class Exists:
+    select: Select
+    span: Span | None = hidden(default=None, kw_only=True)
+
+
+@node
+class ArraySubquery:
+    """``ARRAY(SELECT …)``: a JSON array of the values that a query returns."""
 
     select: Select
     span: Span | None = hidden(default=None, kw_only=True)
@@ -278,6 +359,10 @@ Expression: TypeAlias = (
     | Call
     | Case
     | Subquery
+    | Exists
+    | ArraySubquery
+    | Quantified
+    | Row
 )
 Operand: TypeAlias = Literal | Param
 """A constant or a parameter. Keys, patterns, durations and the number after LIMIT cannot be other expressions."""

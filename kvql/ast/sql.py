@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from kvql.ast.expressions import Column, Expression, Field, Index, Name, Operand
+from typing import TypeAlias
+
+from kvql.ast.expressions import Call, Column, Expression, Field, Index, Name, Operand, Window
 from kvql.node import hidden, node
 from kvql.span import Span
 
@@ -21,10 +23,7 @@ class AsOf:
 
 @node
 class Join:
-    """A JOIN after FROM. For each row, it adds the pair of ``namespace`` whose key the condition names.
-
-    With ``left`` (LEFT JOIN), a row without such a pair is kept.
-    """
+    """``[LEFT] JOIN namespace ON condition`` in a FROM clause that has only such joins. See ``Joined`` for others."""
 
     namespace: Name
     condition: Expression
@@ -37,7 +36,8 @@ class Join:
 class Source:
     """The data that a SELECT reads: a namespace, its state at an earlier revision or time, or its history.
 
-    ``as_of`` also holds for the namespaces in ``joins``.
+    ``namespace`` can also be a name of WITH. ``as_of`` also holds for the namespaces in ``joins``. Inside ``Joined``, a
+    source has neither of these two.
     """
 
     namespace: Name
@@ -45,6 +45,109 @@ class Source:
     history: bool = False
     alias: Name | None = None
     joins: tuple[Join, ...] = ()
+    span: Span | None = hidden(default=None, kw_only=True)
+
+
+@node
+class Derived:
+    """A query in brackets after FROM. ``columns`` are new names for its first columns."""
+
+    select: Select
+    alias: Name | None = None
+    columns: tuple[Name, ...] = ()
+    lateral: bool = False
+    span: Span | None = hidden(default=None, kw_only=True)
+
+
+@node
+class TableFunction:
+    """A function after FROM that returns rows, such as ``unnest(items) WITH ORDINALITY AS t (item, n)``."""
+
+    call: Call
+    alias: Name | None = None
+    columns: tuple[Name, ...] = ()
+    ordinality: bool = False
+    span: Span | None = hidden(default=None, kw_only=True)
+
+
+@node
+class JoinStep:
+    """A source that is joined with those before it. ``kind`` is ``INNER``, ``LEFT``, ``RIGHT``, ``FULL``, ``CROSS``, or
+    ``,`` for a comma."""
+
+    kind: str
+    source: FromItem
+    condition: Expression | None = None
+    using: tuple[Name, ...] = ()
+    natural: bool = False
+    span: Span | None = hidden(default=None, kw_only=True)
+
+
+@node
+class Joined:
+    """Sources that are joined from left to right. JOIN binds more tightly than a comma, so the steps are all commas or
+    all joins. Only the outermost one can have ``as_of``, which holds for all namespaces of this FROM clause."""
+
+    first: FromItem
+    steps: tuple[JoinStep, ...]
+    as_of: AsOf | None = None
+    span: Span | None = hidden(default=None, kw_only=True)
+
+
+@node
+class Values:
+    """The rows of the query ``VALUES (1, 2), (3, 4)``. The query is a ``Select`` of ``*`` with this source."""
+
+    rows: tuple[tuple[Expression, ...], ...]
+    span: Span | None = hidden(default=None, kw_only=True)
+
+
+@node
+class SetStep:
+    """A query whose rows are combined with those before it. ``operator`` is ``UNION``, ``INTERSECT`` or ``EXCEPT``."""
+
+    operator: str
+    select: Select
+    all: bool = False
+    span: Span | None = hidden(default=None, kw_only=True)
+
+
+@node
+class Combined:
+    """Queries that are combined from left to right. The whole query is a ``Select`` of ``*`` with this source, and with
+    the clauses ORDER BY and LIMIT. INTERSECT binds more tightly than UNION and EXCEPT, so it is a query of its own."""
+
+    first: Select
+    steps: tuple[SetStep, ...]
+    span: Span | None = hidden(default=None, kw_only=True)
+
+
+FromItem: TypeAlias = Source | Derived | TableFunction | Joined
+
+
+@node
+class NamedQuery:
+    """``name (columns) AS (SELECT …)`` after WITH."""
+
+    name: Name
+    select: Select
+    columns: tuple[Name, ...] = ()
+    span: Span | None = hidden(default=None, kw_only=True)
+
+
+@node
+class With:
+    queries: tuple[NamedQuery, ...]
+    recursive: bool = False
+    span: Span | None = hidden(default=None, kw_only=True)
+
+
+@node
+class NamedWindow:
+    """``name AS (PARTITION BY …)`` after WINDOW."""
+
+    name: Name
+    window: Window
     span: Span | None = hidden(default=None, kw_only=True)
 
 
@@ -69,11 +172,12 @@ class Order:
 
 @node
 class Select:
-    """The statement SELECT. For GROUP BY ALL, ``group_all`` is set and ``group_by`` is empty."""
+    """A query. For GROUP BY ALL, ``group_all`` is set and ``group_by`` is empty. For DISTINCT ON, ``distinct`` is
+    false."""
 
     items: tuple[Item, ...]
     distinct: bool = False
-    source: Source | None = None
+    source: FromItem | Values | Combined | None = None
     where: Expression | None = None
     group_by: tuple[Expression, ...] = ()
     group_all: bool = False
@@ -81,6 +185,9 @@ class Select:
     order_by: tuple[Order, ...] = ()
     limit: Operand | None = None
     offset: Operand | None = None
+    distinct_on: tuple[Expression, ...] = ()
+    windows: tuple[NamedWindow, ...] = ()
+    with_: With | None = None
     span: Span | None = hidden(default=None, kw_only=True)
 
 
@@ -118,6 +225,7 @@ class Insert:
     returning: tuple[Item, ...] = ()
     comment: Operand | None = None
     select: Select | None = None
+    with_: With | None = None
     span: Span | None = hidden(default=None, kw_only=True)
 
 
@@ -126,6 +234,7 @@ class Update:
     """The statement ``UPDATE shop SET …``, which changes the pairs that its condition selects.
 
     ``batch_size`` is the number of pairs in each commit if BATCHES is written; otherwise there is one commit.
+    ``source`` is the clause FROM.
     """
 
     namespace: Name
@@ -134,6 +243,9 @@ class Update:
     batch_size: Operand | None = None
     returning: tuple[Item, ...] = ()
     comment: Operand | None = None
+    alias: Name | None = None
+    source: FromItem | None = None
+    with_: With | None = None
     span: Span | None = hidden(default=None, kw_only=True)
 
 
@@ -142,6 +254,7 @@ class Delete:
     """The statement ``DELETE FROM shop …``, which removes the pairs that its condition selects.
 
     ``batch_size`` is the number of pairs in each commit if BATCHES is written; otherwise there is one commit.
+    ``source`` is the clause USING.
     """
 
     namespace: Name
@@ -149,6 +262,9 @@ class Delete:
     batch_size: Operand | None = None
     returning: tuple[Item, ...] = ()
     comment: Operand | None = None
+    alias: Name | None = None
+    source: FromItem | None = None
+    with_: With | None = None
     span: Span | None = hidden(default=None, kw_only=True)
 
 

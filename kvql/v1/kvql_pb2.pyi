@@ -198,9 +198,30 @@ class _OpEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Op.ValueType], _bu
     OP_JSON_ARRAY: _Op.ValueType  # 35
     """arity items"""
     OP_SUBQUERY: _Op.ValueType  # 36
-    """the value of subqueries[argument]; only in commands with subqueries"""
+    """the only value that a query returns"""
     OP_STAR_OF: _Op.ValueType  # 37
     """orders.*: the columns of the namespace names[argument]. Like OP_STAR, it is the only step of its projection."""
+    OP_EXISTS: _Op.ValueType  # 38
+    """Language 2:"""
+    OP_ARRAY_OF: _Op.ValueType  # 39
+    """a JSON array of the values that a query returns"""
+    OP_ROWS: _Op.ValueType  # 40
+    """the rows of a query; only as the last operand of OP_ANY"""
+    OP_ANY: _Op.ValueType  # 41
+    """Compares with each item of an array, or with each of OP_ROWS. `argument` is the Op of the comparison, and the flags
+    are those of the comparison, and bit 8. The operands are arity values, then the array or the rows. An arity above 1
+    needs OP_ROWS, and either OP_EQ, or OP_NE with bit 8.
+    """
+    OP_SORT: _Op.ValueType  # 42
+    """its operand with a direction, in the flags; only as an operand of OP_CALL or OP_WINDOW"""
+    OP_WINDOW: _Op.ValueType  # 43
+    """The clause OVER. Its arity operands are the expressions of PARTITION BY, an OP_SORT for each of ORDER BY, and two
+    OP_FRAME_END for the frame, if there is one. Then `argument` is its unit: 1 ROWS, 2 RANGE, 3 GROUPS.
+    """
+    OP_FRAME_END: _Op.ValueType  # 44
+    """The start or the end of a frame. `argument` is 0 for PRECEDING, 1 for CURRENT ROW, 2 for FOLLOWING. Its operand is
+    the offset; without one (arity 0), it is UNBOUNDED.
+    """
 
 class Op(_Op, metaclass=_OpEnumTypeWrapper): ...
 
@@ -254,9 +275,30 @@ OP_JSON_OBJECT: Op.ValueType  # 34
 OP_JSON_ARRAY: Op.ValueType  # 35
 """arity items"""
 OP_SUBQUERY: Op.ValueType  # 36
-"""the value of subqueries[argument]; only in commands with subqueries"""
+"""the only value that a query returns"""
 OP_STAR_OF: Op.ValueType  # 37
 """orders.*: the columns of the namespace names[argument]. Like OP_STAR, it is the only step of its projection."""
+OP_EXISTS: Op.ValueType  # 38
+"""Language 2:"""
+OP_ARRAY_OF: Op.ValueType  # 39
+"""a JSON array of the values that a query returns"""
+OP_ROWS: Op.ValueType  # 40
+"""the rows of a query; only as the last operand of OP_ANY"""
+OP_ANY: Op.ValueType  # 41
+"""Compares with each item of an array, or with each of OP_ROWS. `argument` is the Op of the comparison, and the flags
+are those of the comparison, and bit 8. The operands are arity values, then the array or the rows. An arity above 1
+needs OP_ROWS, and either OP_EQ, or OP_NE with bit 8.
+"""
+OP_SORT: Op.ValueType  # 42
+"""its operand with a direction, in the flags; only as an operand of OP_CALL or OP_WINDOW"""
+OP_WINDOW: Op.ValueType  # 43
+"""The clause OVER. Its arity operands are the expressions of PARTITION BY, an OP_SORT for each of ORDER BY, and two
+OP_FRAME_END for the frame, if there is one. Then `argument` is its unit: 1 ROWS, 2 RANGE, 3 GROUPS.
+"""
+OP_FRAME_END: Op.ValueType  # 44
+"""The start or the end of a frame. `argument` is 0 for PRECEDING, 1 for CURRENT ROW, 2 for FOLLOWING. Its operand is
+the offset; without one (arity 0), it is UNBOUNDED.
+"""
 Global___Op: _TypeAlias = Op  # noqa: Y015
 
 class _WriteMode:
@@ -477,6 +519,7 @@ class Tokens(_message.Message):
           select_text  accept a text in Select
           standalone   honour Request.standalone
           repeat_runs  honour Request.repeat_key also for a WriteCommand of several statements
+          language_2   understand requests with Request.language = 2
         """
 
     @_builtins.property
@@ -596,6 +639,8 @@ class Request(_message.Message):
     RESUME_FIELD_NUMBER: _builtins.int
     STANDALONE_FIELD_NUMBER: _builtins.int
     EXPORT_FIELD_NUMBER: _builtins.int
+    QUERIES_FIELD_NUMBER: _builtins.int
+    LANGUAGE_FIELD_NUMBER: _builtins.int
     WRITE_FIELD_NUMBER: _builtins.int
     GET_FIELD_NUMBER: _builtins.int
     HAS_FIELD_NUMBER: _builtins.int
@@ -683,6 +728,17 @@ class Request(_message.Message):
     again with each page of pairs, so that a namespace of any size can be read from one snapshot. deadline_ms still
     applies to the whole request. Other commands ignore this field.
     """
+    language: _builtins.int
+    """2 if the request uses a field or an Op that is marked "language 2". Older servers ignore unknown fields, so send such
+    a request only if Tokens.features has language_2. A server refuses a higher number than it knows with 0A000.
+    """
+    @_builtins.property
+    def queries(self) -> _containers.RepeatedCompositeFieldContainer[Global___SelectCommand]:
+        """The queries inside the command: subqueries, those after FROM and WITH, and the operands of UNION. Steps and sources
+        refer to them by index. They are a flat list, because protobuf limits the depth to 100. For PART_STEP and
+        PART_NAMESPACE, they follow the command in this order.
+        """
+
     @_builtins.property
     def write(self) -> Global___WriteCommand: ...
     @_builtins.property
@@ -773,6 +829,8 @@ class Request(_message.Message):
         resume: _builtins.str | None = ...,
         standalone: _builtins.bool = ...,
         export: _builtins.bool = ...,
+        queries: _abc.Iterable[Global___SelectCommand] | None = ...,
+        language: _builtins.int = ...,
         write: Global___WriteCommand | None = ...,
         get: Global___GetCommand | None = ...,
         has: Global___HasCommand | None = ...,
@@ -812,7 +870,7 @@ class Request(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_user", b"create_user", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "get", b"get", "grant", b"grant", "has", b"has", "insert", b"insert", "list", b"list", "namespaces", b"namespaces", "rename", b"rename", "restore", b"restore", "restore_namespace", b"restore_namespace", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "watch", b"watch", "write", b"write"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_user", b"create_user", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "has", b"has", "id", b"id", "idempotency_key", b"idempotency_key", "insert", b"insert", "lane", b"lane", "list", b"list", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "on_error", b"on_error", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "restore", b"restore", "restore_namespace", b"restore_namespace", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "watch", b"watch", "write", b"write"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_user", b"create_user", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "has", b"has", "id", b"id", "idempotency_key", b"idempotency_key", "insert", b"insert", "lane", b"lane", "language", b"language", "list", b"list", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "on_error", b"on_error", "queries", b"queries", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "restore", b"restore", "restore_namespace", b"restore_namespace", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "watch", b"watch", "write", b"write"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__resume: _TypeAlias = _typing.Literal["resume"]  # noqa: Y015
     _WhichOneofArgType__resume: _TypeAlias = _typing.Literal["_resume", b"_resume"]  # noqa: Y015
@@ -912,18 +970,24 @@ class Step(_message.Message):
     ARITY_FIELD_NUMBER: _builtins.int
     ARGUMENT_FIELD_NUMBER: _builtins.int
     FLAGS_FIELD_NUMBER: _builtins.int
+    CLAUSES_FIELD_NUMBER: _builtins.int
     op: Global___Op.ValueType
     arity: _builtins.int
     """Number of operands, for operators that allow several (AND, OR, IN, CALL, CASE)."""
     argument: _builtins.int
-    """An index: into constants for OP_CONSTANT, into names for OP_COLUMN, OP_STAR_OF, OP_FIELD, OP_CALL and OP_CAST, into the
-    command's subqueries for OP_SUBQUERY.
+    """An index: into constants for OP_CONSTANT, into names for OP_COLUMN, OP_STAR_OF, OP_FIELD, OP_CALL and OP_CAST, into
+    Request.queries for OP_SUBQUERY, OP_EXISTS, OP_ROWS and OP_ARRAY_OF.
     """
     flags: _builtins.int
     """Bit 0: negated (NOT LIKE …). Bit 1: case-insensitive (ILIKE). Bit 2: DISTINCT in a call. Bit 3: the call has a
     FILTER. Bit 4: CASE has an operand. Bit 5: CASE has an ELSE. Bit 6: LIKE has an ESCAPE. Bit 7: for a constant, the
     number of a column in the SELECT list (ORDER BY 2, GROUP BY 1); for OP_INDEX, the name of the member is a parameter
-    (x[:name]), so it is not an error if no value has such a member.
+    (x[:name]), so it is not an error if no value has such a member. Bit 8: ALL instead of ANY. Bit 9: DESC. Bit 10: NULLS
+    FIRST. Bit 11: NULLS LAST. Bit 12: the OP_SORT operands of a call stand after WITHIN GROUP.
+    """
+    clauses: _builtins.int
+    """Language 2. For OP_CALL: the number of further operands after the arguments and the FILTER. They are an OP_SORT for
+    each expression of ORDER BY, and then an OP_WINDOW for OVER.
     """
     def __init__(
         self,
@@ -932,10 +996,11 @@ class Step(_message.Message):
         arity: _builtins.int = ...,
         argument: _builtins.int = ...,
         flags: _builtins.int = ...,
+        clauses: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["argument", b"argument", "arity", b"arity", "flags", b"flags", "op", b"op"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["argument", b"argument", "arity", b"arity", "clauses", b"clauses", "flags", b"flags", "op", b"op"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1360,8 +1425,12 @@ class SelectCommand(_message.Message):
     HISTORY_FIELD_NUMBER: _builtins.int
     ALIAS_FIELD_NUMBER: _builtins.int
     JOINS_FIELD_NUMBER: _builtins.int
+    SOURCES_FIELD_NUMBER: _builtins.int
+    DISTINCT_ON_FIELD_NUMBER: _builtins.int
+    NAMED_FIELD_NUMBER: _builtins.int
+    COLUMN_NAMES_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
-    """Empty for the namespace in use (with from_session), or for a SELECT without data, such as SELECT 1 + 2."""
+    """Empty for the namespace in use (with from_session), with `sources`, or for a SELECT without data, such as SELECT 1 + 2."""
     from_session: _builtins.bool
     """Read the namespace in use."""
     distinct: _builtins.bool
@@ -1392,6 +1461,27 @@ class SelectCommand(_message.Message):
         a column needs no name before it. With joins, only columns that no other namespace can have need none.
         """
 
+    @_builtins.property
+    def sources(self) -> _containers.RepeatedCompositeFieldContainer[Global___Source]:
+        """Language 2:
+        Any FROM clause, instead of namespace, alias, history and joins. as_of holds for all its namespaces. For PART_STEP,
+        its expressions come after those of joins.
+        """
+
+    @_builtins.property
+    def distinct_on(self) -> _containers.RepeatedCompositeFieldContainer[Global___Expression]:
+        """DISTINCT ON. For PART_STEP, its expressions come after those of `sources`."""
+
+    @_builtins.property
+    def named(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The queries that the clause WITH defines, as indexes into Request.queries. They can use the names of the queries
+        around this one. The queries of a WITH before INSERT, UPDATE or DELETE are not listed anywhere.
+        """
+
+    @_builtins.property
+    def column_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """For a query of WITH: new names for its first columns."""
+
     def __init__(
         self,
         *,
@@ -1410,10 +1500,14 @@ class SelectCommand(_message.Message):
         history: _builtins.bool = ...,
         alias: _builtins.str = ...,
         joins: _abc.Iterable[Global___Join] | None = ...,
+        sources: _abc.Iterable[Global___Source] | None = ...,
+        distinct_on: _abc.Iterable[Global___Expression] | None = ...,
+        named: _abc.Iterable[_builtins.int] | None = ...,
+        column_names: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_limit", b"_limit", "_offset", b"_offset", "as_of", b"as_of", "having", b"having", "limit", b"limit", "offset", b"offset", "where", b"where"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_limit", b"_limit", "_offset", b"_offset", "alias", b"alias", "as_of", b"as_of", "distinct", b"distinct", "from_session", b"from_session", "group_all", b"group_all", "group_by", b"group_by", "having", b"having", "history", b"history", "joins", b"joins", "limit", b"limit", "namespace", b"namespace", "offset", b"offset", "order_by", b"order_by", "projections", b"projections", "where", b"where"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_limit", b"_limit", "_offset", b"_offset", "alias", b"alias", "as_of", b"as_of", "column_names", b"column_names", "distinct", b"distinct", "distinct_on", b"distinct_on", "from_session", b"from_session", "group_all", b"group_all", "group_by", b"group_by", "having", b"having", "history", b"history", "joins", b"joins", "limit", b"limit", "named", b"named", "namespace", b"namespace", "offset", b"offset", "order_by", b"order_by", "projections", b"projections", "sources", b"sources", "where", b"where"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__limit: _TypeAlias = _typing.Literal["limit"]  # noqa: Y015
     _WhichOneofArgType__limit: _TypeAlias = _typing.Literal["_limit", b"_limit"]  # noqa: Y015
@@ -1427,8 +1521,116 @@ class SelectCommand(_message.Message):
 Global___SelectCommand: _TypeAlias = SelectCommand  # noqa: Y015
 
 @_typing.final
+class Source(_message.Message):
+    """A part of a FROM clause in postfix notation. A join or a set operation takes the two sources before it from a stack,
+    and pushes their combination; the other kinds push a source. At the end the stack contains one source.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    class _Kind:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _KindEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[Source._Kind.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        UNSPECIFIED: Source._Kind.ValueType  # 0
+        NAMESPACE: Source._Kind.ValueType  # 1
+        """`name`"""
+        HISTORY: Source._Kind.ValueType  # 2
+        """HISTORY OF `name`"""
+        QUERY: Source._Kind.ValueType  # 3
+        """`query`, which nothing else refers to"""
+        LATERAL: Source._Kind.ValueType  # 4
+        """the same, but the query can use the sources before it"""
+        NAMED: Source._Kind.ValueType  # 5
+        """`query`, which WITH has called `name`. If the query refers to itself, it is recursive"""
+        FUNCTION: Source._Kind.ValueType  # 6
+        """`expressions` has one call of a function that returns rows"""
+        VALUES: Source._Kind.ValueType  # 7
+        """`expressions` has the values, row by row"""
+        INNER: Source._Kind.ValueType  # 8
+        """`expressions` has the condition, if there is one"""
+        LEFT: Source._Kind.ValueType  # 9
+        RIGHT: Source._Kind.ValueType  # 10
+        FULL: Source._Kind.ValueType  # 11
+        UNION: Source._Kind.ValueType  # 12
+        """both operands are of the kind QUERY, or set operations"""
+        INTERSECT: Source._Kind.ValueType  # 13
+        EXCEPT: Source._Kind.ValueType  # 14
+
+    class Kind(_Kind, metaclass=_KindEnumTypeWrapper): ...
+    UNSPECIFIED: Source.Kind.ValueType  # 0
+    NAMESPACE: Source.Kind.ValueType  # 1
+    """`name`"""
+    HISTORY: Source.Kind.ValueType  # 2
+    """HISTORY OF `name`"""
+    QUERY: Source.Kind.ValueType  # 3
+    """`query`, which nothing else refers to"""
+    LATERAL: Source.Kind.ValueType  # 4
+    """the same, but the query can use the sources before it"""
+    NAMED: Source.Kind.ValueType  # 5
+    """`query`, which WITH has called `name`. If the query refers to itself, it is recursive"""
+    FUNCTION: Source.Kind.ValueType  # 6
+    """`expressions` has one call of a function that returns rows"""
+    VALUES: Source.Kind.ValueType  # 7
+    """`expressions` has the values, row by row"""
+    INNER: Source.Kind.ValueType  # 8
+    """`expressions` has the condition, if there is one"""
+    LEFT: Source.Kind.ValueType  # 9
+    RIGHT: Source.Kind.ValueType  # 10
+    FULL: Source.Kind.ValueType  # 11
+    UNION: Source.Kind.ValueType  # 12
+    """both operands are of the kind QUERY, or set operations"""
+    INTERSECT: Source.Kind.ValueType  # 13
+    EXCEPT: Source.Kind.ValueType  # 14
+
+    KIND_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    QUERY_FIELD_NUMBER: _builtins.int
+    EXPRESSIONS_FIELD_NUMBER: _builtins.int
+    ALIAS_FIELD_NUMBER: _builtins.int
+    COLUMNS_FIELD_NUMBER: _builtins.int
+    WIDTH_FIELD_NUMBER: _builtins.int
+    OPTION_FIELD_NUMBER: _builtins.int
+    kind: Global___Source.Kind.ValueType
+    name: _builtins.str
+    query: _builtins.int
+    """An index into Request.queries."""
+    alias: _builtins.str
+    width: _builtins.int
+    """For VALUES: the number of values in a row."""
+    option: _builtins.bool
+    """For a function: WITH ORDINALITY. For a join: NATURAL. For a set operation: ALL."""
+    @_builtins.property
+    def expressions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Expression]: ...
+    @_builtins.property
+    def columns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """New names for the first columns of a source. For a join, the names after USING."""
+
+    def __init__(
+        self,
+        *,
+        kind: Global___Source.Kind.ValueType = ...,
+        name: _builtins.str = ...,
+        query: _builtins.int = ...,
+        expressions: _abc.Iterable[Global___Expression] | None = ...,
+        alias: _builtins.str = ...,
+        columns: _abc.Iterable[_builtins.str] | None = ...,
+        width: _builtins.int = ...,
+        option: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alias", b"alias", "columns", b"columns", "expressions", b"expressions", "kind", b"kind", "name", b"name", "option", b"option", "query", b"query", "width", b"width"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Source: _TypeAlias = Source  # noqa: Y015
+
+@_typing.final
 class Join(_message.Message):
-    """JOIN ns ON: add to each row the pair of a namespace whose key is a value of the row."""
+    """[LEFT] JOIN ns ON condition."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -1441,11 +1643,7 @@ class Join(_message.Message):
     left: _builtins.bool
     """LEFT JOIN: keep rows without such a pair. All columns of the pair are NULL then."""
     @_builtins.property
-    def condition(self) -> Global___Expression:
-        """One of its conditions (joined by AND) must be an OP_EQ of the key of this namespace, [u, key], and an expression over
-        the namespaces before it.
-        """
-
+    def condition(self) -> Global___Expression: ...
     def __init__(
         self,
         *,
@@ -1479,7 +1677,7 @@ class Assignment(_message.Message):
     def expression(self) -> Global___Expression: ...
     @_builtins.property
     def target(self) -> Global___Expression:
-        """Instead of path, for an item of a list: items[0].price. It has only OP_COLUMN, OP_FIELD, and OP_INDEX with a constant.
+        """Instead of path, for an item of a list: items[0].price. It is an OP_COLUMN, to which OP_FIELD and OP_INDEX are applied.
         Its steps do not count for PART_STEP.
         """
 
@@ -1603,11 +1801,17 @@ class UpdateRowsCommand(_message.Message):
     WHERE_FIELD_NUMBER: _builtins.int
     RETURNING_FIELD_NUMBER: _builtins.int
     BATCH_SIZE_FIELD_NUMBER: _builtins.int
+    ALIAS_FIELD_NUMBER: _builtins.int
+    SOURCES_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     batch_size: _builtins.int
     """BATCHES: change the pairs in the order of their keys, in many commits of at most this many pairs. Cannot be combined
     with `returning`, and not used inside a transaction. If an error or `cancel` ends the statement, the commits before
     it remain; the error says how many pairs they have changed. Done.completed is the number of commits.
+    """
+    alias: _builtins.str
+    """Language 2:
+    Another name for the namespace in this statement.
     """
     @_builtins.property
     def assignments(self) -> _containers.RepeatedCompositeFieldContainer[Global___Assignment]: ...
@@ -1615,6 +1819,12 @@ class UpdateRowsCommand(_message.Message):
     def where(self) -> Global___Expression: ...
     @_builtins.property
     def returning(self) -> _containers.RepeatedCompositeFieldContainer[Global___Projection]: ...
+    @_builtins.property
+    def sources(self) -> _containers.RepeatedCompositeFieldContainer[Global___Source]:
+        """FROM: each pair is changed once, with the first row that `where` accepts for it. For PART_STEP, the expressions of
+        the sources come after those of `returning`.
+        """
+
     def __init__(
         self,
         *,
@@ -1623,10 +1833,12 @@ class UpdateRowsCommand(_message.Message):
         where: Global___Expression | None = ...,
         returning: _abc.Iterable[Global___Projection] | None = ...,
         batch_size: _builtins.int | None = ...,
+        alias: _builtins.str = ...,
+        sources: _abc.Iterable[Global___Source] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_batch_size", b"_batch_size", "batch_size", b"batch_size", "where", b"where"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_batch_size", b"_batch_size", "assignments", b"assignments", "batch_size", b"batch_size", "namespace", b"namespace", "returning", b"returning", "where", b"where"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_batch_size", b"_batch_size", "alias", b"alias", "assignments", b"assignments", "batch_size", b"batch_size", "namespace", b"namespace", "returning", b"returning", "sources", b"sources", "where", b"where"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__batch_size: _TypeAlias = _typing.Literal["batch_size"]  # noqa: Y015
     _WhichOneofArgType__batch_size: _TypeAlias = _typing.Literal["_batch_size", b"_batch_size"]  # noqa: Y015
@@ -1644,13 +1856,20 @@ class DeleteRowsCommand(_message.Message):
     WHERE_FIELD_NUMBER: _builtins.int
     RETURNING_FIELD_NUMBER: _builtins.int
     BATCH_SIZE_FIELD_NUMBER: _builtins.int
+    ALIAS_FIELD_NUMBER: _builtins.int
+    SOURCES_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     batch_size: _builtins.int
     """As in UpdateRowsCommand."""
+    alias: _builtins.str
     @_builtins.property
     def where(self) -> Global___Expression: ...
     @_builtins.property
     def returning(self) -> _containers.RepeatedCompositeFieldContainer[Global___Projection]: ...
+    @_builtins.property
+    def sources(self) -> _containers.RepeatedCompositeFieldContainer[Global___Source]:
+        """USING."""
+
     def __init__(
         self,
         *,
@@ -1658,10 +1877,12 @@ class DeleteRowsCommand(_message.Message):
         where: Global___Expression | None = ...,
         returning: _abc.Iterable[Global___Projection] | None = ...,
         batch_size: _builtins.int | None = ...,
+        alias: _builtins.str = ...,
+        sources: _abc.Iterable[Global___Source] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_batch_size", b"_batch_size", "batch_size", b"batch_size", "where", b"where"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_batch_size", b"_batch_size", "batch_size", b"batch_size", "namespace", b"namespace", "returning", b"returning", "where", b"where"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_batch_size", b"_batch_size", "alias", b"alias", "batch_size", b"batch_size", "namespace", b"namespace", "returning", b"returning", "sources", b"sources", "where", b"where"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__batch_size: _TypeAlias = _typing.Literal["batch_size"]  # noqa: Y015
     _WhichOneofArgType__batch_size: _TypeAlias = _typing.Literal["_batch_size", b"_batch_size"]  # noqa: Y015
@@ -1823,9 +2044,9 @@ class AssertCommand(_message.Message):
 
     @_builtins.property
     def subqueries(self) -> _containers.RepeatedCompositeFieldContainer[Global___SelectCommand]:
-        """The subqueries that OP_SUBQUERY steps refer to by `argument`; each is used once. A subquery has one column and at
-        most one row (otherwise 21000); without a row its value is NULL. All are executed before the condition is computed.
-        They cannot contain subqueries (0A000).
+        """Takes the place of Request.queries, for servers without language_2. Each subquery is used once. A subquery has one
+        column and at most one row (otherwise 21000); without a row its value is NULL. All are executed before the condition
+        is computed.
         """
 
     def __init__(
@@ -1893,13 +2114,20 @@ class AlterNamespaceCommand(_message.Message):
     OPTION_NAMES_FIELD_NUMBER: _builtins.int
     OPTION_VALUES_FIELD_NUMBER: _builtins.int
     OWNER_FIELD_NUMBER: _builtins.int
+    ADDED_FIELD_NUMBER: _builtins.int
+    IF_NOT_EXISTS_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     owner: _builtins.str
     """If not empty, the new owner; then there are no options."""
+    if_not_exists: _builtins.bool
     @_builtins.property
     def option_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
     def option_values(self) -> Global___Values: ...
+    @_builtins.property
+    def added(self) -> _containers.RepeatedCompositeFieldContainer[Global___FieldDefinition]:
+        """Language 2. ADD COLUMN: declare more fields; then there are no options. With if_not_exists, skip those that exist."""
+
     def __init__(
         self,
         *,
@@ -1907,10 +2135,12 @@ class AlterNamespaceCommand(_message.Message):
         option_names: _abc.Iterable[_builtins.str] | None = ...,
         option_values: Global___Values | None = ...,
         owner: _builtins.str = ...,
+        added: _abc.Iterable[Global___FieldDefinition] | None = ...,
+        if_not_exists: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["option_values", b"option_values"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["namespace", b"namespace", "option_names", b"option_names", "option_values", b"option_values", "owner", b"owner"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["added", b"added", "if_not_exists", b"if_not_exists", "namespace", b"namespace", "option_names", b"option_names", "option_values", b"option_values", "owner", b"owner"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2013,12 +2243,17 @@ class FieldDefinition(_message.Message):
     TYPE_FIELD_NUMBER: _builtins.int
     TYPE_ARGUMENTS_FIELD_NUMBER: _builtins.int
     NOT_NULL_FIELD_NUMBER: _builtins.int
+    DEFAULT_VALUE_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     type: _builtins.str
     """The name of a type, as in a cast. Its arguments follow: numeric(10, 2) has the arguments [10, 2]."""
     not_null: _builtins.bool
     @_builtins.property
     def type_arguments(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def default_value(self) -> Global___Expression:
+        """Language 2. The value of the field if a write leaves it out. It must not refer to columns."""
+
     def __init__(
         self,
         *,
@@ -2026,10 +2261,11 @@ class FieldDefinition(_message.Message):
         type: _builtins.str = ...,
         type_arguments: _abc.Iterable[_builtins.int] | None = ...,
         not_null: _builtins.bool = ...,
+        default_value: Global___Expression | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["default_value", b"default_value"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "not_null", b"not_null", "type", b"type", "type_arguments", b"type_arguments"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["default_value", b"default_value", "name", b"name", "not_null", b"not_null", "type", b"type", "type_arguments", b"type_arguments"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -165,7 +165,7 @@ def arguments_distinct(given: tuple[Expression, ...], *, span: Span) -> _Argumen
 
 def call(name: str, arguments: _Arguments, filter: Expression | None, *, span: Span) -> Call:
     given, distinct = arguments
-    return _call(name.lower(), given, distinct, filter, span)
+    return _call(name.lower(), given, distinct, filter, (), False, None, span)
 
 
 def case(

@@ -47,8 +47,9 @@ def select(
     span: Span,
 ) -> Select:
     group_all = group is GROUP_ALL
+    group_by = () if group_all else group
     return _select(
-        items, distinct, source, where, () if group_all else group, group_all, having, order, limit, offset, span
+        items, distinct, source, where, group_by, group_all, having, order, limit, offset, (), (), None, span
     )
 
 
