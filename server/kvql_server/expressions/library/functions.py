@@ -22,7 +22,8 @@ import msgspec
 from kvql import errors
 from kvql.errors import Error
 from kvql.values import DECIMAL_DIGITS_MAX, EXACT, INTEGER_MAX, Json, Type, check_decimal, type_of
-from kvql_server.expressions.library.operators import check_length, equal, joined, text_length
+from kvql_server.expressions.library.lengths import check_length, text_length
+from kvql_server.expressions.library.operators import equal, joined
 from kvql_server.expressions.library.ordering import has_item, order_key
 from kvql_server.expressions.library.readings import meanings
 

@@ -9,7 +9,8 @@ of the text; ``(?-s)`` and ``(?m)`` change that.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Iterator
 from functools import lru_cache
 from typing import Any, Final
 
@@ -23,6 +24,9 @@ _STEPS_MAX: Final = 1 << 28
 """The limit for the work of one search: the length of the text in bytes, times the number of instructions in the
 compiled regular expression. A search at this limit takes one second at worst, and usually a hundredth of that. It
 cannot be interrupted."""
+_SEARCHES_S: Final = 1.0
+"""The limit for the CPU time of all searches in one text, in seconds. Each search can read the whole rest of the text,
+as ``a*b|a`` does in ``aaa…``, so a limit for one search is not enough."""
 _COSTLY: Final = re.compile(r"\\[pP]|\{[0-9,]{3,}")
 _COSTLY_MAX: Final = 200
 """The maximum number of Unicode classes and large repetitions in a regular expression. If it had thousands, the library
@@ -40,7 +44,7 @@ class Regex:
 
     __slots__ = ("_fixed", "_length_max", "_search", "size")
 
-    def __init__(self, search: Callable[[bytes], object], size: int, fixed: bytes = b"") -> None:
+    def __init__(self, search: Callable[..., Any], size: int, fixed: bytes = b"") -> None:
         self._search = search
         self._fixed = fixed
         self._length_max = _STEPS_MAX // size
@@ -54,9 +58,29 @@ class Regex:
         # first search for the text that every match must contain, because this is thirty times as fast as RE2
         return self._fixed in encoded and self._search(encoded) is not None
 
+    def matches(self, text: bytes, at: int) -> Iterator[Any]:
+        """Yield the matches in a text in UTF-8, from the byte ``at`` on. Raise error 53400 if they take too long."""
+        if len(text) > self._length_max:
+            raise _too_costly(len(text))
+        spent = 0.0
+        while at <= len(text):
+            start = time.thread_time()
+            match = self._search(text, at)
+            spent += time.thread_time() - start
+            if match is None:
+                return
+            if spent > _SEARCHES_S:
+                raise _too_costly(len(text))
+            yield match
+            begin, at = match.span()
+            if begin == at:
+                at += 1
+                while at < len(text) and text[at] & 0xC0 == 0x80:  # do not search inside a character
+                    at += 1
+
 
 @lru_cache(maxsize=256)
-def compiled_regex(pattern: str, insensitive: bool) -> Regex:
+def compiled_regex(pattern: str, insensitive: bool, *, captures: bool = False) -> Regex:
     """Compile a regular expression, or take it from a cache. Raise error 2201B if it is invalid and 22023 if it is too
     long."""
     rules.check_pattern(pattern)
@@ -64,7 +88,7 @@ def compiled_regex(pattern: str, insensitive: bool) -> Regex:
         raise _too_large()
     re2 = _library()
     try:
-        compiled = re2.compile(pattern, options=_options(re2, insensitive))
+        compiled = re2.compile(pattern, options=_options(re2, insensitive, captures))
     except re2.error as e:
         raise _invalid(e) from None
     return Regex(compiled.search, compiled.programsize, b"" if insensitive else fixed_text(pattern))
@@ -92,11 +116,11 @@ def _library() -> Any:
     return re2
 
 
-def _options(re2: Any, insensitive: bool) -> Any:
+def _options(re2: Any, insensitive: bool, captures: bool) -> Any:
     options = re2.Options()
     options.log_errors = False
     options.max_mem = _MEMORY_MAX
-    options.never_capture = True
+    options.never_capture = not captures
     options.dot_nl = True
     options.case_sensitive = not insensitive
     return options

@@ -28,6 +28,7 @@ from kvql.values import (
     to_interval_micros,
     type_of,
 )
+from kvql_server.expressions.library.lengths import TEXT_BYTES_MAX, check_length, text_length
 from kvql_server.expressions.library.ordering import group_key, order_key
 from kvql_server.expressions.library.readings import Quoted
 
@@ -346,28 +347,6 @@ def _joined_json(a: Json, b: Json) -> Json:
     # the text of a foreign store may have spaces, also after the last bracket
     items = [json.text.rstrip()[1:-1].strip() if json.text[0] == "[" else json.text for json in (a, b)]
     return Json.parse(f"[{', '.join(filter(None, items))}]")
-
-
-# ── the length of texts ───────────────────────────────────────────────────────────────────────────────────────────
-
-TEXT_BYTES_MAX: Final = 4 * 1024 * 1024
-"""The maximum length, in bytes, of a text that is computed in an expression. Values that are stored can have only 1
-MiB."""
-
-
-def check_length(length: int) -> None:
-    """Raise error 53400 if a text of this length, in bytes, is not allowed. Call it before creating the text."""
-    if length > TEXT_BYTES_MAX:
-        raise errors.error(
-            errors.LIMIT,
-            f"a text of {length:,} bytes is too long for an expression; the limit is {TEXT_BYTES_MAX:,}",
-            hint="split the value over several keys",
-        )
-
-
-def text_length(text: str) -> int:
-    """Return the length of a text in UTF-8, in bytes."""
-    return len(text) if text.isascii() else len(text.encode())
 
 
 def concat_all(values: tuple[Any, ...]) -> Any:
