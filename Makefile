@@ -21,7 +21,7 @@ SECONDS ?= 1800
 # without the compiled files of tests and of changed modules, each process compiles them again
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install shell cluster cluster-down edge edge-down test test-long test-all check check-types check-others format proto grammar sync reference pictures golden bench fuzz soak soak-kill mutants examples lock dist clean
+.PHONY: help install shell cluster cluster-down edge edge-down test test-long test-all check check-types check-others format proto grammar sync reference pictures golden bench fuzz logictest soak soak-kill mutants examples lock dist clean
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## (.*)/  make \1\t\2/' | expand -t 20
@@ -122,6 +122,9 @@ bench: $(STAMP) ## measure, and rewrite the figures in docs/benchmarks.md: ROW=l
 
 fuzz: $(STAMP) ## N=20000 statements and wire messages from the grammar, mutated; SEED= repeats a run
 	@$(RUN) -m tests.fuzz $(N) $(if $(SEED),--seed $(SEED))
+
+logictest: $(STAMP) ## FILES=…: run sqllogictest files or folders; MOST=500 samples each file, SHOW=1 prints the failures
+	@$(RUN) tools/logictest.py $(if $(MOST),--most $(MOST)) $(if $(SHOW),--show) $(FILES)
 
 soak: $(STAMP) ## SECONDS=1800: the long forms of the proofs in turn, seeds printed; SEED= repeats their choices, ONLY= names one
 	@$(RUN) -m tools.soak --seconds $(SECONDS) $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only $(ONLY))
