@@ -41,14 +41,14 @@ NOTIONS: Final[tuple[tuple[str, tuple[str, ...]], ...]] = (
     ("key", ("key", "pair_key", "ttl_key")),
     ("value", ("value",)),
     ("pattern", ("pattern",)),
-    ("namespace", ("namespace", "from_name", "target", "scope")),
+    ("namespace", ("namespace", "from_name", "into_name", "delete_name", "target", "scope")),
     ("user", ("user",)),
     ("session", ("session_number",)),
     ("duration", ("duration",)),
     ("number", ("number",)),
     ("text", ("text",)),
     ("type", ("type",)),
-    ("name", ("alias", "field_name", "part")),
+    ("name", ("alias", "field_name", "part", "window_name")),
     ("expression", ("expr", "op_expr", "in_expr", "cmp_expr", "not_expr", "add_expr", "mul_expr", "unary")),
     ("json value", ("json_value",)),
     ("json member", ("member",)),
@@ -58,9 +58,15 @@ NOTIONS: Final[tuple[tuple[str, tuple[str, ...]], ...]] = (
 _CHILD: Final = re.compile(r"\b([a-z_]+)=(?=[\w(])(\w*)(\+?)")
 
 
+_PATTERN: Final = re.compile(r"^//\s+(<[a-z]+>) = (.*)", re.MULTILINE)
+
+
 def read_grammar() -> str:
-    """Return the grammar in Lark's syntax, without the names of children."""
-    return _CHILD.sub(r"\2\3", GRAMMAR.read_text(encoding="utf-8"))
+    """Return the grammar in Lark's syntax: without the names of children, and with the named patterns written out."""
+    grammar = GRAMMAR.read_text(encoding="utf-8")
+    for name, pattern in reversed(_PATTERN.findall(grammar)):
+        grammar = grammar.replace(name, pattern)
+    return _CHILD.sub(r"\2\3", grammar)
 
 
 def child_names(grammar: str) -> dict[tuple[str, str], list[str]]:
@@ -135,7 +141,9 @@ class Tables:
             symbol.name
             for rule, children in zip(parser.rules, self.children, strict=True)
             for i, symbol in enumerate(rule.expansion)
-            if i in children and isinstance(symbol, Terminal) and not symbol.filter_out
+            if i in children
+            and isinstance(symbol, Terminal)
+            and (not symbol.filter_out or symbol.name in self._keywords)
         }
         order = _walk(table.states, table.start_states[START])
         self._renumber = {s: i for i, s in enumerate(order)}
@@ -297,24 +305,33 @@ def _walk(states: Any, start: int) -> list[int]:
     return [*order, *(s for s in states if s not in order)]
 
 
-_KEYWORD: Final = re.compile(r"\(\?i:([A-Z]+)(\(\?!.*\))\)")
+_KEYWORD: Final = re.compile(r"\(\?i:([A-Z]+)(\(\?[!=].*\))\)", re.DOTALL)
+_NAME_EXCEPT: Final = re.compile(r"\(\?i:\(\?!\(\?:([A-Z|]+)\).*")
+"""Matches the pattern of a terminal that is any name except some words."""
 
 
 def write_tables(tables: Tables) -> str:
     keywords: dict[int, str] = {}
     ends_as_word: list[int] = []
+    conditional: list[int] = []
+    excepted: dict[int, str] = {}
     for number, (_, pattern) in enumerate(tables.terminals):
-        keyword = _KEYWORD.fullmatch(pattern)
-        if keyword:
+        if keyword := _KEYWORD.fullmatch(pattern):
             keywords[number] = keyword[1]
-            if keyword[2] != r"(?!\w)":
+            if keyword[2].startswith(r"(?![^\s"):
                 ends_as_word.append(number)
+            elif keyword[2] != r"(?!\w)":
+                conditional.append(number)
+        elif name := _NAME_EXCEPT.fullmatch(pattern):
+            excepted[number] = name[1]
     parts = [
         '"""Made by tools/make_grammar.py from grammar/kvql.lark. Never edit: run `make grammar`."""',
         _lines("TERMINALS", tables.terminals),
         f"IGNORED = {tuple(sorted(tables.ignored, key=len))!r}",
         f"KEYWORDS = {keywords!r}",
         f"ENDS_AS_WORD = {tuple(ends_as_word)!r}",
+        f"CONDITIONAL = {tuple(conditional)!r}",
+        f"EXCEPTED = {excepted!r}",
         f"KEPT = {tuple(int(name in tables.kept) for name, _ in tables.terminals)!r}",
         f"SYMBOLS = {tuple(tables.symbols)!r}",
         _lines("RULES", [(tables.symbols.index(o), n, what, kept) for o, n, what, kept in tables.rules]),

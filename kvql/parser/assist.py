@@ -7,6 +7,7 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from kvql import ast, errors
+from kvql.parser.checks import walk
 from kvql.parser.hints import misread
 from kvql.parser.scripts import _blank, extent, parse
 from kvql.parser.tables import KEYWORDS, NAMES, ROWS, RULES, SYMBOLS
@@ -33,7 +34,7 @@ _KINDS: Final = {
     "CAST_OP": "operator", "CMP": "operator", "ADD_OP": "operator", "MUL_OP": "operator", "CONCAT": "operator",
     "MATCH_OP": "operator", "EQUAL": "operator", "STAR": "operator", "TRUE": "constant", "FALSE": "constant",
     "NULL": "constant", "NAME": "name", "ALIAS": "name", "QNAME": "name", "WORD": "name", "BAREWORD": "key",
-    "READ": "keyword",
+    "READ": "keyword", "LABEL": "name", "TARGET_ALIAS": "name", "POWER": "operator",
 }  # fmt: skip
 _WORDS: Final = {
     "bare_value": "text",
@@ -288,7 +289,10 @@ def locate_in(node: ast.Statement, item: int, part: int) -> Span | None:
             return locate_in(node.statement, item, part)
         case 3:
             named = _namespaces(node)
-            operand = named[min(max(item, 1), len(named)) - 1]
+            if item > 0:
+                operand = named[min(item, len(named)) - 1] if named else None
+            else:
+                operand = _only_namespace(node)
         case 4:
             operand = getattr(node, "pattern", None) or getattr(node, "key_like", None)
         case 5:
@@ -297,14 +301,34 @@ def locate_in(node: ast.Statement, item: int, part: int) -> Span | None:
     return span if isinstance(span, Span) else None
 
 
-def _namespaces(node: ast.Statement) -> tuple[object, ...]:
-    """Return the namespaces that a statement names, in the order of its text. A namespace that is left out is None."""
-    if isinstance(node, ast.Insert) and node.select is not None:
-        return node.namespace, *_namespaces(node.select)
-    if isinstance(node, ast.Select):
-        source = node.source
-        return (None,) if source is None else (source.namespace, *[join.namespace for join in source.joins])
-    return (getattr(node, "namespace", None),)
+def _namespaces(node: object) -> list[ast.Name | None]:
+    """Return the namespaces that a statement names outside its subqueries, in the order of its text.
+
+    A namespace that is left out is None.
+    """
+    match node:
+        case ast.Select(source=source):
+            return [None] if source is None else _namespaces(source)
+        case ast.Insert(select=inner) | ast.Update(source=inner) | ast.Delete(source=inner):
+            return [node.namespace, *([] if inner is None else _namespaces(inner))]
+        case ast.Source():
+            return [node.namespace, *[join.namespace for join in node.joins]]
+        case ast.Joined():
+            return [
+                name for table in (node.first, *[step.source for step in node.steps]) for name in _namespaces(table)
+            ]
+        case ast.Derived() | ast.TableFunction() | ast.Values() | ast.Combined():
+            return []
+    return [getattr(node, "namespace", None)]
+
+
+def _only_namespace(node: ast.Statement) -> ast.Name | None:
+    """Return the namespace that an error without a number is about, if only one is possible."""
+    own = _namespaces(node)
+    nested = [n.namespace for n, _ in walk(node) if isinstance(n, ast.Source | ast.Join) and n.namespace not in own]
+    if not nested:
+        return own[0] if own else None
+    return nested[-1] if len(set(nested)) == 1 and not any(own) else None
 
 
 def _operand(node: ast.Statement, index: int, part: int) -> object:

@@ -40,9 +40,13 @@ def walk(node: Any, check: Check | None = None) -> Iterator[tuple[Any, int]]:
 
 def nesting(node: Any, text: str, start: int, end: int, check: Check | None = None) -> None:
     """Raise error 54001 if a statement has more than a hundred levels of nested expressions or brackets."""
+    limits = [NESTING_MAX + _FRAME]  # the limit below each node of the current path
     for item, depth in walk(node, check):
-        if depth > NESTING_MAX + _FRAME:
+        del limits[depth + 1 :]
+        if depth > limits[-1]:
             raise too_deep(item.span)
+        nested = type(item) is ast.Select and depth > 1
+        limits.append(min(limits[-1] + _QUERY_FRAME * nested, _DEPTH_MAX))
     if text.count("(", start, end) <= NESTING_MAX:
         return
     open_brackets = 0
@@ -60,31 +64,47 @@ _FRAME: Final = 5
 """The number of upper levels of a syntax tree that are not nested expressions: EXPLAIN, the statement, its clause, and
 the item in the clause. The limit for nesting does not count them."""
 
-SUBQUERY: Final = re.compile(r"\(\s*(?:--|/\*|SELECT)", re.IGNORECASE).search
-"""Searches a text for a place where a subquery may begin: an opening bracket before SELECT or before a comment."""
+_QUERY_FRAME: Final = 3
+"""The number of such levels for each subquery: its brackets, the query and its clause."""
+_DEPTH_MAX: Final = 200
+"""The maximum depth with all these levels. Python's stack must have room for a recursive walk of the tree."""
+
+SUBQUERY: Final = re.compile(r"\(\s*(?:--|/\*|SELECT|VALUES|WITH)", re.IGNORECASE).search
+"""Searches a text for a place where a subquery may begin: an opening bracket before a query or before a comment."""
+
+_PARAMETER: Final = "compute the value first, with LET x = (SELECT …) or in your program, and pass it as a parameter"
+_INSTEAD: Final[dict[type, str]] = {
+    ast.Put: "write INSERT VALUES ('k', (SELECT …))",
+    ast.Upsert: "write INSERT VALUES ('k', (SELECT …)) ON CONFLICT DO UPDATE SET value = EXCLUDED.value",
+    ast.UpdateKey: "write UPDATE ns SET value = (SELECT …) WHERE key = 'k'",
+    ast.Export: "copy the pairs with INSERT INTO other SELECT …, and export that namespace",
+    ast.OnConflict: "put the subquery in VALUES, and read its result as EXCLUDED.value",
+    ast.CreateIndex: "write a condition on the pair's own fields",
+}
+_PLACES: Final[dict[type, str]] = {
+    ast.UpdateKey: "UPDATE k v",
+    ast.OnConflict: "ON CONFLICT",
+    ast.AsOf: "AS OF",
+    ast.CreateIndex: "the condition of an index",
+    ast.Option: "a setting",
+    ast.FieldDef: "DEFAULT",
+    **{kind: kind.__name__.upper() for kind in (ast.Put, ast.Upsert, ast.Watch, ast.Restore, ast.Export, ast.Import)},
+}
+"""The statements and clauses that cannot contain a subquery, with their names for the error message."""
 
 
 def subqueries(node: Any) -> None:
-    """Raise error 0A000 for a subquery outside ASSERT and LET, or for a subquery inside another one."""
-    if isinstance(node, ast.Assert | ast.Let):
-        inner: Any = node.condition if isinstance(node, ast.Assert) else node.value
-        for item, _ in walk(inner):
-            if isinstance(item, ast.Subquery):
-                for below, _ in walk(item.select):
-                    _refuse(below)
-        return
-    for item, _ in walk(node):
-        _refuse(item)
-
-
-def _refuse(item: Any) -> None:
-    if isinstance(item, ast.Subquery):
-        raise errors.error(
-            errors.NOT_SUPPORTED,
-            "a subquery is supported in ASSERT only",
-            hint="run the inner SELECT first, and pass its value as a parameter",
-            span=item.span,
-        )
+    """Raise error 0A000 for a subquery in a statement or clause that does not support one."""
+    for place, _ in walk(node):
+        if type(place) in _PLACES:
+            for item, _ in walk(place):
+                if type(item) is ast.Select:
+                    raise errors.error(
+                        errors.NOT_SUPPORTED,
+                        f"a subquery is not supported in {_PLACES[type(place)]}",
+                        hint=_INSTEAD.get(type(place), _PARAMETER),
+                        span=item.span,
+                    )
 
 
 def places(node: Any, before: int) -> int:

@@ -452,7 +452,23 @@ def expected(can: Possible) -> str | None:
 
 _WORDS_MAX: Final = 8
 _INFIX: Final = frozenset(
-    {"ALIAS", "CAST_OP", "CONCAT", "MUL_OP", "ADD_OP", "CMP", "EQUAL", "MATCH_OP", "STAR", "DOT", "LSQB"}
+    {
+        "ALIAS",
+        "LABEL",
+        "TARGET_ALIAS",
+        "POWER",
+        "_EMPTY_BRACKETS",
+        "CAST_OP",
+        "CONCAT",
+        "MUL_OP",
+        "ADD_OP",
+        "CMP",
+        "EQUAL",
+        "MATCH_OP",
+        "STAR",
+        "DOT",
+        "LSQB",
+    }
 )
 """The operators that can follow any expression, and the short name of a namespace. A hint such as "expected …" leaves
 them out, to stay short."""

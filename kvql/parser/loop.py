@@ -2,7 +2,7 @@
 
 It is an LALR parser: a state machine with a stack, whose tables are generated from the grammar. For speed, one regular
 expression finds each token, and the stack is one flat list in which each item takes three places: state, value, start.
-Expressions have twelve levels of precedence, and most levels only pass a value on. ``_jumps`` remembers the state after
+Expressions have 14 levels of precedence, and most levels only pass a value on. ``_jumps`` remembers the state after
 such a series of levels, so that they are skipped the next time.
 
 This module does not describe syntax errors. It raises :class:`Refused`. Then ``trace`` parses the text again, to find
@@ -19,6 +19,7 @@ from typing import Any, Final
 from kvql import errors
 from kvql.parser import build
 from kvql.parser.tables import (
+    DEPENDS,
     END,
     END_STATE,
     GOTOS,
@@ -30,6 +31,7 @@ from kvql.parser.tables import (
     SCANNERS,
     START_STATE,
     SYMBOLS,
+    kind_of_word,
     scanner,
 )
 from kvql.span import Span
@@ -141,8 +143,8 @@ def run(text: str, at: int, relative: bool, places: int, check: Check | None = N
         if term == -1:
             word = m[group]
             term = words.get(word.upper(), name)
-            if term != name and not word.isascii():
-                term = name
+            if term != name and (term == DEPENDS or not word.isascii()):
+                term = kind_of_word(state, text, m.start(group), word)
             if term is None:
                 raise Refused
         action = row[term]

@@ -16,7 +16,19 @@ from typing import Any, Final, NamedTuple
 
 from kvql.parser import loop
 from kvql.parser.loop import BUILD, BUILD_ONE, LIST, MORE, NONE, PASS, RECIPES, TUPLE
-from kvql.parser.tables import END, END_STATE, GOTOS, KEPT, KEYWORDS, NAMES, ROWS, START_STATE, TERMINALS, scans_words
+from kvql.parser.tables import (
+    CONDITIONAL,
+    END,
+    END_STATE,
+    GOTOS,
+    KEPT,
+    KEYWORDS,
+    NAMES,
+    ROWS,
+    START_STATE,
+    TERMINALS,
+    scans_words,
+)
 from kvql.parser.trace import Seen, trace
 from kvql.span import Span
 
@@ -111,12 +123,13 @@ _WIDE_END: Final = r"(?![^\s;,'\"()\[\]{}])"
 _ENDS: Final = {
     "NAME": _WORD_END,
     "ALIAS": _WORD_END,
+    "LABEL": _WORD_END,
     "WORD": _WIDE_END,
     "QNAME": '(?!")',
     "PARAM": _WORD_END,
     "WPARAM": r"(?![^\s;,)\]}])",
 }
-_OPERATOR_END: Final = r"(?![-+*/%<>=!~^&|:?])"
+_OPERATOR_END: Final = r"(?![-+*/%<>=!~^&|:?#@])"
 _JSON: Final = frozenset({"JSON_STRING", "JSON_NUMBER", "LBRACE", "RBRACE"})
 
 
@@ -145,6 +158,9 @@ def _pattern(token: Seen, text: str) -> str:
     if name in _LITERALS:
         return f"(?>{pattern})"
     exact = text[token.start : token.end]
+    if token.term in CONDITIONAL or name == "TARGET_ALIAS":
+        # a word keeps its kind if the same kinds of tokens follow, and the rest of the shape ensures this
+        return re.escape(exact) + _WORD_END
     if token.term in KEYWORDS:
         return re.escape(exact) + (_WORD_END if pattern.endswith(r"(?!\w))") else _WIDE_END)
     if name in _ENDS:
@@ -165,6 +181,7 @@ def _guard(token: Seen) -> str:
         t
         for t in sorted(row)
         if t < token.term and (t not in KEYWORDS or word or (wide and NAMES[token.term] == "WORD") or _depends(t))
+        if word or (t not in CONDITIONAL and NAMES[t] != "LABEL")
     ]
     return f"(?!{'|'.join(TERMINALS[t][1] for t in earlier)})" if earlier else ""
 

@@ -4,12 +4,15 @@ Each state of the parser has a scanner, which finds the next token. It is a regu
 and comments, and then tries only the tokens that the grammar accepts in this state. Most keywords are not part of the
 expression: it matches any word, and a dictionary says whether the word is a keyword. Each scanner is compiled when it
 is first used.
+
+A few keywords have a condition, such as a bracket after ``EXISTS``. It is tested only if the word has another use.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from functools import cache
 from typing import Any, Final, NamedTuple
 
 from kvql._gen import tables as _gen
@@ -30,7 +33,11 @@ whole JSON value at once."""
 
 _IDS: Final = {name: i for i, name in enumerate(NAMES)}
 STRING: Final = _IDS["STRING"]
-_NAME: Final = _IDS["NAME"]
+_NAMES: Final[dict[int, str]] = {_IDS["NAME"]: "", **_gen.EXCEPTED}
+"""The kinds of tokens that are names, each with the words that it does not accept. A state accepts at most one kind."""
+CONDITIONAL: Final = frozenset(_gen.CONDITIONAL)
+DEPENDS: Final = -1
+"""Stands in a scanner's dictionary for a word whose kind depends on the text after it. ``kind_of_word`` finds it."""
 _WIDE: Final = frozenset({_IDS["BAREWORD"], _IDS["WORD"]})
 _PARAMS: Final = frozenset({_IDS["PARAM"], _IDS["WPARAM"]})
 
@@ -73,8 +80,9 @@ class Scanner(NamedTuple):
     terms: list[int]
     """The kind of token that each group of the regular expression matches. It is -1 for the group that matches any
     word, because a dictionary then says whether the word is a keyword."""
-    words: dict[str, int]
-    """The keywords that the grammar accepts in this state, in upper case, each with the number of its kind of token."""
+    words: dict[str, int | None]
+    """The keywords that the grammar accepts in this state, in upper case, each with the number of its kind of token.
+    A word that is refused as a name has None."""
     name: int | None
     """The kind of token for a word that is not a keyword. It is None if the grammar accepts no name in this state."""
     row: Row
@@ -105,23 +113,48 @@ def scans_words(terms: Any) -> bool:
     return _WIDE.isdisjoint(terms)
 
 
+def kind_of_word(state: int, text: str, start: int, word: str) -> int | None:
+    """Return the kind of the word at ``start``, or None if the state does not accept it. Test keywords' conditions."""
+    name = scanner(state).name
+    if not word.isascii():
+        return name
+    keywords = _spelled(state, word.upper())
+    for term in keywords:
+        if term not in CONDITIONAL or _condition(term)(text, start):
+            return term
+    # if the word cannot be a name, accept the keyword, so that the syntax error is at the wrong text after it
+    return keywords[-1] if name is None or word.upper() in _NAMES[name].split("|") else name
+
+
+@cache
+def _spelled(state: int, word: str) -> list[int]:
+    return [term for term in sorted(ROWS[state]) if KEYWORDS.get(term) == word]
+
+
+@cache
+def _condition(term: int) -> Callable[[str, int], re.Match[str] | None]:
+    return re.compile(TERMINALS[term][1]).match
+
+
 def _compile(terms: list[int]) -> tuple[Any, ...]:
     groups: list[int] = []
     patterns: list[str] = []
-    words: dict[str, int] = {}
     looks_up = scans_words(terms)
-    name = _NAME if looks_up and _NAME in terms else None
+    name = next((term for term in terms if term in _NAMES), None) if looks_up else None
+    words: dict[str, int | None] = {} if name is None else dict.fromkeys(_NAMES[name].split("|"))
     for term in terms:
-        if term == END or (term == _NAME and looks_up):
+        if term in (END, name):
             continue
         if looks_up and term in KEYWORDS and term not in _gen.ENDS_AS_WORD:
-            words[KEYWORDS[term]] = term
+            word = KEYWORDS[term]
+            depends = words.get(word) is not None or (term in CONDITIONAL and name is not None)
+            words[word] = DEPENDS if depends else term
             continue
         groups.append(term)
         patterns.append(TERMINALS[term][1])
-    if words or name is not None:
+    if words:
         # put the group for any word after texts such as e'…' and x'…', because these also begin with a letter
-        place = sum(1 for t in groups if t < _NAME and t in _EARLY)
+        place = max((i + 1 for i, t in enumerate(groups) if t in _EARLY), default=0)
         groups.insert(place, -1)
         patterns.insert(place, r"[^\W\d]\w*")
     if END in terms:
@@ -133,5 +166,5 @@ def _compile(terms: list[int]) -> tuple[Any, ...]:
 
 _EARLY: Final = frozenset(
     [i for i in KEYWORDS if i in _gen.ENDS_AS_WORD]
-    + [_IDS["E_STRING"], _IDS["STRING"], _IDS["X_STRING"], _IDS["ALIAS"]]
+    + [_IDS["E_STRING"], _IDS["STRING"], _IDS["X_STRING"], _IDS["TARGET_ALIAS"]]
 )

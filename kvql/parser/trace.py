@@ -12,6 +12,7 @@ from kvql.parser.json_scan import scan_json
 from kvql.parser.loop import RECIPES, STACK_MAX, Check, paced
 from kvql.parser.matching import total
 from kvql.parser.tables import (
+    DEPENDS,
     END,
     END_STATE,
     GOTOS,
@@ -22,6 +23,7 @@ from kvql.parser.tables import (
     ROWS,
     SKIP,
     START_STATE,
+    kind_of_word,
     scanner,
 )
 
@@ -81,7 +83,9 @@ def trace(text: str, at: int, check: Check | None = None) -> Trace:
         term: int | None = scan.terms[group]
         if term == -1:
             word = m[group]
-            term = scan.words.get(word.upper(), scan.name) if word.isascii() else scan.name
+            term = scan.words.get(word.upper(), scan.name)
+            if term == DEPENDS or not word.isascii():
+                term = kind_of_word(state, text, m.start(group), word)
         after = None if term is None else feed(stack, term)
         start, at = m.span(group)
         if after is None or len(after) * 3 > STACK_MAX:

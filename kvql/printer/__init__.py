@@ -1,7 +1,7 @@
 """Write a syntax tree as the text of a statement. Parsing this text gives an equal tree.
 
 ``words`` writes names, keys and values, and puts them in quotes where needed. ``expressions`` adds brackets only where
-the precedence of operators needs them. ``statements`` writes the clauses.
+the precedence of operators needs them. ``queries`` and ``statements`` write the clauses.
 """
 
 from __future__ import annotations

@@ -25,14 +25,17 @@ class Level(enum.IntEnum):
     CONCAT = 7
     ADD = 8
     MULTIPLY = 9
-    UNARY = 10
-    POSTFIX = 11
-    PRIMARY = 12
+    POWER = 10
+    ZONE = 11
+    UNARY = 12
+    POSTFIX = 13
+    PRIMARY = 14
 
 
 _MATCHES: Final = frozenset({"~", "~*", "!~", "!~*", "^="})
 _CHAINS: Final = {
-    "||": Level.CONCAT,
+    **dict.fromkeys(("||", "->", "->>", "#>", "#>>", "#-", "@>", "<@"), Level.CONCAT),
+    "^": Level.POWER,
     "+": Level.ADD,
     "-": Level.ADD,
     "*": Level.MULTIPLY,
@@ -80,20 +83,39 @@ def _print(node: ast.Expression) -> tuple[Level, str]:
             return Level.UNARY, f"{operator} {text}" if text[0] in "+-" else f"{operator}{text}"
         case ast.Cast(operand=operand, type=type_name):
             return Level.POSTFIX, f"{_base(operand)}::{type_text(type_name)}"
+        case ast.Index(operand=ast.Column(parts=(word,)), index=index) if word.upper() == "ARRAY":
+            return Level.POSTFIX, f'"{word}"[{expression(index)}]'
         case ast.Index(operand=operand, index=index):
             return Level.POSTFIX, f"{_base(operand)}[{expression(index)}]"
         case ast.Field(operand=operand, name=name):
             return Level.POSTFIX, f"{_base(operand)}.{words.name(name)}"
         case ast.Call():
-            return Level.PRIMARY, _call(node)
+            return _keyword_call(node) or (Level.PRIMARY, _call(node))
         case ast.Case():
             return Level.PRIMARY, _case(node)
         case ast.Subquery(select=select):
-            from kvql.printer.statements import statement
-
-            return Level.PRIMARY, f"({statement(select)})"
+            return Level.PRIMARY, _inside(select)
+        case ast.Exists(select=select):
+            return Level.PRIMARY, f"EXISTS {_inside(select)}"
+        case ast.ArraySubquery(select=select):
+            return Level.PRIMARY, f"ARRAY{_inside(select)}"
+        case ast.Quantified(operator=operator, left=left, right=right, every=every):
+            level = Level.MATCH if operator in _MATCHES or operator.endswith("LIKE") else Level.COMPARE
+            return (
+                level,
+                f"{expression(left, Level(level + 1))} {operator} {'ALL' if every else 'ANY'} {_inside(right)}",
+            )
+        case ast.Row(items=items):
+            return Level.PRIMARY, f"({expressions(items)})"
         case _:
             assert_never(node)
+
+
+def _inside(node: ast.Select | ast.Expression) -> str:
+    """Return the text of a query or an expression in brackets."""
+    from kvql.printer.queries import select
+
+    return f"({select(node) if isinstance(node, ast.Select) else expression(node)})"
 
 
 def _literal(node: ast.Literal) -> tuple[Level, str]:
@@ -129,20 +151,73 @@ def _predicate(node: ast.IsTest | ast.Compare | ast.Like | ast.Between | ast.In)
         case ast.Between(low=low, high=high):
             limits = f"{expression(low, Level.CONCAT)} AND {expression(high, Level.CONCAT)}"
             return Level.MATCH, f"{operand_text} BETWEEN {limits}"
-        case ast.In(items=items):
-            return Level.MATCH, f"{operand_text} IN ({expressions(items)})"
+        case ast.In(items=items, select=select):
+            return Level.MATCH, f"{operand_text} IN {_inside(select) if select else f'({expressions(items)})'}"
         case _:
             assert_never(node)
 
 
 def type_text(node: ast.TypeName) -> str:
-    return node.name + (f"({', '.join(map(str, node.arguments))})" if node.arguments else "")
+    item, bracket, rest = node.name.partition("[")
+    return item + (f"({', '.join(map(str, node.arguments))})" if node.arguments else "") + bracket + rest
 
 
 def _call(node: ast.Call) -> str:
     inner = ("DISTINCT " if node.distinct else "") + expressions(node.arguments)
-    text = f"{node.name}({inner})"
-    return text if node.filter is None else f"{text} FILTER (WHERE {expression(node.filter)})"
+    if node.within_group:
+        text = f"{node.name}({inner}) WITHIN GROUP ({order_by(node.order_by)})"
+    else:
+        text = f"{node.name}({inner}{' ' if node.order_by else ''}{order_by(node.order_by)})"
+    if node.filter is not None:
+        text += f" FILTER (WHERE {expression(node.filter)})"
+    if node.over is None:
+        return text
+    if node.over.name is not None and node.over == ast.Window(node.over.name):
+        return f"{text} OVER {words.name(node.over.name.text)}"
+    return f"{text} OVER {window(node.over)}"
+
+
+def _keyword_call(node: ast.Call) -> tuple[Level, str] | None:
+    """Return the text of a call that SQL writes with keywords, such as ``extract(year FROM t)``, or else None."""
+    if node.distinct or node.filter or node.order_by or node.over:
+        return None
+    match node.name, node.arguments:
+        case "extract", (ast.Literal(value=str(field)), time) if field.islower() and words.column((field,)) == field:
+            return Level.PRIMARY, f"extract({field} FROM {expression(time)})"
+        case "position", (part, text):
+            return Level.PRIMARY, f"position({expression(part, Level.CONCAT)} IN {expression(text, Level.CONCAT)})"
+        case "timezone", (zone, time):
+            return Level.ZONE, f"{expression(time, Level.ZONE)} AT TIME ZONE {expression(zone, Level.UNARY)}"
+    return None
+
+
+def order_by(orders: tuple[ast.Order, ...]) -> str:
+    """Return the clause ORDER BY, or an empty text if there is no order."""
+    return "ORDER BY " + ", ".join(map(_order, orders)) if orders else ""
+
+
+def _order(node: ast.Order) -> str:
+    text = expression(node.expression) + (" DESC" if node.descending else "")
+    return text if node.nulls_first is None else f"{text} NULLS {'FIRST' if node.nulls_first else 'LAST'}"
+
+
+def window(node: ast.Window) -> str:
+    """Return the definition of a window, in brackets."""
+    frame = node.frame
+    parts = [
+        words.name(node.name.text, "PARTITION", "ORDER", "ROWS", "RANGE", "GROUPS") if node.name else "",
+        f"PARTITION BY {expressions(node.partition_by)}" if node.partition_by else "",
+        order_by(node.order_by),
+        f"{frame.unit} BETWEEN {_frame_end(frame.start)} AND {_frame_end(frame.end)}" if frame else "",
+    ]
+    return f"({' '.join(filter(None, parts))})"
+
+
+def _frame_end(node: ast.FrameEnd) -> str:
+    if node.offset is None:
+        return node.kind if node.kind == "CURRENT ROW" else f"UNBOUNDED {node.kind}"
+    # brackets keep a field called ``current`` or ``unbounded`` from being read as a keyword
+    return f"{expression(node.offset, Level.PRIMARY)} {node.kind}"
 
 
 def _case(node: ast.Case) -> str:
@@ -164,8 +239,8 @@ def json(node: ast.Expression) -> str:
             return "[" + ", ".join(json(item) for item in items) + "]"
         case ast.Literal(value=value) if not isinstance(value, float | bytes | datetime | timedelta):
             return words.json_constant(node)
-        case ast.Param():
-            return words.param(node)
+        case ast.Param() | ast.Subquery():
+            return expression(node)
     return f"({expression(node)})"
 
 

@@ -6,9 +6,9 @@ from typing import assert_never
 
 from kvql import ast
 from kvql.ast import Expression, Name, Operand
-from kvql.printer.expressions import Level, expression, expressions, json, type_text
+from kvql.printer import queries
+from kvql.printer.expressions import Level, expression, json, type_text
 from kvql.printer.words import name, namespace, operand, param, path, short_value, word
-from kvql.values import Type, type_of
 
 
 def statement(node: ast.Statement) -> str:
@@ -23,7 +23,7 @@ def statement(node: ast.Statement) -> str:
         case ast.CheckAccess(statement=inner, user=user):
             return f"CHECK ACCESS{_clause('AS', user)} {statement(inner)}"
         case ast.Select():
-            return _select(node)
+            return queries.select(node)
         case ast.Insert():
             return _insert(node)
         case ast.Update() | ast.Delete() | ast.Truncate() | ast.Restore():
@@ -119,69 +119,16 @@ def _listing(node: ast.Count | ast.ShowKeys | ast.ShowData) -> str:
 # ── SQL forms ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def _select(node: ast.Select) -> str:
-    parts = ["SELECT", "DISTINCT" if node.distinct else "", _items(node.items)]
-    if node.source is not None:
-        parts.append(_source(node.source))
-    parts.append(_clause("WHERE", node.where).strip())
-    if node.group_all:
-        parts.append("GROUP BY ALL")
-    elif node.group_by:
-        parts.append(f"GROUP BY {expressions(node.group_by)}")
-    parts.append(_clause("HAVING", node.having).strip())
-    if node.order_by:
-        parts.append("ORDER BY " + ", ".join(map(_order, node.order_by)))
-    parts += [_clause("LIMIT", node.limit).strip(), _clause("OFFSET", node.offset).strip()]
-    return " ".join(filter(None, parts))
-
-
-def _items(items: tuple[ast.Item, ...]) -> str:
-    return ", ".join(expression(i.expression) + ("" if i.alias is None else f" AS {name(i.alias.text)}") for i in items)
-
-
-def _source(node: ast.Source) -> str:
-    if node.history:
-        return f"FROM HISTORY OF {namespace(node.namespace)}"
-    text = f"FROM {namespace(node.namespace)}{_alias(node.alias)}"
-    for join in node.joins:
-        kind = "LEFT JOIN" if join.left else "JOIN"
-        text += f" {kind} {namespace(join.namespace)}{_alias(join.alias)} ON {expression(join.condition)}"
-    return text + ("" if node.as_of is None else f" {_as_of(node.as_of)}")
-
-
-def _alias(node: Name | None) -> str:
-    if node is None:
-        return ""
-    # AS OF begins another clause
-    return f' AS "{node.text}"' if node.text.upper() == "OF" else f" AS {name(node.text)}"
-
-
-def _as_of(node: ast.AsOf) -> str:
-    if node.revision is not None:
-        return f"AS OF REVISION {operand(node.revision)}"
-    when = node.timestamp
-    assert when is not None, "AS OF has a revision or a time"
-    if isinstance(when, ast.Literal) and type_of(when.value) is Type.TIMESTAMP:
-        return f"AS OF {expression(when)}"
-    return f"AS OF TIMESTAMP {expression(when, Level.CONCAT)}"
-
-
-def _order(node: ast.Order) -> str:
-    text = expression(node.expression) + (" DESC" if node.descending else "")
-    return text if node.nulls_first is None else f"{text} NULLS {'FIRST' if node.nulls_first else 'LAST'}"
-
-
 def _insert(node: ast.Insert) -> str:
     parts = ["INSERT" if node.namespace is None else f"INSERT INTO {namespace(node.namespace)}"]
     if node.columns:
         parts.append(f"({', '.join(path(c.parts) for c in node.columns)})")
-    rows = ", ".join(f"({expressions(row)})" for row in node.rows)
-    parts.append(f"VALUES {rows}" if node.select is None else _select(node.select))
+    parts.append(queries.values(node.rows) if node.select is None else queries.select(node.select))
     if node.ttl is not None:
         parts.append(f"TTL {operand(node.ttl)}")
     if node.on_conflict is not None:
         parts.append(_on_conflict(node.on_conflict))
-    return " ".join(parts) + _returning(node.returning) + _comment(node.comment)
+    return queries.with_(node.with_) + " ".join(parts) + _returning(node.returning) + _comment(node.comment)
 
 
 def _on_conflict(node: ast.OnConflict) -> str:
@@ -200,25 +147,32 @@ def _target(node: ast.Column | ast.Index | ast.Field) -> str:
 
 
 def _returning(items: tuple[ast.Item, ...]) -> str:
-    return f" RETURNING {_items(items)}" if items else ""
+    return f" RETURNING {queries.items(items)}" if items else ""
+
+
+def _scope(node: ast.Update | ast.Delete, keyword: str) -> str:
+    """Return the clauses that UPDATE and DELETE share. ``keyword`` stands before their other sources."""
+    text = "" if node.source is None else f" {keyword} {queries.source(node.source)}"
+    text += _clause("WHERE", node.where) + _clause("BATCHES OF", node.batch_size)
+    return text + _returning(node.returning) + _comment(node.comment)
 
 
 def _write(node: ast.Update | ast.Delete | ast.Truncate | ast.Restore) -> str:
     match node:
-        case ast.Update(namespace=target, assignments=assignments, where=where):
-            text = f"UPDATE {namespace(target)} SET {_assignments(assignments)}{_clause('WHERE', where)}"
-            return text + _clause("BATCHES OF", node.batch_size) + _returning(node.returning) + _comment(node.comment)
-        case ast.Delete(namespace=target, where=where):
-            text = f"DELETE FROM {namespace(target)}{_clause('WHERE', where)}"
-            return text + _clause("BATCHES OF", node.batch_size) + _returning(node.returning) + _comment(node.comment)
+        case ast.Update(namespace=target, assignments=assignments):
+            head = f"UPDATE {namespace(target)}{queries.alias(node.alias)} SET {_assignments(assignments)}"
+            return queries.with_(node.with_) + head + _scope(node, "FROM")
+        case ast.Delete(namespace=target):
+            head = f"DELETE FROM {namespace(target)}{queries.alias(node.alias)}"
+            return queries.with_(node.with_) + head + _scope(node, "USING")
         case ast.Truncate(namespace=target):
             return f"TRUNCATE NAMESPACE {namespace(target)}{_comment(node.comment)}"
         case ast.Restore(as_of=as_of, namespace=None):
-            return f"RESTORE {_words(node.keys)} {_as_of(as_of)}{_comment(node.comment)}"
+            return f"RESTORE {_words(node.keys)} {queries.as_of(as_of)}{_comment(node.comment)}"
         case ast.Restore(as_of=as_of, namespace=target):
             assert target is not None
             head = f"RESTORE FROM {namespace(target)}{_clause('WHERE', node.where)}"
-            return f"{head} {_as_of(as_of)}{_comment(node.comment)}"
+            return f"{head} {queries.as_of(as_of)}{_comment(node.comment)}"
         case _:
             assert_never(node)
 
@@ -289,8 +243,19 @@ def _options(nodes: tuple[ast.Option, ...]) -> str:
 
 
 def _fields(nodes: tuple[ast.FieldDef, ...]) -> str:
-    parts = [f"{name(f.name.text)} {type_text(f.type)}{' NOT NULL' if f.not_null else ''}" for f in nodes]
-    return f" ({', '.join(parts)})" if nodes else ""
+    return f" ({', '.join(map(_field, nodes))})" if nodes else ""
+
+
+def _field(node: ast.FieldDef, *keywords: str) -> str:
+    text = f"{name(node.name.text, *keywords)} {type_text(node.type)}{' NOT NULL' if node.not_null else ''}"
+    return text if node.default is None else f"{text} DEFAULT {expression(node.default, Level.CONCAT)}"
+
+
+def _alteration(node: ast.AlterNamespace) -> str:
+    if node.added:
+        head = "ADD COLUMN IF NOT EXISTS" if node.if_not_exists else "ADD COLUMN"
+        return ", ".join(f"{head} {_field(field, 'IF')}" for field in node.added)
+    return f"SET {_options(node.options)}" if node.owner is None else f"OWNER TO {namespace(node.owner)}"
 
 
 def _admin(
@@ -319,9 +284,8 @@ def _admin(
         case ast.CreateNamespace(namespace=made, fields=fields, options=options):
             head = f"CREATE NAMESPACE {'IF NOT EXISTS ' if node.if_not_exists else ''}{namespace(made)}"
             return head + _fields(fields) + (f" WITH {_options(options)}" if options else "")
-        case ast.AlterNamespace(namespace=made, options=options, owner=owner):
-            change = f"SET {_options(options)}" if owner is None else f"OWNER TO {namespace(owner)}"
-            return f"ALTER NAMESPACE {namespace(made)} {change}"
+        case ast.AlterNamespace(namespace=made):
+            return f"ALTER NAMESPACE {namespace(made)} {_alteration(node)}"
         case ast.DropNamespace(namespace=made, if_exists=if_exists, purge=purge):
             return f"DROP NAMESPACE {'IF EXISTS ' if if_exists else ''}{namespace(made)}{' PURGE' if purge else ''}"
         case ast.RestoreNamespace(namespace=made, name=new):

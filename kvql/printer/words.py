@@ -58,17 +58,26 @@ def short_value(value: Value | timedelta) -> str | None:
     return literal(value)
 
 
-def namespace(node: Name) -> str:
-    """Return the name of a namespace, user, role or session as it is written in a statement, in quotes if needed."""
+def namespace(node: Name, *keywords: str) -> str:
+    """Return the name of a namespace, user, role or session as it is written in a statement, in quotes if needed.
+
+    A name that begins with one of ``keywords`` gets quotes, too.
+    """
     text = node.text
-    if _PLAIN_NAME.fullmatch(text) and "--" not in text and text.upper() not in _RESERVED_NAMES:
+    first = re.split(r"\W", text, maxsplit=1)[0].upper()
+    if (
+        _PLAIN_NAME.fullmatch(text)
+        and "--" not in text
+        and text.upper() not in _RESERVED_NAMES
+        and first not in keywords
+    ):
         return text
     return _quoted(text)
 
 
-def name(text: str) -> str:
-    """Return the name of an alias, a field or a setting as it is written in a statement. Keywords need no quotes."""
-    return text if _NAME.fullmatch(text) else _quoted(text)
+def name(text: str, *keywords: str) -> str:
+    """Return the name of an alias, a field or a setting as it is written. Only the given keywords need quotes."""
+    return text if _NAME.fullmatch(text) and text.upper() not in keywords else _quoted(text)
 
 
 def column(parts: Sequence[str]) -> str:

@@ -15,12 +15,18 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from kvql import ast
-from kvql.parser.build import expressions, literals, statements
+from kvql.parser.build import calls, expressions, literals, queries, statements
 from kvql.parser.build.literals import read_json
 
 Builder = Callable[..., Any]
 
-BUILDERS: Final[dict[str, Builder]] = {**literals.BUILDERS, **expressions.BUILDERS, **statements.BUILDERS}
+BUILDERS: Final[dict[str, Builder]] = {
+    **literals.BUILDERS,
+    **expressions.BUILDERS,
+    **calls.BUILDERS,
+    **queries.BUILDERS,
+    **statements.BUILDERS,
+}
 """The functions that make syntax tree nodes, by the name that the grammar gives to an alternative of a rule (``->
 name``), or else by the name of the rule."""
 
@@ -34,11 +40,14 @@ def builder(name: str) -> Builder:
 
 
 ABSENT: Final[dict[str, Any]] = {
-    **dict.fromkeys(("opt_group", "opt_order", "opt_columns", "opt_target", "opt_returning"), ()),
+    **dict.fromkeys(("opt_group", "opt_order", "opt_target", "opt_returning"), ()),
     **dict.fromkeys(("opt_fields", "opt_with", "opt_import_clauses", "opt_file_options"), ()),
     **dict.fromkeys(("opt_distinct", "opt_direction", "opt_read_only", "opt_initial"), False),
     **dict.fromkeys(("opt_purge", "opt_if_exists", "opt_if_not_exists", "opt_unique", "opt_unless"), False),
-    "opt_arguments": ((), False),
+    **dict.fromkeys(("opt_names", "opt_windows", "opt_partition", "opt_within", "opt_exprs"), ()),
+    **dict.fromkeys(("opt_all", "opt_ordinality"), False),
+    "opt_arguments": ((), False, ()),
+    "opt_heading": (None, ()),
 }
 """The value that the syntax tree contains for an optional clause that a statement does not have. It is None for clauses
 that are not listed here."""

@@ -11,7 +11,6 @@ from kvql import errors, names
 from kvql.ast import (
     And,
     Between,
-    Call,
     Case,
     Cast,
     Chain,
@@ -25,13 +24,15 @@ from kvql.ast import (
     Like,
     Literal,
     Or,
+    Quantified,
+    Row,
+    Select,
     Sign,
-    Star,
     TestKind,
     TypeName,
 )
 from kvql.node import maker
-from kvql.parser.build.literals import check_text, identifier
+from kvql.parser.build.literals import check_text, identifier, json_array
 from kvql.span import Span
 from kvql.values import INTEGER_MAX, INTEGER_MIN, NESTING_MAX
 
@@ -39,7 +40,6 @@ _column: Final = maker(Column)
 _compare: Final = maker(Compare)
 _chain: Final = maker(Chain)
 _and: Final = maker(And)
-_call: Final = maker(Call)
 
 
 # ── columns and what follows them ─────────────────────────────────────────────────────────────────────────────────
@@ -95,7 +95,7 @@ def postfix(operand: Expression, steps: list[Step], *, span: Span) -> Expression
         elif kind == "[":
             node = Index(node, argument, span=so_far)
         else:
-            node = Cast(node, argument, span=so_far)
+            node = cast(node, argument, span=so_far)
     return node
 
 
@@ -106,6 +106,38 @@ def _longer(node: Column, steps: list[Step], start: int) -> tuple[Column, list[S
     if len(parts) > NESTING_MAX:
         raise errors.error(errors.TOO_COMPLEX, f"JSON is nested at most {NESTING_MAX} levels deep", span=span)
     return Column((*node.parts, *parts), span=span), steps[len(parts) :]
+
+
+def cast(operand: Expression, type: TypeName, *, span: Span) -> Cast:
+    return Cast(as_array(operand) if type.name[-1] == "]" else operand, type, span=span)
+
+
+# ── arrays and rows ───────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def array(word: str, items: tuple[Expression, ...], *, span: Span) -> Expression:
+    """Make the node of ``ARRAY[…]``. With one item, it is an item of the field ``array``; see ``as_array``."""
+    if len(items) == 1:
+        return Index(_column((word,), Span(span.start, span.start + len(word))), items[0], span=span)
+    return json_array(items, span=span)
+
+
+def as_array(node: Expression) -> Expression:
+    """Read ``ARRAY[x]`` as an array with one item, for a place that needs an array. Return other nodes unchanged."""
+    if type(node) is Index and node.span is not None and bare_word(node.operand) == "ARRAY":
+        return json_array((node.index,), span=node.span)
+    return node
+
+
+def bare_word(node: Expression) -> str:
+    """Return the name of a column in upper case if it is one word without quotes. Otherwise return an empty text."""
+    if type(node) is Column and node.span is not None and node.span.end - node.span.start == len(node.parts[0]):
+        return node.parts[0].upper()
+    return ""
+
+
+def row(first: Expression, rest: tuple[Expression, ...], *, span: Span) -> Row:
+    return Row((first, *rest), span=span)
 
 
 # ── operators ─────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -125,7 +157,38 @@ def compare(left: Expression, operator: str, right: Expression, *, span: Span) -
 
 def chain(first: Expression, rest: list[Any], *, span: Span) -> Chain:
     """Make one node for a series of operators of equal precedence. For ``a + b - c``, ``rest`` is ``[+, b, -, c]``."""
-    return _chain(first, tuple(zip(rest[::2], rest[1::2], strict=True)), span)
+    operators, operands = rest[::2], rest[1::2]
+    if not _ON_ARRAYS.isdisjoint(operators):
+        first = as_array(first) if operators[0] in _ON_ARRAYS else first
+        operands = [as_array(e) if o in _ON_ARRAYS else e for o, e in zip(operators, operands, strict=True)]
+    return _chain(first, tuple(zip(operators, operands, strict=True)), span)
+
+
+_ON_ARRAYS: Final = frozenset({"@>", "<@", "#>", "#>>", "#-"})
+
+
+def is_test(operand: Expression, test: str, *, negated: bool = False, span: Span) -> IsTest:
+    return IsTest(operand, TestKind(test), negated, span=span)
+
+
+def in_query(operand: Expression, select: Select, *, negated: bool = False, span: Span) -> In:
+    return In(operand, (), negated, select, span=span)
+
+
+_Each = tuple[Expression | Select, bool]
+"""The array or query after ANY or ALL, and whether the keyword is ALL."""
+
+
+def each(every: bool, right: Expression | Select, *, span: Span) -> _Each:
+    return right if isinstance(right, Select) else as_array(right), every
+
+
+def quantified(left: Expression, operator: str, each: _Each, *, span: Span) -> Quantified:
+    return Quantified("<>" if operator == "!=" else operator, left, *each, span=span)
+
+
+def quantified_by(operator: str, left: Expression, each: _Each, *, span: Span) -> Quantified:
+    return Quantified(operator, left, *each, span=span)
 
 
 def sign(operator: str, operand: Expression, *, span: Span) -> Expression:
@@ -145,27 +208,7 @@ def sign(operator: str, operand: Expression, *, span: Span) -> Expression:
 _NUMBERS: Final = frozenset({int, Decimal, float})
 
 
-# ── functions, CASE, types ────────────────────────────────────────────────────────────────────────────────────────
-
-_Arguments = tuple[tuple[Expression, ...], bool]
-"""The arguments of a function call, and whether the keyword DISTINCT stands before them."""
-
-
-def arguments_star(*, span: Span) -> _Arguments:
-    return (Star(span=span),), False
-
-
-def arguments(given: tuple[Expression, ...], *, span: Span) -> _Arguments:
-    return given, False
-
-
-def arguments_distinct(given: tuple[Expression, ...], *, span: Span) -> _Arguments:
-    return given, True
-
-
-def call(name: str, arguments: _Arguments, filter: Expression | None, *, span: Span) -> Call:
-    given, distinct = arguments
-    return _call(name.lower(), given, distinct, filter, (), False, None, span)
+# ── CASE, types ───────────────────────────────────────────────────────────────────────────────────────────────────
 
 
 def case(
@@ -185,6 +228,10 @@ def type_(name: str, precision: str = "", scale: str = "", *, span: Span) -> Typ
     return TypeName(name.lower(), tuple(map(int, sizes)), span=span)
 
 
+def type_array(item: TypeName, *, span: Span) -> TypeName:
+    return TypeName(item.name + "[]", item.arguments, span=span)
+
+
 BUILDERS: Final[dict[str, Any]] = {
     "column": column,
     "quoted_column": quoted_column,
@@ -197,10 +244,20 @@ BUILDERS: Final[dict[str, Any]] = {
     "postfix": postfix,
     "or_": or_,
     "and_": and_,
-    "is_null": partial(IsTest, kind=TestKind.NULL),
-    "is_not_null": partial(IsTest, kind=TestKind.NULL, negated=True),
-    "is_missing": partial(IsTest, kind=TestKind.MISSING),
-    "is_not_missing": partial(IsTest, kind=TestKind.MISSING, negated=True),
+    "cast": cast,
+    "array": array,
+    "row": row,
+    "is_test": is_test,
+    "is_not_test": partial(is_test, negated=True),
+    "in_query": in_query,
+    "not_in_query": partial(in_query, negated=True),
+    "each": each,
+    "quantified": quantified,
+    "quantified_equal": partial(quantified_by, "="),
+    "quantified_like": partial(quantified_by, "LIKE"),
+    "quantified_not_like": partial(quantified_by, "NOT LIKE"),
+    "quantified_ilike": partial(quantified_by, "ILIKE"),
+    "quantified_not_ilike": partial(quantified_by, "NOT ILIKE"),
     "is_distinct": partial(_compare, "IS DISTINCT FROM"),
     "is_not_distinct": partial(_compare, "IS NOT DISTINCT FROM"),
     "compare": compare,
@@ -212,12 +269,12 @@ BUILDERS: Final[dict[str, Any]] = {
     "not_in": partial(In, negated=True),
     "chain": chain,
     "sign": sign,
-    "arguments_star": arguments_star,
-    "arguments": arguments,
-    "arguments_distinct": arguments_distinct,
-    "call": call,
     "case": case,
     "when": when,
     "type": type_,
+    "type_array": type_array,
+    "type_varchar": partial(type_, "varchar"),
+    "type_timestamptz": partial(TypeName, "timestamptz"),
+    "type_timestamp": partial(TypeName, "timestamp"),
     "type_double": partial(TypeName, "double precision"),
 }

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, Final
 
 from kvql import errors
-from kvql.ast import Expression, JsonArray, JsonObject, Literal, Name, Param
+from kvql.ast import Cast, Expression, JsonArray, JsonObject, Literal, Name, Param, TypeName
 from kvql.node import maker
 from kvql.parser.json_scan import scan_json
 from kvql.parser.matching import known
@@ -176,6 +176,32 @@ def interval(string: str, *, span: Span) -> Literal:
         raise e.at(Span(span.end - len(string), span.end)) from None
 
 
+_MONTHS: Final = re.compile(
+    r"(?<![a-z])(?:mons?|months?|y|yrs?|years?|decades?|centur(?:y|ies)|millenni(?:um|a))(?![a-z])", re.IGNORECASE
+)
+
+
+def any_interval(string: str, *, span: Span) -> Literal | Cast:
+    """Read an interval in an expression. Months and years have no fixed length, so the server reads these."""
+    return typed_text("interval", string, span=span) if _MONTHS.search(string) else interval(string, span=span)
+
+
+def interval_in(string: str, unit: str, *, span: Span) -> Literal | Cast:
+    """Read an interval whose unit follows the quotes, such as ``INTERVAL '90' DAY``."""
+    try:
+        return any_interval(f"{string[:-1]} {unit.lower()}'", span=span)
+    except errors.Error as e:
+        raise errors.error(
+            e.sqlstate, e.message, hint=f"write a number before the unit: '90' {unit}", span=span
+        ) from None
+
+
+def typed_text(name: str, string: str, *, span: Span) -> Cast:
+    """Read a text after the name of a type, such as ``date '2026-01-02'``."""
+    kind = TypeName(name.lower(), span=Span(span.start, span.start + len(name)))
+    return Cast(text(string, span=Span(max(span.start, span.end - len(string)), span.end)), kind, span=span)
+
+
 def _body(text: str) -> str:
     return text[1:-1].replace("''", "'")
 
@@ -334,6 +360,9 @@ BUILDERS: Final[dict[str, Any]] = {
     "duration": duration,
     "timestamp": timestamp,
     "interval": interval,
+    "any_interval": any_interval,
+    "interval_in": interval_in,
+    "typed_text": typed_text,
     "true": partial(_literal, True),
     "false": partial(_literal, False),
     "null": partial(_literal, None),

@@ -6,19 +6,22 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from kvql import ast, errors
-from kvql.ast import Item, Literal, Name, Order, Pair, Select, Source, Star
+from kvql.ast import Item, Literal, Name, Pair, Select
 from kvql.names import exact
 from kvql.node import maker
+from kvql.parser.build.queries import has_outer_clauses
 from kvql.span import Span
 
 BATCH_PAIRS: Final = 1000
-_item: Final = maker(Item)
-_select: Final = maker(Select)
 
 
 def flag(value: bool, *, span: Span) -> bool:
     """Return True or False for a clause that is only a keyword, such as PURGE or DESC."""
     return value
+
+
+def keyword(word: str, *, span: Span) -> str:
+    return word.upper()
 
 
 def update_key(key: ast.Operand, value: ast.Expression, comment: ast.Operand | None, *, span: Span) -> ast.UpdateKey:
@@ -28,73 +31,10 @@ def update_key(key: ast.Operand, value: ast.Expression, comment: ast.Operand | N
     return ast.UpdateKey(pair, comment, span=span)
 
 
-# ── SELECT ────────────────────────────────────────────────────────────────────────────────────────────────────────
-
-GROUP_ALL: Final = (Star(),)
-
-
-def select(
-    distinct: bool,
-    items: tuple[Item, ...],
-    source: Source | None,
-    where: ast.Expression | None,
-    group: tuple[ast.Expression, ...],
-    having: ast.Expression | None,
-    order: tuple[Order, ...],
-    limit: ast.Operand | None,
-    offset: ast.Operand | None,
-    *,
-    span: Span,
-) -> Select:
-    group_all = group is GROUP_ALL
-    group_by = () if group_all else group
-    return _select(
-        items, distinct, source, where, group_by, group_all, having, order, limit, offset, (), (), None, span
-    )
-
-
-def group_all(*, span: Span) -> tuple[ast.Expression, ...]:
-    return GROUP_ALL
-
-
-def star_item(*, span: Span) -> Item:
-    return _item(Star(span=span), None, span)
-
-
-def namespace_star(qualifier: ast.Column, *, span: Span) -> Item:
-    return _item(Star(qualifier.parts[0], span=span), None, span)
-
-
-def source_joined(namespace: Name, joins: tuple[ast.Join, ...], as_of: ast.AsOf | None = None, *, span: Span) -> Source:
-    return Source(namespace, as_of, joins=joins, span=span)
-
-
-def source_named(namespace: Name, alias: Name, as_of: ast.AsOf | None = None, *, span: Span) -> Source:
-    return Source(namespace, as_of, alias=alias, span=span)
-
-
-def source_named_joined(
-    namespace: Name, alias: Name, joins: tuple[ast.Join, ...], as_of: ast.AsOf | None = None, *, span: Span
-) -> Source:
-    return Source(namespace, as_of, alias=alias, joins=joins, span=span)
-
-
-def join(left: bool, namespace: Name, condition: ast.Expression, *, span: Span) -> ast.Join:
-    return ast.Join(namespace, condition, None, left, span=span)
-
-
-def join_named(left: bool, namespace: Name, alias: Name, condition: ast.Expression, *, span: Span) -> ast.Join:
-    return ast.Join(namespace, condition, alias, left, span=span)
-
-
-def as_of_timestamp(timestamp: ast.Expression, *, span: Span) -> ast.AsOf:
-    return ast.AsOf(timestamp=timestamp, span=span)
-
-
 # ── writes ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def insert_select(
+def insert(
     namespace: Name | None,
     columns: tuple[ast.Column, ...],
     select: Select,
@@ -105,7 +45,67 @@ def insert_select(
     *,
     span: Span,
 ) -> ast.Insert:
+    if type(select.source) is ast.Values and not has_outer_clauses(select):
+        return ast.Insert(namespace, columns, select.source.rows, ttl, on_conflict, returning, comment, span=span)
     return ast.Insert(namespace, columns, (), ttl, on_conflict, returning, comment, select, span=span)
+
+
+def insert_all(
+    namespace: Name | None,
+    select: Select,
+    ttl: ast.Operand | None,
+    on_conflict: ast.OnConflict | None,
+    returning: tuple[Item, ...],
+    comment: ast.Operand | None,
+    *,
+    span: Span,
+) -> ast.Insert:
+    return insert(namespace, (), select, ttl, on_conflict, returning, comment, span=span)
+
+
+_Scope = tuple[ast.FromItem | None, ast.Expression | None, ast.Operand | None]
+"""The clauses FROM (or USING), WHERE and BATCHES of UPDATE and DELETE."""
+
+
+def scope_all(batches: ast.Operand | None, *, span: Span) -> _Scope:
+    return None, None, batches
+
+
+def scope_joined(source: ast.FromItem, *, span: Span) -> _Scope:
+    return source, None, None
+
+
+def scope_where(
+    source: ast.FromItem | None, where: ast.Expression, batches: ast.Operand | None, *, span: Span
+) -> _Scope:
+    return source, where, batches
+
+
+def update(
+    namespace: Name,
+    alias: Name | None,
+    assignments: tuple[ast.Assignment, ...],
+    scope: _Scope,
+    returning: tuple[Item, ...],
+    comment: ast.Operand | None,
+    *,
+    span: Span,
+) -> ast.Update:
+    source, where, batches = scope
+    return ast.Update(namespace, assignments, where, batches, returning, comment, alias, source, span=span)
+
+
+def delete(
+    namespace: Name,
+    alias: Name | None,
+    scope: _Scope,
+    returning: tuple[Item, ...],
+    comment: ast.Operand | None,
+    *,
+    span: Span,
+) -> ast.Delete:
+    source, where, batches = scope
+    return ast.Delete(namespace, where, batches, returning, comment, alias, source, span=span)
 
 
 def conflict_nothing(target: tuple[ast.Column, ...], *, span: Span) -> ast.OnConflict:
@@ -165,6 +165,30 @@ def alter_owner(namespace: Name, owner: Name, *, span: Span) -> ast.AlterNamespa
     return ast.AlterNamespace(namespace, owner=owner, span=span)
 
 
+def field_default(
+    name: Name, type: ast.TypeName, default: ast.Expression, *, not_null: bool = False, span: Span
+) -> ast.FieldDef:
+    return ast.FieldDef(name, type, not_null, default, span=span)
+
+
+def addition(field: ast.FieldDef, *, if_absent: bool = False, span: Span) -> tuple[ast.FieldDef, bool]:
+    return field, if_absent
+
+
+def alter_fields(
+    namespace: Name, additions: tuple[tuple[ast.FieldDef, bool], ...], *, span: Span
+) -> ast.AlterNamespace:
+    fields, if_absent = zip(*additions, strict=True)
+    if any(if_absent) != all(if_absent):
+        raise errors.error(
+            errors.NOT_SUPPORTED,
+            "IF NOT EXISTS must be specified for all new fields or for none",
+            hint="write two statements",
+            span=span,
+        )
+    return ast.AlterNamespace(namespace, added=fields, if_not_exists=if_absent[0], span=span)
+
+
 def alter_user_options(user: Name, options: tuple[ast.Option, ...], *, span: Span) -> ast.AlterUser:
     return ast.AlterUser(user, options=options, span=span)
 
@@ -195,10 +219,6 @@ EVERY: Final = Name("*")
 
 def every_namespace(*, span: Span) -> Name:
     return EVERY
-
-
-def privilege(word: str, *, span: Span) -> str:
-    return word.upper()
 
 
 def grant(
@@ -269,29 +289,20 @@ BUILDERS: Final[dict[str, Any]] = {
     "upsert": maker(ast.Upsert),
     "update_key": update_key,
     "get": maker(ast.Get),
-    "select": select,
-    "distinct": partial(flag, True),
-    "group_all": group_all,
-    "star_item": star_item,
-    "namespace_star": namespace_star,
-    "item": _item,
-    "source": maker(Source),
-    "source_joined": source_joined,
-    "source_named": source_named,
-    "source_named_joined": source_named_joined,
-    "join": join,
-    "join_named": join_named,
-    "join_inner": partial(flag, False),
-    "join_left": partial(flag, True),
-    "source_history": partial(Source, history=True),
-    "as_of_revision": ast.AsOf,
-    "as_of_timestamp": as_of_timestamp,
-    "order": maker(Order),
+    "yes": partial(flag, True),
+    "no": partial(flag, False),
+    "keyword": keyword,
     "ascending": partial(flag, False),
     "descending": partial(flag, True),
     "nulls_first": partial(flag, True),
     "nulls_last": partial(flag, False),
-    "insert_select": insert_select,
+    "insert": insert,
+    "insert_all": insert_all,
+    "update": update,
+    "delete": delete,
+    "scope_all": scope_all,
+    "scope_joined": scope_joined,
+    "scope_where": scope_where,
     "conflict_nothing": conflict_nothing,
     "conflict_update": conflict_update,
     "place_of_item": ast.Index,
@@ -314,10 +325,15 @@ BUILDERS: Final[dict[str, Any]] = {
     "unless": partial(flag, True),
     "field": ast.FieldDef,
     "field_not_null": partial(ast.FieldDef, not_null=True),
+    "field_default": field_default,
+    "field_both": partial(field_default, not_null=True),
+    "addition": addition,
+    "addition_if_absent": partial(addition, if_absent=True),
+    "alter_fields": alter_fields,
     "if_exists": partial(flag, True),
     "if_not_exists": partial(flag, True),
     "every_namespace": every_namespace,
-    "privilege": privilege,
+    "privilege": keyword,
     "grant": grant,
     "revoke": partial(grant, revoke=True),
     "revoke_role": partial(ast.GrantRole, revoke=True),

@@ -1,0 +1,123 @@
+"""Functions that make the syntax tree nodes of function calls and windows. The parser calls them."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any, Final
+
+from kvql import errors
+from kvql.ast import Call, Column, Expression, Frame, FrameEnd, Literal, Order, Star, Window
+from kvql.node import maker
+from kvql.parser.build.expressions import as_array
+from kvql.span import Span
+
+_call: Final = maker(Call)
+
+_Arguments = tuple[tuple[Expression, ...], bool, tuple[Order, ...]]
+"""The arguments of a function call, whether the keyword DISTINCT stands before them, and the ORDER BY after them."""
+
+
+def arguments_star(*, span: Span) -> _Arguments:
+    return (Star(span=span),), False, ()
+
+
+def arguments(exprs: tuple[Expression, ...], order: tuple[Order, ...], *, span: Span) -> _Arguments:
+    return exprs, False, order
+
+
+def arguments_distinct(exprs: tuple[Expression, ...], order: tuple[Order, ...], *, span: Span) -> _Arguments:
+    return exprs, True, order
+
+
+def call(
+    name: str,
+    arguments: _Arguments,
+    within: tuple[Order, ...] = (),
+    filter: Expression | None = None,
+    over: Window | None = None,
+    *,
+    span: Span,
+) -> Call:
+    given, distinct, order = arguments
+    if within and order:
+        raise errors.error(errors.SYNTAX, "cannot use multiple ORDER BY clauses with WITHIN GROUP", span=span)
+    name = name.lower()
+    if name == "unnest":
+        given = tuple(map(as_array, given))
+    return _call(name, given, distinct, filter, within or order, bool(within), over, span)
+
+
+# ── keywords between the arguments ────────────────────────────────────────────────────────────────────────────────
+
+
+def _plain(name: str, span: Span, *given: Expression | None) -> Call:
+    return Call(name, tuple([argument for argument in given if argument is not None]), span=span)
+
+
+def extract(field: Expression, time: Expression, *, span: Span) -> Call:
+    if type(field) is Column and len(field.parts) == 1:
+        field = Literal(field.parts[0].lower(), span=field.span)
+    return _plain("extract", span, field, time)
+
+
+def substring(text: Expression, start: Expression, length: Expression | None, *, span: Span) -> Call:
+    return _plain("substring", span, text, start, length)
+
+
+def substring_for(text: Expression, length: Expression, *, span: Span) -> Call:
+    return _plain("substring", span, text, Literal(1, span=span), length)
+
+
+def overlay(text: Expression, new: Expression, start: Expression, length: Expression | None, *, span: Span) -> Call:
+    return _plain("overlay", span, text, new, start, length)
+
+
+def position(part: Expression, text: Expression, *, span: Span) -> Call:
+    return _plain("position", span, part, text)
+
+
+_TRIMS: Final = {"BOTH": "trim", "LEADING": "ltrim", "TRAILING": "rtrim"}
+
+
+def trim(side: str, characters: Expression | None, text: Expression, *, span: Span) -> Call:
+    return _plain(_TRIMS[side], span, text, characters)
+
+
+def trim_spaces(side: str, text: Expression, *, span: Span) -> Call:
+    return trim(side, None, text, span=span)
+
+
+def at_time_zone(time: Expression, zone: Expression, *, span: Span) -> Call:
+    return _plain("timezone", span, zone, time)
+
+
+# ── windows ───────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def frame(unit: str, start: FrameEnd, end: FrameEnd | None = None, *, span: Span) -> Frame:
+    return Frame(unit, start, end or FrameEnd("CURRENT ROW", span=span), span=span)
+
+
+def frame_offset(offset: Expression, kind: str, *, span: Span) -> FrameEnd:
+    return FrameEnd(kind, offset, span=span)
+
+
+BUILDERS: Final[dict[str, Any]] = {
+    "arguments_star": arguments_star,
+    "arguments": arguments,
+    "arguments_distinct": arguments_distinct,
+    "call": call,
+    "plain_call": call,
+    "extract": extract,
+    "substring": substring,
+    "substring_for": substring_for,
+    "overlay": overlay,
+    "position": position,
+    "trim": partial(trim, "BOTH"),
+    "trim_side": trim,
+    "trim_spaces": trim_spaces,
+    "at_time_zone": at_time_zone,
+    "frame": frame,
+    "frame_offset": frame_offset,
+    "current_row": partial(FrameEnd, "CURRENT ROW"),
+}

@@ -1,0 +1,260 @@
+"""Functions that make the syntax tree nodes of queries and their clauses. The parser calls them."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any, Final
+
+from kvql import ast, errors
+from kvql.ast import Expression, FromItem, Item, Joined, JoinStep, Name, Operand, Order, Select, Source, Star
+from kvql.node import changed, maker
+from kvql.parser.build.calls import call
+from kvql.parser.build.expressions import bare_word
+from kvql.span import Span
+
+_item: Final = maker(Item)
+_select: Final = maker(Select)
+_source: Final = maker(Source)
+_values: Final = maker(ast.Values)
+
+# ── SELECT ────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+GROUP_ALL: Final = (Star(),)
+
+
+def simple_select(
+    distinct: bool | tuple[Expression, ...],
+    items: tuple[Item, ...],
+    source: FromItem | None,
+    where: Expression | None,
+    group: tuple[Expression, ...],
+    having: Expression | None,
+    windows: tuple[ast.NamedWindow, ...],
+    *,
+    span: Span,
+) -> Select:
+    """Make a query without ORDER BY and LIMIT. For DISTINCT ON, ``distinct`` is the list of its expressions."""
+    group_all = group is GROUP_ALL
+    group_by = () if group_all else group
+    on = distinct if type(distinct) is tuple else ()
+    return _select(
+        items, distinct is True, source, where, group_by, group_all, having, (), None, None, on, windows, None, span
+    )
+
+
+def group_all(*, span: Span) -> tuple[Expression, ...]:
+    return GROUP_ALL
+
+
+def star_item(*, span: Span) -> Item:
+    return _item(Star(span=span), None, span)
+
+
+def namespace_star(qualifier: ast.Column, *, span: Span) -> Item:
+    return _item(Star(qualifier.parts[0], span=span), None, span)
+
+
+def labelled(expression: Expression, label: Name, *, span: Span) -> Item:
+    """Make an item with a name without AS. Refuse ``SELECT a, FROM shop``, which would read a field called FROM."""
+    last = _last_operand(expression)
+    if isinstance(last, ast.Column) and (word := bare_word(last)) in ("FROM", "WHERE"):
+        raise errors.error(
+            errors.SYNTAX,
+            f'syntax error at or near "{label.text[:40]}"',
+            hint=f'an expression is missing before {word} (as a name it stands in double quotes: "{last.parts[0]}")',
+            span=label.span,
+        )
+    return _item(expression, label, span)
+
+
+def _last_operand(node: Expression) -> Expression:
+    while True:
+        match node:
+            case ast.Chain():
+                node = node.rest[-1][1]
+            case ast.And() | ast.Or():
+                node = node.terms[-1]
+            case ast.Compare():
+                node = node.right
+            case ast.Not() | ast.Sign():
+                node = node.operand
+            case _:
+                return node
+
+
+# ── whole queries ─────────────────────────────────────────────────────────────────────────────────────────────────
+
+_Limits = tuple[Operand | None, Operand | None]
+"""The numbers after LIMIT and OFFSET."""
+
+
+def _all_of(source: FromItem | ast.Values | ast.Combined, span: Span | None) -> Select:
+    items = (_item(Star(span=span), None, span),)
+    return _select(items, False, source, None, (), False, None, (), None, None, (), (), None, span)
+
+
+def values(rows: tuple[tuple[Expression, ...], ...], *, span: Span) -> Select:
+    return _all_of(_values(rows, span), span)
+
+
+def combined(first: Select, steps: list[ast.SetStep], *, span: Span) -> Select:
+    return _all_of(ast.Combined(first, tuple(steps), span=span), span)
+
+
+def set_step(operator: str, all: bool, select: Select, *, span: Span) -> ast.SetStep:
+    return ast.SetStep(operator.upper(), select, all, span=span)
+
+
+def has_outer_clauses(query: Select) -> bool:
+    """Return whether a query has WITH, ORDER BY, LIMIT or OFFSET."""
+    return bool(query.with_ or query.order_by or query.limit or query.offset)
+
+
+def ordered(query: Select, order: tuple[Order, ...], limits: _Limits | None, *, span: Span) -> Select:
+    """Add ORDER BY, LIMIT and OFFSET to a query. A query in brackets that has such clauses becomes a subquery."""
+    if not order and limits is None:
+        return query
+    q = _all_of(ast.Derived(query, span=query.span), span) if has_outer_clauses(query) else query
+    limit, offset = limits or (None, None)
+    return _select(
+        q.items, q.distinct, q.source, q.where, q.group_by, q.group_all, q.having,
+        order, limit, offset, q.distinct_on, q.windows, None, span,
+    )  # fmt: skip
+
+
+def limited(query: Select, limits: _Limits, *, span: Span) -> Select:
+    return ordered(query, (), limits, span=span)
+
+
+def limits(limit: Operand | None, offset: Operand | None, *, span: Span) -> _Limits:
+    return limit, offset
+
+
+def offset_first(offset: Operand, limit: Operand | None, *, span: Span) -> _Limits:
+    return limit, offset
+
+
+def no_limit(*, span: Span) -> None:
+    return None
+
+
+def named_query(name: Name, columns: tuple[Name, ...], select: Select, *, span: Span) -> ast.NamedQuery:
+    return ast.NamedQuery(name, select, columns, span=span)
+
+
+def with_statement(with_: ast.With, statement: Select | ast.Insert | ast.Update | ast.Delete, *, span: Span) -> Any:
+    if isinstance(statement, Select) and statement.with_ is not None:
+        statement = _all_of(ast.Derived(statement, span=statement.span), span)
+    return changed(statement, with_=with_, span=span)
+
+
+# ── FROM ──────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+_Heading = tuple[Name | None, tuple[Name, ...]]
+"""The alias of a subquery or function, and the names of its columns."""
+
+
+def source(tables: FromItem, as_of: ast.AsOf | None, *, span: Span) -> FromItem:
+    """Make the node of a whole FROM clause. Namespaces with only ``[LEFT] JOIN … ON`` become one ``Source``."""
+    if type(tables) is Joined:
+        first = tables.first
+        joins = tuple([join for step in tables.steps if (join := _simple_join(step))])
+        if type(first) is Source and not first.history and len(joins) == len(tables.steps):
+            return _source(first.namespace, as_of, False, first.alias, joins, span)
+    if as_of is None:
+        return tables
+    if type(tables) is Joined or (type(tables) is Source and not tables.history):
+        with_time: FromItem = changed(tables, as_of=as_of, span=span)
+        return with_time
+    history = type(tables) is Source
+    raise errors.error(
+        errors.SYNTAX,
+        f"AS OF cannot follow {'HISTORY OF' if history else 'a subquery or a function'}",
+        hint="choose the changes with WHERE key.revision <= n" if history else "write AS OF after a namespace",
+        span=as_of.span,
+    )
+
+
+def _simple_join(step: JoinStep) -> ast.Join | None:
+    table = step.source
+    if step.kind not in ("INNER", "LEFT") or step.condition is None or type(table) is not Source or table.history:
+        return None
+    return ast.Join(table.namespace, step.condition, table.alias, step.kind == "LEFT", span=step.span)
+
+
+def listed(first: FromItem, rest: list[FromItem], *, span: Span) -> Joined:
+    return Joined(first, tuple([JoinStep(",", table, span=table.span) for table in rest]), span=span)
+
+
+def joined(first: FromItem, steps: list[JoinStep], *, span: Span) -> Joined:
+    return Joined(first, tuple(steps), span=span)
+
+
+def join_kind(word: str = "INNER", *, span: Span) -> str:
+    return word.upper()
+
+
+def join_using(kind: str, source: FromItem, names: tuple[Name, ...], *, span: Span) -> JoinStep:
+    return JoinStep(kind, source, using=names, span=span)
+
+
+def table(namespace: Name, alias: Name | None, *, history: bool = False, span: Span) -> Source:
+    return _source(namespace, None, history, alias, (), span)
+
+
+def heading(alias: Name, columns: tuple[Name, ...], *, span: Span) -> _Heading:
+    return alias, columns
+
+
+def derived(select: Select, heading: _Heading, *, lateral: bool = False, span: Span) -> ast.Derived:
+    return ast.Derived(select, *heading, lateral, span=span)
+
+
+def table_function(
+    name: Name, arguments: tuple[Expression, ...], ordinality: bool, heading: _Heading, *, span: Span
+) -> ast.TableFunction:
+    return ast.TableFunction(call(name.text, (arguments, False, ()), span=span), *heading, ordinality, span=span)
+
+
+def as_of_timestamp(timestamp: Expression, *, span: Span) -> ast.AsOf:
+    return ast.AsOf(timestamp=timestamp, span=span)
+
+
+BUILDERS: Final[dict[str, Any]] = {
+    "simple_select": simple_select,
+    "group_all": group_all,
+    "star_item": star_item,
+    "namespace_star": namespace_star,
+    "item": _item,
+    "labelled": labelled,
+    "order": maker(Order),
+    "values": values,
+    "combined": combined,
+    "set_step": set_step,
+    "ordered": ordered,
+    "limited": limited,
+    "limits": limits,
+    "offset_first": offset_first,
+    "no_limit": no_limit,
+    "one_row": partial(ast.Literal, 1),
+    "named_query": named_query,
+    "with_recursive": partial(ast.With, recursive=True),
+    "with_statement": with_statement,
+    "source": source,
+    "listed": listed,
+    "joined": joined,
+    "join_inner": join_kind,
+    "join_outer": join_kind,
+    "join_on": JoinStep,
+    "join_using": join_using,
+    "join_natural": partial(JoinStep, natural=True),
+    "join_cross": partial(JoinStep, "CROSS"),
+    "table": table,
+    "table_history": partial(table, history=True),
+    "heading": heading,
+    "derived": derived,
+    "derived_lateral": partial(derived, lateral=True),
+    "table_function": table_function,
+    "as_of_revision": ast.AsOf,
+    "as_of_timestamp": as_of_timestamp,
+}

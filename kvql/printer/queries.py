@@ -1,0 +1,133 @@
+"""Write syntax trees of queries as text: SELECT with its sources, VALUES, set operations and WITH."""
+
+from __future__ import annotations
+
+from typing import assert_never
+
+from kvql import ast
+from kvql.printer.expressions import Level, expression, expressions, order_by, window
+from kvql.printer.words import name, namespace, operand
+from kvql.values import Type, type_of
+
+
+def select(node: ast.Select) -> str:
+    parts = [_body(node), order_by(node.order_by), _clause("LIMIT", node.limit), _clause("OFFSET", node.offset)]
+    return with_(node.with_) + " ".join(filter(None, parts))
+
+
+def _clause(keyword: str, node: ast.Expression | None) -> str:
+    return "" if node is None else f"{keyword} {expression(node)}"
+
+
+def _body(node: ast.Select) -> str:
+    """Return the text of a query without WITH, ORDER BY, LIMIT and OFFSET."""
+    if isinstance(node.source, ast.Values):
+        return values(node.source.rows)
+    if isinstance(node.source, ast.Combined):
+        return _combined(node.source)
+    windows = ", ".join(f"{name(w.name.text)} AS {window(w.window)}" for w in node.windows)
+    parts = [
+        "SELECT DISTINCT" if node.distinct else "SELECT",
+        f"DISTINCT ON ({expressions(node.distinct_on)})" if node.distinct_on else "",
+        items(node.items),
+        "" if node.source is None else f"FROM {source(node.source)}",
+        _clause("WHERE", node.where),
+        f"GROUP BY {expressions(node.group_by) or 'ALL'}" if node.group_by or node.group_all else "",
+        _clause("HAVING", node.having),
+        windows and f"WINDOW {windows}",
+    ]
+    return " ".join(filter(None, parts))
+
+
+def items(nodes: tuple[ast.Item, ...]) -> str:
+    return ", ".join(expression(i.expression) + ("" if i.alias is None else f" AS {name(i.alias.text)}") for i in nodes)
+
+
+def values(rows: tuple[tuple[ast.Expression, ...], ...]) -> str:
+    return "VALUES " + ", ".join(f"({expressions(row)})" for row in rows)
+
+
+def _combined(node: ast.Combined) -> str:
+    rest = [f"{step.operator}{' ALL' if step.all else ''} {_term(step.select, node)}" for step in node.steps]
+    return " ".join([_term(node.first, node), *rest])
+
+
+def _term(node: ast.Select, outer: ast.Combined) -> str:
+    """Return an operand of a set operation, in brackets unless it binds more tightly than the operation."""
+    loose = isinstance(node.source, ast.Combined) and (_intersects(outer) or not _intersects(node.source))
+    return f"({select(node)})" if loose or node.with_ or node.order_by or node.limit or node.offset else _body(node)
+
+
+def _intersects(node: ast.Combined) -> bool:
+    return node.steps[0].operator == "INTERSECT"
+
+
+def with_(node: ast.With | None) -> str:
+    """Return the clause WITH and a space, or an empty text."""
+    if node is None:
+        return ""
+    named = [f"{name(q.name.text, 'RECURSIVE')}{_names(q.columns)} AS ({select(q.select)})" for q in node.queries]
+    return f"WITH {'RECURSIVE ' if node.recursive else ''}{', '.join(named)} "
+
+
+def _names(nodes: tuple[ast.Name, ...]) -> str:
+    return f" ({', '.join(name(n.text) for n in nodes)})" if nodes else ""
+
+
+# ── FROM ──────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def source(node: ast.FromItem) -> str:
+    """Return the text after FROM."""
+    match node:
+        case ast.Source():
+            text = f"{'HISTORY OF ' if node.history else ''}{_namespace(node.namespace)}{alias(node.alias)}"
+            for join in node.joins:
+                kind = "LEFT JOIN" if join.left else "JOIN"
+                text += f" {kind} {_namespace(join.namespace)}{alias(join.alias)} ON {expression(join.condition)}"
+        case ast.Joined(first=first, steps=steps):
+            listed = bool(steps) and steps[0].kind == ","
+            text = (source(first) if listed else _table(first)) + "".join(map(_step, steps))
+        case ast.Derived():
+            return (
+                f"{'LATERAL ' if node.lateral else ''}({select(node.select)}){alias(node.alias)}{_names(node.columns)}"
+            )
+        case ast.TableFunction(call=call):
+            text = f"{_namespace(ast.Name(call.name))}({expressions(call.arguments)})"
+            return f"{text}{' WITH ORDINALITY' if node.ordinality else ''}{alias(node.alias)}{_names(node.columns)}"
+        case _:
+            assert_never(node)
+    return text if node.as_of is None else f"{text} {as_of(node.as_of)}"
+
+
+def _namespace(node: ast.Name) -> str:
+    return namespace(node, "LATERAL", "SELECT", "VALUES", "WITH")
+
+
+def _table(node: ast.FromItem) -> str:
+    return f"({source(node)})" if isinstance(node, ast.Joined) else source(node)
+
+
+def _step(node: ast.JoinStep) -> str:
+    if node.kind == ",":
+        return f", {source(node.source)}"
+    text = f"{' NATURAL' if node.natural else ''}{'' if node.kind == 'INNER' else ' ' + node.kind}"
+    text += f" JOIN {_table(node.source)}"
+    if node.condition is not None:
+        return f"{text} ON {expression(node.condition)}"
+    return f"{text} USING{_names(node.using)}" if node.using else text
+
+
+def alias(node: ast.Name | None) -> str:
+    # AS OF begins another clause
+    return "" if node is None else f" AS {name(node.text, 'OF')}"
+
+
+def as_of(node: ast.AsOf) -> str:
+    if node.revision is not None:
+        return f"AS OF REVISION {operand(node.revision)}"
+    when = node.timestamp
+    assert when is not None, "AS OF has a revision or a time"
+    if isinstance(when, ast.Literal) and type_of(when.value) is Type.TIMESTAMP:
+        return f"AS OF {expression(when)}"
+    return f"AS OF TIMESTAMP {expression(when, Level.CONCAT)}"
