@@ -84,11 +84,12 @@ def cell(value: Any, kind: str) -> str:
     """Format a value for a column of the kind I (cut to an integer), R (three decimals) or T (printable ASCII)."""
     if value is None:
         return "NULL"
-    if kind == "I" and isinstance(value, int | float | Decimal):
-        return str(int(value))
-    if kind == "R" and isinstance(value, int | float | Decimal):
-        return f"{float(value):.3f}"
-    return re.sub(r"[^ -~]", "@", str(value)) or "(empty)"
+    if kind == "T":
+        return re.sub(r"[^ -~]", "@", str(value)) or "(empty)"
+    if isinstance(value, str):  # the files expect the number with which a text begins, or 0
+        found = re.match(r"\s*[-+]?\d+(\.\d*)?", value)
+        value = Decimal(found[0] if found else 0)
+    return str(int(value)) if kind == "I" else f"{float(value):.3f}"
 
 
 def answer(record: Record, rows: Sequence[Sequence[Any]]) -> list[str]:
@@ -111,14 +112,13 @@ def run(connection: kvql.Connection, record: Record) -> tuple[str, str]:
     must_fail = record.head[:2] == ["statement", "error"]
     try:
         cursor = connection.execute(adapted(record.sql))
-        rows = cursor.fetchall() if cursor.description else []
+        found = answer(record, cursor.fetchall()) if record.head[0] == "query" else []
     except Exception as e:  # noqa: BLE001 - counted as an internal error
         if not isinstance(e, kvql.Error) or (e.sqlstate or "XX").startswith("XX"):
             return "internal", repr(e)
         return ("right", "") if must_fail else ("refused", f"{e.sqlstate} {e.message}")
     if record.head[0] == "statement":
         return ("wrong", "it must fail") if must_fail else ("right", "")
-    found = answer(record, rows)
     if found == record.expected:
         return "right", ""
     return "wrong", f"expected {' '.join(record.expected)}\n   found {' '.join(found)}"

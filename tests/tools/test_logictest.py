@@ -49,10 +49,11 @@ SELECT id FROM fruit ORDER BY 1 DESC
 9
 
 onlyif postgresql
-query I
-SELECT 7 / 2
+query II
+SELECT 7 / 2, 'text'
 ----
 3
+0
 
 skipif postgresql
 skipif mysql
