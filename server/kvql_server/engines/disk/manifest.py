@@ -12,12 +12,13 @@ import msgspec
 from kvql_server.engines import base
 from kvql_server.engines.disk.files import SEE, File, Files, Reader
 
-FORMAT: Final = 4
+FORMAT: Final = 6
 """The format of a store's files. It is increased when older releases would misread a new store. Since format 2, dropped
 namespaces keep their pairs under another name. Since format 3, data in the log may be escaped (``record.escape``).
-Since format 4, namespaces can have indexes: an older release would let pairs violate the unique ones."""
+Since format 4, namespaces can have indexes: an older release would let pairs violate the unique ones. Since format 6,
+declared fields can have defaults: an older release would ignore them, and lose them when it changes the namespace."""
 COMPRESSED: Final = 5
-"""The format in etcd, where the log is compressed. This release reads up to this one."""
+"""The lowest format in etcd, where the log is compressed. It is otherwise the same as format 4."""
 NAME: Final = "MANIFEST"
 
 
@@ -72,9 +73,9 @@ def decode(data: bytes, path: str) -> Manifest:
         raise base.Corrupted(f"{path} is damaged: its checksum does not match; {SEE}")
     try:
         version = msgspec.json.decode(body, type=_Format).format
-        if version > COMPRESSED:
+        if version > FORMAT:
             raise base.NewerFormat(
-                f"{path} has format {version}, this release reads up to {COMPRESSED}; use a newer release"
+                f"{path} has format {version}, this release reads up to {FORMAT}; use a newer release"
             )
         return msgspec.json.decode(body, type=Manifest)
     except (msgspec.DecodeError, RecursionError) as e:
@@ -117,7 +118,7 @@ def opened_again(manifest: Manifest) -> Manifest:
 def write(files: Files, folder: str, manifest: Manifest) -> None:
     """Replace the file MANIFEST, the list of the store's files. The new one is on the disk when this returns."""
     path = os.path.join(folder, NAME)
-    newest = COMPRESSED if files.compresses else min(manifest.format, FORMAT)  # a copy may be in another place
+    newest = max(manifest.format, COMPRESSED) if files.compresses else manifest.format  # a copy keeps its format
     write_whole(files, path + ".tmp", encode(msgspec.structs.replace(manifest, format=newest)))
     files.rename(path + ".tmp", path)
     files.sync_folder(folder)

@@ -32,8 +32,8 @@ from kvql_server.engines.etcd.cluster import Cluster, delete, get, is_absent, is
 
 _log: Final = logging.getLogger(__name__)
 
-FORMAT: Final = b"2"
-"""Since format 2, extents may be compressed."""
+FORMAT: Final = b"3"
+"""Since format 2, extents may be compressed. Since format 3, MANIFEST has format 6."""
 LEADER: Final = b"leader"
 BEAT: Final = b"beat"
 GATEWAYS: Final = b"gateways"
