@@ -45,13 +45,16 @@ def request(
     """Return the request for a statement about namespaces, users, rights or sessions."""
     match statement:
         case ast.CreateNamespace():
-            return pb.Request(create_namespace=_create_namespace(statement, bound))
+            has_defaults = any(field.default is not None for field in statement.fields)
+            return pb.Request(create_namespace=_create_namespace(statement, bound), language=2 if has_defaults else 0)
         case ast.AlterNamespace(namespace=namespace, options=options, owner=owner):
             alter = pb.AlterNamespaceCommand(
                 namespace=name_of(namespace), owner="" if owner is None else user_of(owner)
             )
             _options(options, bound, alter)
-            return pb.Request(alter_namespace=alter)
+            alter.added.extend([_field(field, bound) for field in statement.added])
+            alter.if_not_exists = statement.if_not_exists
+            return pb.Request(alter_namespace=alter, language=2 if statement.added else 0)
         case ast.Describe(namespace=namespace):
             return pb.Request(describe=pb.DescribeCommand(namespace=name_of(namespace)))
         case ast.DropNamespace(namespace=namespace, if_exists=if_exists, purge=purge):
@@ -113,13 +116,19 @@ def _grant(statement: ast.Grant, bound: Parameters) -> pb.GrantCommand:
 def _create_namespace(statement: ast.CreateNamespace, bound: Parameters) -> pb.CreateNamespaceCommand:
     out = pb.CreateNamespaceCommand(namespace=name_of(statement.namespace), if_not_exists=statement.if_not_exists)
     _options(statement.options, bound, out)
-    for field in statement.fields:
-        out.fields.add(
-            name=encodable(field.name.text, field.name.span),
-            type=field.type.name,
-            type_arguments=[min(a, 2**32 - 1) for a in field.type.arguments],
-            not_null=field.not_null,
-        )
+    out.fields.extend([_field(field, bound) for field in statement.fields])
+    return out
+
+
+def _field(field: ast.FieldDef, bound: Parameters) -> pb.FieldDefinition:
+    out = pb.FieldDefinition(
+        name=encodable(field.name.text, field.name.span),
+        type=field.type.name,
+        type_arguments=[min(a, 2**32 - 1) for a in field.type.arguments],
+        not_null=field.not_null,
+    )
+    if field.default is not None:
+        compile_expression(field.default, bound, out.default_value)
     return out
 
 

@@ -108,7 +108,7 @@ def copied(client: Client, name: str) -> list[str]:
 
 
 def definition(client: Client, namespace: str) -> list[Any]:
-    return [row for row in client.run(f"DESCRIBE {namespace}").rows if row[0] in ("field", "setting")]
+    return [row for row in client.run(f"DESCRIBE {namespace}").rows if row[0] in ("field", "default", "setting")]
 
 
 # ── .kvql ─────────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -142,6 +142,23 @@ def test_a_copy_has_the_options_and_fields(client: Client, tmp_path: Path) -> No
     assert starts == ["--", "INSERT", "INSERT"]
 
 
+def test_defaults_are_copied_and_fill_what_a_file_lacks(client: Client, tmp_path: Path) -> None:
+    client.run(
+        "CREATE TABLE tasks (n integer NOT NULL DEFAULT -1, note text DEFAULT 'it''s\\ DEFAULT\n; --', "
+        """due timestamp DEFAULT (now() + interval '1 day'), tags json DEFAULT ["a"], raw bytes DEFAULT x'00')"""
+    )
+    client.run("USE tasks")
+    client.run("EXPORT TO 'tasks.kvql'")
+    client.run("IMPORT FROM 'tasks.kvql' INTO copy")
+    assert definition(client, "copy") == definition(client, "tasks")
+    (tmp_path / "a.csv").write_text("key,n\na,5\n")
+    (tmp_path / "b.ndjson").write_text('{"key": "b", "note": null}\n')
+    client.run("IMPORT FROM 'a.csv' INTO copy")
+    client.run("IMPORT FROM 'b.ndjson' INTO copy")
+    rows = client.run("SELECT n, note, due > now() FROM copy").rows
+    assert list(rows) == [(5, "it's\\ DEFAULT\n; --", True), (-1, None, True)]
+
+
 def test_a_file_cannot_publish_a_namespace(client: Client, tmp_path: Path) -> None:
     options = '{"public": true, "PUBLIC": true, "types": "text/html", "max_keys": "7"}'
     (tmp_path / "a.kvql").write_text(f'-- kvql namespace: {{"options": {options}}}\r\nUPSERT a 1;', encoding="utf-16")
@@ -149,7 +166,16 @@ def test_a_file_cannot_publish_a_namespace(client: Client, tmp_path: Path) -> No
     assert definition(client, "copy") == [("setting", "max_keys", "7")]
 
 
-@pytest.mark.parametrize("text", ["{", "[]", '{"fields": {"a": "text); DROP"}}', '{"options": {"keys": {}}}'])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "{",
+        "[]",
+        '{"fields": {"a": "text); DROP"}}',
+        '{"options": {"keys": {}}}',
+        *[f'{{"fields": {{"a": "text DEFAULT {wrong}"}}}}' for wrong in ("(", "1; DROP NAMESPACE a", "key FROM a")],
+    ],
+)
 def test_a_damaged_definition(client: Client, tmp_path: Path, text: str) -> None:
     (tmp_path / "a.kvql").write_text(f"-- kvql namespace: {text}\nUPSERT a 1;")
     with pytest.raises(Error, match="line 1: invalid options or fields"):

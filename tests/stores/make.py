@@ -38,6 +38,8 @@ INSERT INTO values1 (key, value, key.expires_at) VALUES
 USE values1;
 UPSERT text 'second' COMMENT 'why'; UPDATE int 6; UPDATE int 7; DELETE yes; PUT gone 1 TTL 50ms; PUT late 2 TTL 36000d;
 CREATE TABLE people (name TEXT NOT NULL, age INTEGER, joined TIMESTAMP, photo BYTES, score NUMERIC(6, 2));
+CREATE TABLE tasks (title TEXT, status TEXT DEFAULT 'new', due TIMESTAMP DEFAULT (now() + interval '1 day'));
+INSERT INTO tasks (title) VALUES ('first');
 INSERT INTO people VALUES ('Ann', 41, now(), x'01', 12.5), ('Bob', NULL, NULL, NULL, NULL)
 """
 AFTER_CHECKPOINT = """

@@ -61,6 +61,8 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True):
     type: str
     arguments: tuple[int, ...] = ()
     not_null: bool = False
+    default: str = ""
+    """The expression after DEFAULT, if there is one. ``statements.write.defaults`` encodes it."""
 
 
 class Index(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -3,7 +3,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import timedelta
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -13,15 +15,18 @@ from kvql.errors import Error
 from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, display, from_micros, timestamp_text
+from kvql_server import expressions
 from kvql_server.access.auth import ADMIN, CREATES, READ
-from kvql_server.access.catalog import MAX_BYTES, MAX_KEYS, NAMESPACE, PUBLIC, Namespace, encode
+from kvql_server.access.catalog import MAX_BYTES, MAX_KEYS, NAMESPACE, PUBLIC, Field, Namespace, encode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.history import retention
 from kvql_server.model import content_types
 from kvql_server.request.context import Call
+from kvql_server.request.time_slices import aside
 from kvql_server.statements.admin import indexes, options, roles, sample
 from kvql_server.statements.key_rule import KEYS, TEXT, WORD, change_rule
-from kvql_server.statements.write import declared
+from kvql_server.statements.write import declared, defaults
+from kvql_server.statements.write.assignments import check_value
 from kvql_server.transaction import Transaction
 
 DESCRIPTION: Final = (
@@ -29,6 +34,8 @@ DESCRIPTION: Final = (
     ResultColumn("name", Type.TEXT),
     ResultColumn("value", Type.TEXT),
 )
+_BYTES_PER_STEP: Final = 20
+"""Converting this much JSON is estimated to cost as much as one operator of an expression."""
 
 
 async def create(transaction: Transaction, call: Call) -> Result:
@@ -37,7 +44,7 @@ async def create(transaction: Transaction, call: Call) -> Result:
     command = call.request.create_namespace
     name = command.namespace
     given = {option: value for option, value in options.read(command, _READERS).items() if value is not None}
-    fields = declared.read_fields(command)
+    fields = await _read_fields(call, command.fields, transaction.time)
     record, new = await call.access.writable(transaction, call.principal, name, READ)
     if not new:
         if command.if_not_exists:
@@ -56,6 +63,13 @@ async def create(transaction: Transaction, call: Call) -> Result:
     return Result()
 
 
+async def _read_fields(
+    call: Call, given: Sequence[pb.FieldDefinition], now: int, existing: Sequence[Field] = ()
+) -> tuple[Field, ...]:
+    read = partial(declared.read_fields, given, now, existing, if_not_exists=call.request.alter_namespace.if_not_exists)
+    return await aside(call.work, expressions.costs([field.default_value for field in given]), read)
+
+
 async def _check_publishing(transaction: Transaction, call: Call, given: dict[str, Any]) -> None:
     """Raise 42501 if these options make the namespace public, or let browsers run its scripts, and the user may not do
     that."""
@@ -71,6 +85,8 @@ async def alter(transaction: Transaction, call: Call) -> Result:
     command = call.request.alter_namespace
     if command.owner:
         return await _give(transaction, call, command.namespace, command.owner)
+    if command.added:
+        return await _add_fields(transaction, call, command)
     name, given = command.namespace, options.read(command, _READERS)
     record = await call.access.existing(transaction, call.principal, name, ADMIN)
     # a session without a server may use a namespace that was never created, so there are no options to change
@@ -90,6 +106,57 @@ async def alter(transaction: Transaction, call: Call) -> Result:
     record = msgspec.structs.replace(record, options=kept, published=published if PUBLIC in kept else 0)
     transaction.put(SYSTEM_NAMESPACE, NAMESPACE + name, encode(record), None)
     return Result()
+
+
+async def _add_fields(transaction: Transaction, call: Call, command: pb.AlterNamespaceCommand) -> Result:
+    """Carry out ``ALTER NAMESPACE n ADD COLUMN …``. Every write has a guard for the record of its namespace, so none
+    that was checked against the old fields can commit afterwards."""
+    name = command.namespace
+    record = await call.access.existing(transaction, call.principal, name, ADMIN)
+    if await transaction.get(SYSTEM_NAMESPACE, NAMESPACE + name) is None:
+        raise await call.access.no_such(transaction, call.principal, name)
+    if not record.fields:
+        raise errors.error(
+            errors.INVALID,
+            f"namespace {name} has no declared fields",
+            hint=f"documents need no declaration; to give all of them a field, write UPDATE {name} SET field = …",
+            part=pb.PART_NAMESPACE,
+        )
+    added = await _read_fields(call, command.added, transaction.time, record.fields)
+    fields = (*record.fields, *added)
+    if any(field.default or field.not_null for field in added):
+        await _fill(transaction, call, name, fields, added)
+    if added:
+        record = msgspec.structs.replace(record, fields=fields)
+        transaction.put(SYSTEM_NAMESPACE, NAMESPACE + name, encode(record), None)
+    new = {field.name for field in added}
+    skipped = [field.name for field in command.added if field.name not in new]
+    return Result(notices=[Notice(f"column {field} already exists, skipping") for field in skipped])
+
+
+async def _fill(
+    transaction: Transaction, call: Call, name: str, fields: Sequence[Field], added: Sequence[Field]
+) -> None:
+    """Give all pairs the defaults of the added fields. If another session writes a pair meanwhile, the transaction
+    fails with a conflict."""
+    required = next((field.name for field in added if field.not_null and not field.default), None)
+    async for page in transaction.scan(name):
+        for key, entry in page:
+            await call.work.turn()
+            if required is not None:
+                raise errors.error(
+                    errors.NOT_NULL,
+                    f"column {required} of namespace {name} contains null values",
+                    hint="add a DEFAULT for the existing pairs, or leave out NOT NULL",
+                )
+            try:
+                conform = partial(declared.conform, fields, entry.value, transaction.time)
+                value = await aside(call.work, len(entry.value.text) // _BYTES_PER_STEP, conform)
+                check_value(value, False)
+            except Error as e:
+                e.message, e.item, e.part = f"key {key}: {e.message}", 0, pb.PART_UNSPECIFIED
+                raise
+            transaction.put(name, key, value, entry.expires_at)
 
 
 async def _give(transaction: Transaction, call: Call, name: str, owner: str) -> Result:
@@ -113,6 +180,8 @@ async def describe(transaction: Transaction, call: Call) -> Result:
     for field in record.fields:
         arguments = f"({', '.join(map(str, field.arguments))})" if field.arguments else ""
         rows.append(("field", field.name, field.type + arguments + (" NOT NULL" if field.not_null else "")))
+    # defaults have rows of their own, because older clients read the type from the row of a field
+    rows += [("default", field.name, defaults.shown(field)) for field in record.fields if field.default]
     rows += [("index", index.name, indexes.described(index)) for index in record.indexes]
     rows += [("setting", option, _shown(option, value)) for option, value in sorted(record.options.items())]
     rows += await sample.contents(transaction, call, name)

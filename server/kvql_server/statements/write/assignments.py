@@ -21,6 +21,7 @@ from kvql_server.expressions.misspelt_names import ANY, Program
 from kvql_server.expressions.runtime import ttl_of
 from kvql_server.model import rules
 from kvql_server.request.context import Call
+from kvql_server.statements.write import defaults
 from kvql_server.statements.write.declared import assigned, conform
 from kvql_server.statements.write.new_fields import NewFields
 from kvql_server.statements.write.targets import EXPIRES_AT, TTL, Path, Target
@@ -62,7 +63,10 @@ class Assignments:
                 e.item, e.part = number, pb.PART_COLUMN
                 raise
             builder.may_change = True
-            items.append(builder.new_value(assignment.expression, base))
+            if self.targets[-1].field and _means_default(assignment.expression, record):
+                items.append(Item(builder.bind(defaults.DEFAULT), 1))
+            else:
+                items.append(builder.new_value(assignment.expression, base))
             builder.may_change = False
             builder.constants.before += len(assignment.expression.constants.types)
             self.programs.append(Program(assignment.expression, base, ANY))
@@ -117,6 +121,8 @@ class Assignments:
             for target, new in zip(self.targets, values, strict=True):
                 if type(new) is Glued:
                     new = unglued(new, None if target.column.startswith("key.") else entry.value, target.path)
+                elif new is defaults.DEFAULT and target.field:
+                    new = defaults.value_of(target.field, self._now)
                 if target.column == "value":
                     value = stored(new)
                 elif target.column:
@@ -131,12 +137,16 @@ class Assignments:
             if document is not None:
                 value = Json.dump(document)
             if self._record.fields:
-                value = conform(self._record.fields, value)
+                value = conform(self._record.fields, value, self._now)
             check_value(value, words_only)
         except Error as e:
             e.item, e.part = target.step, pb.PART_STEP
             raise
         return value, expires_at
+
+
+def _means_default(expression: pb.Expression, record: Namespace) -> bool:
+    return defaults.is_word(expression) and all(field.name.lower() != "default" for field in record.fields)
 
 
 def _document(key: str, value: Any, path: Path) -> Any:

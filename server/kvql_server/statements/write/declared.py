@@ -17,20 +17,24 @@ from kvql_server.access.catalog import Field
 from kvql_server.expressions.fields import kvql, plain
 from kvql_server.expressions.library import casts
 from kvql_server.expressions.library.ordering import json_python
+from kvql_server.statements.write import defaults
 
 FIELDS_MAX: Final = 1_000
 NAME_LENGTH_MAX: Final = 64
 _NUMBERS: Final = (Type.INTEGER, Type.DECIMAL, Type.FLOAT)
 
 
-def read_fields(command: pb.CreateNamespaceCommand) -> tuple[Field, ...]:
-    """Return the fields that a CREATE NAMESPACE statement declares. Raise 42701 for duplicate names and 22023 for
-    unknown types."""
-    if len(command.fields) > FIELDS_MAX:
+def read_fields(
+    definitions: Sequence[pb.FieldDefinition], now: int, existing: Sequence[Field] = (), *, if_not_exists: bool = False
+) -> tuple[Field, ...]:
+    """Return the fields that a statement declares in addition to ``existing``. Raise 42701 for duplicate names and
+    22023 for unknown types. Each default is computed once, to check it against its type."""
+    if len(existing) + len(definitions) > FIELDS_MAX:
         raise errors.error(errors.TOO_COMPLEX, f"a namespace has at most {FIELDS_MAX:,} fields")
     out: list[Field] = []
     seen: set[str] = set()
-    for item, given in enumerate(command.fields, 1):
+    taken = {field.name.lower() for field in existing}
+    for item, given in enumerate(definitions, 1):
         name = given.name
         if not 0 < len(name) <= NAME_LENGTH_MAX or not name.isprintable() or "." in name:
             raise _wrong(errors.INVALID, "invalid field name", item, f"1 to {NAME_LENGTH_MAX} characters, no dots")
@@ -41,6 +45,11 @@ def read_fields(command: pb.CreateNamespaceCommand) -> tuple[Field, ...]:
                 item,
                 "every pair has this column; choose another name",
             )
+        if name.lower() in taken:
+            if if_not_exists:
+                continue
+            hint = "to keep it, write IF NOT EXISTS before the name"
+            raise _wrong(errors.DUPLICATE_COLUMN, f"column {name} already exists", item, hint)
         if name.lower() in seen:
             raise _wrong(errors.DUPLICATE_COLUMN, f"column {name} specified more than once", item)
         seen.add(name.lower())
@@ -54,7 +63,14 @@ def read_fields(command: pb.CreateNamespaceCommand) -> tuple[Field, ...]:
             raise
         if casts.ALIASES[kind] is Type.INTERVAL:
             raise _wrong(errors.INVALID, "an interval cannot be stored", item, "store a TIMESTAMP")
-        out.append(Field(name, kind, arguments, given.not_null))
+        try:
+            default = defaults.encoded(given.default_value, now) if given.HasField("default_value") else ""
+            nullable = Field(name, kind, arguments, default=default)
+            assigned(nullable, defaults.value_of(nullable, now))
+        except Error as e:
+            e.item, e.part = item, pb.PART_COLUMN
+            raise
+        out.append(Field(name, kind, arguments, given.not_null, default))
     return tuple(out)
 
 
@@ -65,8 +81,10 @@ def _wrong(sqlstate: str, message: str, item: int, hint: str | None = None) -> E
 # ── values ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def conform(fields: Sequence[Field], value: Any) -> Json:
+def conform(fields: Sequence[Field], value: Any, now: int) -> Json:
     """Convert a value for a namespace with declared fields: to a JSON object with the fields in their declared order.
+    Absent fields get their defaults, for which ``now`` is the time of the statement.
+
     Errors name the field: 42804 for a wrong type, 42703 for an unknown field, 23502 for a missing one, and any error of
     converting text to the type of the field."""
     if type(value) is not Json or not value.text.startswith("{"):
@@ -78,13 +96,13 @@ def conform(fields: Sequence[Field], value: Any) -> Json:
             part=pb.PART_VALUE,
         )
     try:
-        return build(fields, {name: kvql(piece) for name, piece in json_python(value).items()})
+        return build(fields, {name: kvql(piece) for name, piece in json_python(value).items()}, now)
     except Error as e:
         e.item, e.part = 0, pb.PART_VALUE
         raise
 
 
-def build(fields: Sequence[Field], given: Mapping[str, Any]) -> Json:
+def build(fields: Sequence[Field], given: Mapping[str, Any], now: int) -> Json:
     """Build the JSON object to store from ``given``, which has a value for each field name. If a value is wrong, the
     error contains its position in ``given``, counted from 1."""
     names = [f.name for f in fields]
@@ -99,9 +117,10 @@ def build(fields: Sequence[Field], given: Mapping[str, Any]) -> Json:
             )
     out: dict[str, Any] = {}
     for field in fields:
-        if field.name in given or field.not_null:
+        if field.name in given or field.not_null or field.default:
             try:
-                out[field.name] = assigned(field, given.get(field.name))
+                value = given[field.name] if field.name in given else defaults.value_of(field, now)
+                out[field.name] = assigned(field, value)
             except Error as e:
                 e.item = list(given).index(field.name) + 1 if field.name in given else 0
                 e.part = pb.PART_VALUE

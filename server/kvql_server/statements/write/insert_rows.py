@@ -29,7 +29,7 @@ from kvql_server.request.time_slices import aside
 from kvql_server.statements.key_rule import rule_of
 from kvql_server.statements.keys import many
 from kvql_server.statements.read import select
-from kvql_server.statements.write import declared
+from kvql_server.statements.write import declared, defaults
 from kvql_server.statements.write.assignments import check_value, end_of, stored, time_of, words_only
 from kvql_server.statements.write.targets import EXPIRES_AT, TTL
 from kvql_server.transaction import Transaction
@@ -81,7 +81,10 @@ def constant_keys(command: pb.InsertCommand, record: Namespace) -> list[str] | N
     if "key" not in columns:
         return None
     values = decode_values(command.values, expressions=True, intervals=True)
-    return [key for key in values[columns.index("key") :: len(columns)] if isinstance(key, str)]
+    keys = values[columns.index("key") :: len(columns)]
+    if record.fields and any(type(key) is pb.Expression and defaults.is_word(key) for key in keys):
+        return None
+    return [key for key in keys if isinstance(key, str)]
 
 
 class _Converter:
@@ -91,18 +94,19 @@ class _Converter:
         self._rule = rule_of(transaction, namespace, record)
         self._record = record
         self._time = time_of(transaction, call)
+        self._now = transaction.time
         self._words = words_only(call, record)
         self.columns = _columns(call.request.insert, record, width)
 
     def row(self, number: int, values: Sequence[Any]) -> Proposed:
         """Convert one row. Errors say which value of the row ``number`` is wrong."""
-        given = dict(zip(self.columns, values, strict=True))
-        column = "key"
+        given = {name: one for name, one in zip(self.columns, values, strict=True) if one is not defaults.DEFAULT}
+        column, has_key, has_value = "key", "key" in given, "value" in given
         try:
             key = given.pop("key", None)
             if key is not None:
                 _check_key(key, number, self._rule)
-            elif "key" in self.columns or not self._record.fields:
+            elif has_key or not self._record.fields:
                 raise errors.error(errors.INVALID, "a key cannot be NULL", part=pb.PART_KEY)
             column = TTL if TTL in given else EXPIRES_AT
             timed = column in given
@@ -111,9 +115,9 @@ class _Converter:
             value = given.pop("value", None)
             if self._record.fields:
                 value = (
-                    declared.conform(self._record.fields, value)
-                    if "value" in self.columns
-                    else declared.build(self._record.fields, given)
+                    declared.conform(self._record.fields, value, self._now)
+                    if has_value
+                    else declared.build(self._record.fields, given, self._now)
                 )
             value = stored(value)
             check_value(value, self._words)
@@ -147,6 +151,7 @@ class Values:
         self._steps_max = call.settings.expression_steps_max
         self._places = call.places
         self._convert = _Converter(transaction, call, namespace, record, command.width)
+        self._has_fields = bool(record.fields)
         self._values = values
         self._rows: list[Proposed] = []
         columns = len(self._convert.columns)
@@ -170,6 +175,9 @@ class Values:
             self._rows.append(self._convert.row(number, values[at : at + width]))
 
     def _computed(self, value: pb.Expression) -> Any:
+        if self._has_fields and defaults.is_word(value):
+            self.base += 1
+            return defaults.DEFAULT
         scope = Scope(hint="VALUES cannot refer to columns; write text in single quotes")
         builder = Builder(scope, self._now, self._steps_max, self._places, check=self._work.check)
         builder.clause = "VALUES"

@@ -204,7 +204,8 @@ class _Restoring:
             check_keys(self.transaction, self.namespace, self.record, (key,), new=True)
         try:
             check_value(then.value, self.words)
-            value = declared.conform(self.record.fields, then.value) if self.record.fields else then.value
+            fields = self.record.fields
+            value = declared.conform(fields, then.value, self.transaction.time) if fields else then.value
         except Error as e:
             e.message = f"key {key}: {e.message}"
             e.item, e.part = item, pb.PART_KEY if item else pb.PART_UNSPECIFIED

@@ -161,7 +161,7 @@ def check(transaction: Transaction, call: Call, run: Run, namespace: str, record
     pairs. Return the errors by the index of their statement. Call ``granted`` first."""
     failures, words = run.not_computed.copy(), words_only(call, record)
     if record.fields:
-        _conform(run, record.fields, failures)
+        _conform(run, record.fields, transaction.time, failures)
     if (
         failures
         or not rules.keys_are_valid(run.keys, allows_text(record), run.mode != UPDATE)
@@ -231,13 +231,13 @@ def _no_pair(expression: pb.Expression) -> str:
     return f"text needs single quotes: {literal(short(exact(name)))}"
 
 
-def _conform(run: Run, fields: Sequence[Field], failures: dict[int, Error]) -> None:
+def _conform(run: Run, fields: Sequence[Field], now: int, failures: dict[int, Error]) -> None:
     """Convert the values of PUT, UPDATE or UPSERT statements to JSON objects with the fields that the namespace
     declares."""
     for index, (start, end) in enumerate(run.bounds()):
         for at in range(start, end):
             try:
-                run.values[at] = declared.conform(fields, run.values[at])
+                run.values[at] = declared.conform(fields, run.values[at], now)
             except Error as e:
                 e.item, e.part = e.item or at - start + 1, e.part or pb.PART_VALUE
                 failures.setdefault(index, e)
