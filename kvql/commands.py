@@ -88,8 +88,12 @@ COMMANDS: Final[dict[str, Command]] = {
     ),
     "text": Command({}, long=True, large=True, repeat=False),
     "insert": Command({"Insert": "{pairs} inserted"}, writes=True, explain="plan", as_of=True, right="WRITE"),
-    "update_rows": Command({"Update": "{pairs} updated"}, writes=True, long=True, explain="plan", right="WRITE"),
-    "delete_rows": Command({"Delete": "{pairs} deleted"}, writes=True, long=True, explain="plan", right="WRITE"),
+    "update_rows": Command(
+        {"Update": "{pairs} updated"}, writes=True, long=True, explain="plan", as_of=True, right="WRITE"
+    ),
+    "delete_rows": Command(
+        {"Delete": "{pairs} deleted"}, writes=True, long=True, explain="plan", as_of=True, right="WRITE"
+    ),
     "truncate": Command(
         {"Truncate": "namespace truncated"}, writes=True, long=True, explain="plan", audit=True, right="ADMIN"
     ),

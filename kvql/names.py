@@ -25,6 +25,15 @@ METADATA: Final = (
 """The metadata that the server keeps for each pair. Statements write it after ``key``, such as ``key.ttl``."""
 CLOCKS: Final = frozenset({"current_timestamp", "localtimestamp", "current_date"})
 """The names that mean the time of the statement, unless a pair has a field of that name."""
+ROW_FUNCTIONS: Final = frozenset(
+    {"unnest", "generate_series", "string_to_table", "regexp_matches", "regexp_split_to_table"}
+    | {
+        f"{kind}_{name}"
+        for kind in ("json", "jsonb")
+        for name in ("array_elements", "array_elements_text", "each", "each_text", "object_keys")
+    }
+)
+"""The functions that return rows."""
 EVENT: Final = "event"
 """The column ``key.event``, which exists only in the history of a namespace. It says how the pair was changed."""
 ABSENT_FIELD: Final = "no row has a field "

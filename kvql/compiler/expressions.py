@@ -10,24 +10,30 @@ from typing import Any, Final, NamedTuple, assert_never
 
 from kvql import ast, errors
 from kvql.codec import encode_values
+from kvql.compiler import rewrites
 from kvql.compiler.parameters import Parameters
-from kvql.errors import Error
 from kvql.span import Span
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import from_python
 
 NEGATED, INSENSITIVE, DISTINCT, FILTER, HAS_OPERAND, HAS_ELSE, HAS_ESCAPE, PLACE = (1 << bit for bit in range(8))
+EVERY, DESCENDING, NULLS_FIRST, NULLS_LAST, WITHIN_GROUP = (1 << bit for bit in range(8, 13))
 
 _COMPARE: Final = {
     "=": (pb.OP_EQ, 0), "<>": (pb.OP_NE, 0), "<": (pb.OP_LT, 0), "<=": (pb.OP_LE, 0), ">": (pb.OP_GT, 0),
     ">=": (pb.OP_GE, 0), "~": (pb.OP_MATCH, 0), "~*": (pb.OP_MATCH, INSENSITIVE), "!~": (pb.OP_MATCH, NEGATED),
     "!~*": (pb.OP_MATCH, NEGATED | INSENSITIVE), "^=": (pb.OP_STARTS_WITH, 0),
     "IS DISTINCT FROM": (pb.OP_DISTINCT, 0), "IS NOT DISTINCT FROM": (pb.OP_DISTINCT, NEGATED),
+    "LIKE": (pb.OP_LIKE, 0), "NOT LIKE": (pb.OP_LIKE, NEGATED), "ILIKE": (pb.OP_LIKE, INSENSITIVE),
+    "NOT ILIKE": (pb.OP_LIKE, NEGATED | INSENSITIVE),
 }  # fmt: skip
 _CHAIN: Final = {
     "||": pb.OP_CONCAT, "+": pb.OP_ADD, "-": pb.OP_SUBTRACT, "*": pb.OP_MULTIPLY, "/": pb.OP_DIVIDE,
-    "%": pb.OP_MODULO,
+    "%": pb.OP_MODULO, "->": pb.OP_INDEX,
 }  # fmt: skip
+"""The operators that have a step of their own. Each other one is a call of the function that has its sign as name."""
+_FRAME_UNITS: Final = {"ROWS": 1, "RANGE": 2, "GROUPS": 3}
+_FRAME_ENDS: Final = {"PRECEDING": 0, "CURRENT ROW": 1, "FOLLOWING": 2}
 
 
 STEPS_AT_ONCE: Final = 1024
@@ -42,6 +48,11 @@ class _Step(NamedTuple):
     arity: int = 0
     argument: int = 0
     flags: int = 0
+    clauses: int = 0
+    names: tuple[str, ...] = ()
+    """If there are names, ``argument`` is their place in the request."""
+    select: ast.Select | None = None
+    """If there is a query, ``argument`` is its place in the request."""
 
 
 class _Constant(NamedTuple):
@@ -50,18 +61,15 @@ class _Constant(NamedTuple):
     value: Any
 
 
-_Work = ast.Expression | _Step | _Constant
+_Work = ast.Expression | ast.Order | ast.Window | ast.FrameEnd | _Step | _Constant
 
 
 def compile_expression(
-    node: ast.Expression,
-    parameters: Parameters,
-    into: pb.Expression | None = None,
-    subqueries: list[ast.Select] | None = None,
+    node: ast.Expression, parameters: Parameters, into: pb.Expression | None = None
 ) -> pb.Expression:
     """Compile an expression into steps for the server. Raise error 42P02 for a parameter without a value.
 
-    The subqueries in the expression are appended to ``subqueries``. If that is None, a subquery raises error 0A000.
+    Its subqueries are added to ``parameters.nested``.
     """
     out = pb.Expression() if into is None else into
     constants: list[Any] = []
@@ -74,24 +82,22 @@ def compile_expression(
             steps.clear()
         item = work.pop()
         if isinstance(item, _Step):
-            op, arity, argument, flags = item
-            steps.append(pb.Step(op=op, arity=arity, argument=argument, flags=flags))
+            op, arity, argument, flags, clauses, named, select = item
+            if named:
+                argument = _intern(named, names, out)
+            elif select is not None:
+                argument = parameters.nested.add(select)
+            if op >= pb.OP_EXISTS or (op == pb.OP_CALL and not named[0][:1].isalpha()):
+                parameters.nested.is_new = True
+            steps.append(pb.Step(op=op, arity=arity, argument=argument, flags=flags, clauses=clauses))
         elif isinstance(item, ast.Literal | _Constant):
             steps.append(pb.Step(op=pb.OP_CONSTANT, argument=len(constants)))
             constants.append(item.value)
         elif isinstance(item, ast.Param):
             steps.append(pb.Step(op=pb.OP_CONSTANT, argument=len(constants)))
             constants.append(parameters.get(item))
-        elif isinstance(item, ast.Subquery):
-            if subqueries is None:
-                raise _misplaced(item)
-            steps.append(pb.Step(op=pb.OP_SUBQUERY, argument=len(subqueries)))
-            subqueries.append(item.select)
         else:
             parts, step = _expand(item)
-            named = _names_of(item)
-            if named:
-                step = step._replace(argument=_intern(named, names, out))
             work.append(step)
             work.extend(reversed(parts))
     out.steps.extend(steps)
@@ -107,21 +113,20 @@ def step_spans(node: ast.Expression, subqueries: list[ast.Select] | None = None)
     the expression are appended to ``subqueries``.
     """
     spans: list[Span | None] = []
-    work: list[ast.Expression | _Constant | _Place] = [node]
+    work: list[tuple[_Work, Span | None]] = [(node, None)]
     while work:
-        item = work.pop()
-        if isinstance(item, _Place):
-            spans.append(item.span)
+        item, span = work.pop()
+        if isinstance(item, _Step):
+            spans.append(span if item.select is None else span or item.select.span)
+            if item.select is not None and subqueries is not None:
+                subqueries.append(item.select)
         elif isinstance(item, _Constant):
             spans.append(None)
-        elif isinstance(item, ast.Literal | ast.Param | ast.Subquery):
+        elif isinstance(item, ast.Literal | ast.Param):
             spans.append(item.span)
-            if isinstance(item, ast.Subquery) and subqueries is not None:
-                subqueries.append(item.select)
         else:
-            parts, _ = _expand(item)
-            work.append(_Place(item.span))
-            work.extend(_Place(item.span) if isinstance(p, _Step) else p for p in reversed(parts))
+            parts, step = _expand(item)
+            work.extend([(part, item.span) for part in (step, *reversed(parts))])
     return spans
 
 
@@ -133,13 +138,9 @@ def operands_of(node: ast.Expression) -> list[ast.Literal | ast.Param | _Constan
         item = work.pop()
         if isinstance(item, ast.Literal | ast.Param | _Constant):
             found.append(item)
-        elif not isinstance(item, _Step | ast.Subquery):
+        elif not isinstance(item, _Step):
             work.extend(reversed(_expand(item)[0]))
     return found
-
-
-class _Place(NamedTuple):
-    span: Span | None
 
 
 def encode_constants(constants: list[Any], into: pb.Values) -> pb.Values:
@@ -177,36 +178,36 @@ def _intern(parts: tuple[str, ...], names: dict[tuple[str, ...], int], out: pb.E
     return place
 
 
-def _names_of(node: object) -> tuple[str, ...]:
-    match node:
-        case ast.Column(parts=parts):
-            return parts
-        case ast.Cast(type=ast.TypeName(name=name)) | ast.Field(name=name) | ast.Call(name=name):
-            return (name,)
-        case ast.Star(qualifier=str(qualifier)):
-            return (qualifier,)
-    return ()
-
-
 def _flags(*pairs: tuple[object, int]) -> int:
     return sum(flag for present, flag in pairs if present)
 
 
-def _expand(node: ast.Expression) -> tuple[list[_Work], _Step]:
+def _expand(node: ast.Expression | ast.Order | ast.Window | ast.FrameEnd) -> tuple[list[_Work], _Step]:
     """Return the operands of an expression in the order of evaluation, and the step that combines their values."""
     match node:
         case ast.Column(parts=parts):
-            return [], _Step(pb.OP_COLUMN, len(parts))
+            return [], _Step(pb.OP_COLUMN, len(parts), names=parts)
         case ast.Star(qualifier=qualifier):
-            return [], _Step(pb.OP_STAR if qualifier is None else pb.OP_STAR_OF)
+            return [], _Step(pb.OP_STAR) if qualifier is None else _Step(pb.OP_STAR_OF, names=(qualifier,))
         case ast.Or(terms=terms):
             return list(terms), _Step(pb.OP_OR, len(terms))
         case ast.And(terms=terms):
             return list(terms), _Step(pb.OP_AND, len(terms))
         case ast.Not(operand=operand):
             return [operand], _Step(pb.OP_NOT)
+        case (
+            ast.Compare(left=ast.Row())
+            | ast.Compare(right=ast.Row())
+            | ast.In(operand=ast.Row(), select=None)
+            | ast.Between(operand=ast.Row())
+            | ast.IsTest(operand=ast.Row())
+        ):
+            return _expand(rewrites.without_rows(node))
+        case ast.IsTest(kind=ast.TestKind.TRUE | ast.TestKind.FALSE):
+            truth = _Constant(node.kind is ast.TestKind.TRUE)
+            return [node.operand, truth], _Step(pb.OP_DISTINCT, flags=_flags((not node.negated, NEGATED)))
         case ast.IsTest(operand=operand, kind=kind, negated=negated):
-            op = pb.OP_IS_NULL if kind is ast.TestKind.NULL else pb.OP_IS_MISSING
+            op = pb.OP_IS_MISSING if kind is ast.TestKind.MISSING else pb.OP_IS_NULL
             return [operand], _Step(op, flags=_flags((negated, NEGATED)))
         case ast.Compare(operator=operator, left=left, right=right):
             op, flags = _COMPARE[operator]
@@ -216,6 +217,8 @@ def _expand(node: ast.Expression) -> tuple[list[_Work], _Step]:
             return [operand, pattern, *([escape] if escape else [])], _Step(pb.OP_LIKE, flags=flags)
         case ast.Between(operand=operand, low=low, high=high, negated=negated):
             return [operand, low, high], _Step(pb.OP_BETWEEN, flags=_flags((negated, NEGATED)))
+        case ast.In(operand=operand, select=ast.Select() as select, negated=negated):
+            return _expand(ast.Quantified("<>" if negated else "=", operand, select, negated))
         case ast.In(operand=operand, items=items, negated=negated):
             return [operand, *items], _Step(pb.OP_IN, len(items), flags=_flags((negated, NEGATED)))
         case ast.Chain():
@@ -224,15 +227,16 @@ def _expand(node: ast.Expression) -> tuple[list[_Work], _Step]:
             return [operand], _Step(pb.OP_NEGATE if operator == "-" else pb.OP_PLUS)
         case ast.Cast(operand=operand, type=type_name):
             arguments = [_Constant(a) for a in type_name.arguments]
-            return [operand, *arguments], _Step(pb.OP_CAST, 1 + len(arguments))
+            return [operand, *arguments], _Step(pb.OP_CAST, 1 + len(arguments), names=(type_name.name,))
         case ast.Index(operand=operand, index=index):
             return [operand, index], _Step(pb.OP_INDEX, flags=PLACE if isinstance(index, ast.Param) else 0)
-        case ast.Field(operand=operand):
-            return [operand], _Step(pb.OP_FIELD)
+        case ast.Field(operand=operand, name=name):
+            return [operand], _Step(pb.OP_FIELD, names=(name,))
         case ast.Call():
-            flags = _flags((node.distinct, DISTINCT), (node.filter, FILTER))
-            work: list[_Work] = [*node.arguments, *([node.filter] if node.filter else [])]
-            return work, _Step(pb.OP_CALL, len(node.arguments), flags=flags)
+            flags = _flags((node.distinct, DISTINCT), (node.filter, FILTER), (node.within_group, WITHIN_GROUP))
+            clauses: list[_Work] = [*node.order_by, *([node.over] if node.over else [])]
+            work: list[_Work] = [*node.arguments, *([node.filter] if node.filter else []), *clauses]
+            return work, _Step(pb.OP_CALL, len(node.arguments), 0, flags, len(clauses), (node.name,))
         case ast.Case():
             return _expand_case(node)
         case ast.JsonObject(members=members):
@@ -240,7 +244,31 @@ def _expand(node: ast.Expression) -> tuple[list[_Work], _Step]:
             return members_flat, _Step(pb.OP_JSON_OBJECT, len(members))
         case ast.JsonArray(items=items):
             return [*items], _Step(pb.OP_JSON_ARRAY, len(items))
-        case ast.Literal() | ast.Param() | ast.Subquery():
+        case ast.Subquery(select=select):
+            return [], _Step(pb.OP_SUBQUERY, select=select)
+        case ast.Exists(select=select):
+            return [], _Step(pb.OP_EXISTS, select=select)
+        case ast.ArraySubquery(select=select):
+            return [], _Step(pb.OP_ARRAY_OF, select=select)
+        case ast.Quantified(operator=operator, left=left, right=among):
+            (op, flags), values = _COMPARE[operator], rewrites.items_of(left)
+            last = _Step(pb.OP_ROWS, select=among) if isinstance(among, ast.Select) else among
+            return [*values, last], _Step(pb.OP_ANY, len(values), op, flags | _flags((node.every, EVERY)))
+        case ast.Row():
+            hint = "compare it with another row, or make an array of it: ARRAY[a, b]"
+            raise errors.error(errors.NOT_SUPPORTED, "a row is not a value", hint=hint, span=node.span)
+        case ast.Order(nulls_first=first):
+            flags = _flags((node.descending, DESCENDING), (first, NULLS_FIRST), (first is False, NULLS_LAST))
+            return [node.expression], _Step(pb.OP_SORT, flags=flags)
+        case ast.Window(frame=frame):
+            if node.name is not None:
+                raise rewrites.unknown_window(node.name)
+            work = [*node.partition_by, *node.order_by, *([frame.start, frame.end] if frame else [])]
+            return work, _Step(pb.OP_WINDOW, len(work), _FRAME_UNITS[frame.unit] if frame else 0)
+        case ast.FrameEnd(offset=offset):
+            work = [] if offset is None else [offset]
+            return work, _Step(pb.OP_FRAME_END, len(work), _FRAME_ENDS[node.kind])
+        case ast.Literal() | ast.Param():
             raise AssertionError("leaves are written where the walk meets them")
         case _:
             assert_never(node)
@@ -250,7 +278,9 @@ def _expand_chain(node: ast.Chain) -> tuple[list[_Work], _Step]:
     """Compile a series of operators: ``a + b - c`` becomes a, b, ADD, c and, as the last step, SUBTRACT."""
     work: list[_Work] = [node.first]
     for operator, operand in node.rest:
-        work += [operand, _Step(_CHAIN[operator])]
+        op = _CHAIN.get(operator)
+        flags = PLACE if op == pb.OP_INDEX and isinstance(operand, ast.Param) else 0
+        work += [operand, _Step(pb.OP_CALL, 2, names=(operator,)) if op is None else _Step(op, flags=flags)]
     last = work.pop()
     assert isinstance(last, _Step)
     return work, last
@@ -264,12 +294,3 @@ def _expand_case(node: ast.Case) -> tuple[list[_Work], _Step]:
         work.append(node.otherwise)
     flags = _flags((node.operand, HAS_OPERAND), (node.otherwise, HAS_ELSE))
     return work, _Step(pb.OP_CASE, len(node.whens), flags=flags)
-
-
-def _misplaced(node: ast.Subquery) -> Error:
-    return errors.error(
-        errors.NOT_SUPPORTED,
-        "a subquery is supported in ASSERT only",
-        hint="a subquery cannot contain another subquery",
-        span=node.span,
-    )

@@ -8,7 +8,6 @@ from typing import Any, Final
 from kvql import ast, errors, names
 from kvql.compiler.expressions import compile_expression
 from kvql.compiler.parameters import Parameters, encodable, text_of
-from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, from_python, type_of
 
@@ -86,8 +85,10 @@ def column_name(item: ast.Item) -> str:
             return "*"
         case ast.Case():
             return "case"
+        case ast.Exists():
+            return "exists"
+        case ast.ArraySubquery():
+            return "array"
+        case ast.Subquery(select=select):
+            return "?column?" if isinstance(select.items[0].expression, ast.Star) else column_name(select.items[0])
     return item.expression.type.name if isinstance(item.expression, ast.Cast) else "?column?"
-
-
-def unsupported(what: str, node: ast.Statement, hint: str | None = None) -> Error:
-    return errors.error(errors.NOT_SUPPORTED, f"{what} is not supported yet", hint=hint, span=node.span)

@@ -10,6 +10,7 @@ from datetime import timedelta
 from typing import Any, Final, TypeAlias, final
 
 from kvql import ast, errors
+from kvql.compiler.nested import Nested
 from kvql.errors import Error
 from kvql.span import Span
 from kvql.values import Type, from_python, type_of
@@ -29,13 +30,28 @@ class Parameters:
     with names may remain unused: they can be all the variables of a script, or a row of data with more columns.
     """
 
-    __slots__ = ("_names", "_places", "_python", "_used")
+    __slots__ = ("_names", "_nested", "_places", "_python", "_used")
 
     def __init__(self, places: Sequence[Any] = (), names: Mapping[str, Any] = _NOTHING, *, python: bool = True) -> None:
         self._places = places
         self._names = names
         self._python = python
         self._used = 0
+        self._nested: Nested | None = None
+
+    @property
+    def has_nested(self) -> bool:
+        return self._nested is not None
+
+    @property
+    def nested(self) -> Nested:
+        """The queries inside the statement that is being compiled with these values."""
+        if self._nested is None:
+            self._nested = Nested()
+        return self._nested
+
+    def end_nested(self) -> None:
+        self._nested = None
 
     @classmethod
     def of(cls, given: Given) -> Parameters:

@@ -10,6 +10,9 @@ from collections.abc import Iterator
 
 from kvql import ast
 from kvql.compiler.expressions import step_spans
+from kvql.compiler.rewrites import without_named_windows
+from kvql.compiler.sources import From, as_of_in, parts_of
+from kvql.compiler.writes import with_query
 from kvql.span import Span
 
 STEP, COLUMN, NAME, OPTION, OPTION_VALUE = 6, 7, 8, 9, 10
@@ -34,11 +37,18 @@ def span_of(statement: ast.Statement, item: int, part: int) -> Span | None:
             options = statement.options
         option = options[item - 1] if 0 < item <= len(options) else None
         return None if option is None else (option.name if part == OPTION else option.value).span
-    for node in _expressions(statement):
-        spans = step_spans(node)
-        if item <= len(spans):
-            return spans[item - 1] or node.span
-        item -= len(spans)
+    statements = [statement]
+    for one in statements:
+        nested: list[ast.Select] = []
+        for node in _parts(one):
+            if isinstance(node, ast.Select):
+                nested.append(node)
+                continue
+            spans = step_spans(node, nested)
+            if item <= len(spans):
+                return spans[item - 1] or node.span
+            item -= len(spans)
+        statements += nested
     return None
 
 
@@ -77,36 +87,35 @@ def _names(statement: ast.Statement) -> tuple[ast.Name | ast.Column | ast.Assign
     return ()
 
 
-def _expressions(statement: ast.Statement) -> Iterator[ast.Expression]:
-    """Yield the expressions of a statement in the order in which the request to the server contains them."""
+def _parts(statement: ast.Statement) -> Iterator[ast.Expression | ast.Select]:
+    """Yield the expressions of a statement, and its queries that are not inside expressions, in the order in which they
+    are compiled."""
+    clause = getattr(statement, "with_", None)
+    yield from (query.select for query in (clause.queries if clause is not None else ()))
     match statement:
         case ast.Select():
+            statement = without_named_windows(statement)
             yield from (item.expression for item in statement.items)
             yield from filter(None, [statement.where])
             yield from statement.group_by
             yield from filter(None, [statement.having])
             yield from (order.expression for order in statement.order_by)
-            if statement.source is not None:
-                yield from (join.condition for join in statement.source.joins)
-                if statement.source.as_of is not None:
-                    yield _moment(statement.source.as_of)
+            yield from _of_sources(statement.source)
+            yield from statement.distinct_on
+            if (as_of := as_of_in(statement.source)) is not None:
+                yield _moment(as_of)
         case ast.Restore():
             yield from filter(None, [statement.where])
             yield _moment(statement.as_of)
-        case ast.Assert(condition=condition):
-            subqueries: list[ast.Select] = []
-            step_spans(condition, subqueries)
-            yield condition
-            for subquery in subqueries:
-                yield from _expressions(subquery)
-        case ast.Let(value=value):
+        case ast.Assert(condition=value) | ast.Let(value=value):
             yield value
         case ast.Watch(where=where) | ast.CreateIndex(where=where):
             yield from filter(None, [where])
         case ast.Insert():
+            statement = with_query(statement)
             yield from (value for row in statement.rows for value in row if not _is_plain(value))
             if statement.select is not None:
-                yield from _expressions(statement.select)
+                yield from _parts(statement.select)
             conflict = statement.on_conflict
             if conflict is not None:
                 yield from (assignment.value for assignment in conflict.assignments)
@@ -116,13 +125,21 @@ def _expressions(statement: ast.Statement) -> Iterator[ast.Expression]:
             yield from (assignment.value for assignment in statement.assignments)
             yield from filter(None, [statement.where])
             yield from (item.expression for item in statement.returning)
+            yield from _of_sources(statement.source)
         case ast.Delete():
             yield from filter(None, [statement.where])
             yield from (item.expression for item in statement.returning)
+            yield from _of_sources(statement.source)
         case ast.Put(pairs=pairs) | ast.Upsert(pairs=pairs):
             yield from (pair.value for pair in pairs if not _is_plain(pair.value))
         case ast.UpdateKey(pair=pair):
             yield pair.value
+
+
+def _of_sources(source: From | None) -> Iterator[ast.Expression | ast.Select]:
+    for part in parts_of(source):
+        yield from filter(None, [part.select])
+        yield from part.expressions
 
 
 def _moment(node: ast.AsOf) -> ast.Expression:

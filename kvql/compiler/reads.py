@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any, assert_never
+from typing import assert_never
 
 from kvql import ast
 from kvql.compiler.expressions import PLACE, compile_expression
+from kvql.compiler.nested import LANGUAGE
 from kvql.compiler.operands import AGGREGATES, name_of, projections
-from kvql.compiler.parameters import Parameters, number_of, text_of
+from kvql.compiler.parameters import Parameters, encodable, number_of, text_of
+from kvql.compiler.rewrites import without_named_windows
+from kvql.compiler.sources import as_of_in, compile_sources, is_plain
 from kvql.names import CLOCKS
 from kvql.v1 import kvql_pb2 as pb
 
@@ -33,6 +36,10 @@ def listing(statement: ast.Count | ast.ShowKeys | ast.ShowData, bound: Parameter
 
 def select(statement: ast.Select, bound: Parameters) -> pb.SelectCommand:
     out = pb.SelectCommand(distinct=statement.distinct, group_all=statement.group_all)
+    if statement.windows:
+        statement = without_named_windows(statement)
+    if statement.with_ is not None:
+        out.named.extend(bound.nested.define(statement.with_))
     projections(statement.items, bound, out.projections)
     if statement.where is not None:
         compile_expression(statement.where, bound, out.where)
@@ -50,7 +57,9 @@ def select(statement: ast.Select, bound: Parameters) -> pb.SelectCommand:
     if statement.offset is not None:
         out.offset = number_of(statement.offset, bound, "OFFSET")
     source = statement.source
-    if source is not None:
+    if source is None:
+        out.from_session = _reads_pairs(statement, out)
+    elif isinstance(source, ast.Source) and is_plain(source, bound):
         out.namespace, out.history = name_of(source.namespace), source.history
         if source.alias is not None:
             out.alias = name_of(source.alias)
@@ -59,11 +68,29 @@ def select(statement: ast.Select, bound: Parameters) -> pb.SelectCommand:
             if join.alias is not None:
                 joined.alias = name_of(join.alias)
             compile_expression(join.condition, bound, joined.condition)
-        if source.as_of is not None:
-            as_of(source.as_of, bound, out.as_of)
     else:
-        out.from_session = _reads_pairs(statement, out)
+        compile_sources(source, bound, out.sources)
+    for expression in statement.distinct_on:
+        bound.nested.is_new = True
+        _listed(expression, bound, out.distinct_on.add())
+    if (moment := as_of_in(source)) is not None:
+        as_of(moment, bound, out.as_of)
     return out
+
+
+def add_queries(request: pb.Request, bound: Parameters) -> None:
+    """Compile the queries inside a statement, whose command is complete. Each of them can add more."""
+    nested = bound.nested
+    own = len(nested.queries)
+    for query, names, columns in nested.queries:
+        nested.names = names
+        request.queries.append(select(query, bound))
+        request.queries[-1].column_names.extend([encodable(column.text, column.span) for column in columns])
+    if request.HasField("assertion") and not nested.is_new and len(nested.queries) == own:
+        request.assertion.subqueries.extend(request.queries)  # released servers understand this
+        request.ClearField("queries")
+    elif nested.is_new or nested.queries:
+        request.language = LANGUAGE
 
 
 def _listed(node: ast.Expression, bound: Parameters, into: pb.Expression) -> None:
@@ -95,6 +122,7 @@ def _reads_pairs(statement: ast.Select, out: pb.SelectCommand) -> bool:
         or statement.order_by
         or statement.limit
         or statement.offset
+        or statement.distinct_on
     ):
         return True
     return any(
@@ -127,14 +155,7 @@ def watch(statement: ast.Watch, bound: Parameters) -> pb.Request:
 def assertion(statement: ast.Assert, bound: Parameters) -> pb.Request:
     request = pb.Request()
     command = request.assertion
-    reading(statement.condition, bound, command.condition, command.subqueries)
+    compile_expression(statement.condition, bound, command.condition)
     if statement.message is not None:
         command.message = text_of(statement.message, bound, "a message")
     return request
-
-
-def reading(node: ast.Expression, bound: Parameters, into: pb.Expression, subqueries: Any) -> None:
-    """Compile an expression that may contain subqueries. Append the subqueries to ``subqueries``."""
-    found: list[ast.Select] = []
-    compile_expression(node, bound, into, found)
-    subqueries.extend([select(one, bound) for one in found])

@@ -39,9 +39,18 @@ def compile_statement(statement: ast.Statement, parameters: Given | Parameters =
         bound, shared = parameters, True
     else:
         bound, shared = Parameters.of(parameters), False
-    request = _compile(statement, bound)
+    request = _whole(statement, bound)
     if not shared:
         bound.finish(statement.span)
+    return request
+
+
+def _whole(statement: ast.Statement, bound: Parameters) -> pb.Request:
+    """Compile a statement and the queries inside it."""
+    request = _compile(statement, bound)
+    if bound.has_nested:
+        reads.add_queries(request, bound)
+        bound.end_nested()
     return request
 
 
@@ -113,8 +122,8 @@ def _compile(statement: ast.Statement, bound: Parameters) -> pb.Request:
         case ast.DryRun(statement=inner):
             return _in_mode(inner, bound, pb.MODE_DRY_RUN)
         case ast.CheckAccess(statement=inner, user=user):
-            check = pb.CheckAccessCommand(user="" if user is None else user_of(user), statement=_compile(inner, bound))
-            return pb.Request(check_access=check)
+            check = pb.CheckAccessCommand(user="" if user is None else user_of(user), statement=_whole(inner, bound))
+            return pb.Request(check_access=check, language=check.statement.language)
         case ast.Import() | ast.Let() | ast.SourceFile() | ast.Export():
             raise _scripted(statement)
         case _:

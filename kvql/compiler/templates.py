@@ -53,7 +53,7 @@ class Template:
 def template_of(statement: ast.Statement, request: pb.Request) -> Template | None:
     """Return a template for a SELECT, UPDATE or DELETE, and None for other statements. Also return None if there are
     parameters outside of expressions and LIMIT. ``request`` is the statement, compiled with any parameters."""
-    if not isinstance(statement, ast.Select | ast.Update | ast.Delete):
+    if not isinstance(statement, ast.Select | ast.Update | ast.Delete) or getattr(statement, "windows", None):
         return None
     left = _count(statement)
     kept = pb.Request()
@@ -61,7 +61,7 @@ def template_of(statement: ast.Statement, request: pb.Request) -> Template | Non
     inserts: list[Callable[[pb.Request, Parameters], None]] = []
     for node, part in _expressions(statement):
         operands = operands_of(node)
-        count = sum([type(operand) is ast.Param for operand in operands])
+        count = len({id(operand) for operand in operands if type(operand) is ast.Param})  # rows repeat their operands
         left -= count
         if count:
             part(kept).ClearField("constants")

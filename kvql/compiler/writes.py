@@ -6,18 +6,21 @@ from collections.abc import Iterable
 from typing import Any
 
 from kvql import ast, errors
-from kvql.compiler.expressions import compile_expression, encode_constants
+from kvql.compiler.expressions import compile_expression, encode_constants, step_spans
 from kvql.compiler.operands import commented, name_of, pair_value, projections
 from kvql.compiler.parameters import Parameters, encodable, key_of, number_of, ttl_ms_of
 from kvql.compiler.reads import as_of, select
+from kvql.compiler.sources import as_of_in, compile_sources
 from kvql.names import joined
+from kvql.node import changed
 from kvql.v1 import kvql_pb2 as pb
 
 
 def insert(statement: ast.Insert, bound: Parameters) -> pb.Request:
     """Compile INSERT. Raise error 42601 if the rows differ in length, or do not match the list of columns."""
     request = pb.Request()
-    command = request.insert
+    command, statement = request.insert, with_query(statement)
+    _with(statement, bound)
     if statement.namespace is not None:
         command.namespace = name_of(statement.namespace)
     command.columns.extend([encodable(joined(column.parts), column.span) for column in statement.columns])
@@ -36,6 +39,44 @@ def insert(statement: ast.Insert, bound: Parameters) -> pb.Request:
             compile_expression(conflict.where, bound, command.on_conflict.where)
     projections(statement.returning, bound, command.returning)
     return commented(request, statement.comment, bound)
+
+
+def with_query(statement: ast.Insert) -> ast.Insert:
+    """Return an INSERT whose values contain subqueries as one that inserts the query ``VALUES …``."""
+    found: list[ast.Select] = []
+    for row in statement.rows:
+        for value in row:
+            if type(value) is not ast.Literal and type(value) is not ast.Param:
+                step_spans(value, found)
+    if not found:
+        return statement
+    query = ast.Select((ast.Item(ast.Star()),), source=ast.Values(statement.rows))
+    made: ast.Insert = changed(statement, rows=(), select=query)
+    return made
+
+
+def _with(statement: ast.Insert | ast.Update | ast.Delete, bound: Parameters) -> None:
+    if statement.with_ is not None:
+        bound.nested.define(statement.with_)
+
+
+def _rest(
+    statement: ast.Update | ast.Delete, bound: Parameters, into: pb.UpdateRowsCommand | pb.DeleteRowsCommand
+) -> None:
+    """Compile the clauses that UPDATE and DELETE share."""
+    into.namespace = name_of(statement.namespace)
+    if statement.where is not None:
+        compile_expression(statement.where, bound, into.where)
+    if statement.batch_size is not None:
+        into.batch_size = number_of(statement.batch_size, bound, "BATCHES OF")
+    projections(statement.returning, bound, into.returning)
+    if statement.alias is not None:
+        into.alias, bound.nested.is_new = name_of(statement.alias), True
+    if statement.source is not None:
+        if (moment := as_of_in(statement.source)) is not None:
+            hint = "write (SELECT … FROM ns AS OF …) AS earlier"
+            raise errors.error(errors.NOT_SUPPORTED, "AS OF needs a subquery here", hint=hint, span=moment.span)
+        compile_sources(statement.source, bound, into.sources)
 
 
 def _rows(statement: ast.Insert, bound: Parameters, command: pb.InsertCommand) -> None:
@@ -57,26 +98,16 @@ def _rows(statement: ast.Insert, bound: Parameters, command: pb.InsertCommand) -
 
 def update(statement: ast.Update, bound: Parameters) -> pb.Request:
     request = pb.Request()
-    command = request.update_rows
-    command.namespace = name_of(statement.namespace)
-    _assignments(statement.assignments, bound, command.assignments)
-    if statement.where is not None:
-        compile_expression(statement.where, bound, command.where)
-    if statement.batch_size is not None:
-        command.batch_size = number_of(statement.batch_size, bound, "BATCHES OF")
-    projections(statement.returning, bound, command.returning)
+    _with(statement, bound)
+    _assignments(statement.assignments, bound, request.update_rows.assignments)
+    _rest(statement, bound, request.update_rows)
     return commented(request, statement.comment, bound)
 
 
 def delete(statement: ast.Delete, bound: Parameters) -> pb.Request:
     request = pb.Request()
-    command = request.delete_rows
-    command.namespace = name_of(statement.namespace)
-    if statement.where is not None:
-        compile_expression(statement.where, bound, command.where)
-    if statement.batch_size is not None:
-        command.batch_size = number_of(statement.batch_size, bound, "BATCHES OF")
-    projections(statement.returning, bound, command.returning)
+    _with(statement, bound)
+    _rest(statement, bound, request.delete_rows)
     return commented(request, statement.comment, bound)
 
 
@@ -99,4 +130,8 @@ def _assignments(assignments: Iterable[ast.Assignment], bound: Parameters, into:
             out.path.extend([encodable(part, assignment.span) for part in assignment.target.parts])
         else:
             compile_expression(assignment.target, bound, out.target)
+            if any(step.op == pb.OP_SUBQUERY or step.op >= pb.OP_EXISTS for step in out.target.steps):
+                hint = "write SET items = jsonb_set(items, ARRAY[(SELECT …), 'name'], …)"
+                message = "a position in SET cannot contain a subquery"
+                raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=assignment.target.span)
         compile_expression(assignment.value, bound, out.expression)

@@ -96,6 +96,10 @@ class Login:
         """Whether the server also stores the outcome of a request with several writes."""
         return self._tokens is not None and "repeat_runs" in self._tokens.features
 
+    def knows_language(self, number: int) -> bool:
+        """Return whether the server understands requests with this ``Request.language``."""
+        return self._tokens is None or f"language_{number}" in self._tokens.features
+
     @property
     def server_version(self) -> str:
         return "" if self._tokens is None else self._tokens.server_version

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from kvql import errors
 from kvql.codec import decode_error, decode_notices, decode_rows
 from kvql.errors import Error
+from kvql.names import ROW_FUNCTIONS
 from kvql.result import Result
 from kvql.transport import cancelled, core, repeats
 from kvql.transport.exchange import columns_of, is_one_key
@@ -36,10 +37,16 @@ def may_be_large(request: pb.Request) -> bool:
             return not counted and not (listing.HasField("limit") and listing.limit <= LIMIT_SMALL)
         case "select":
             select = request.select
-            if not (select.namespace or select.from_session):
+            if select.HasField("limit") and select.limit <= LIMIT_SMALL:
                 return False
-            return not (select.HasField("limit") and select.limit <= LIMIT_SMALL) and not _names_few_keys(select.where)
+            if select.sources or select.joins or any(map(_calls, select.projections)):
+                return True  # a join or a function such as unnest can make many rows of one
+            return bool(select.namespace or select.from_session) and not _names_few_keys(select.where)
     return False
+
+
+def _calls(projection: pb.Projection) -> bool:
+    return not ROW_FUNCTIONS.isdisjoint(projection.expression.names)
 
 
 def _names_few_keys(where: pb.Expression) -> bool:

@@ -121,6 +121,12 @@ class WireTransport:
         self, request: pb.Request, *, own_stream: bool = False
     ) -> SessionExchange | StreamExchange | WatchExchange:
         self._check_usable()
+        if request.language and not self._login.knows_language(request.language):
+            raise errors.error(
+                errors.NOT_SUPPORTED,
+                "the server is too old for this statement",
+                hint="upgrade it to use subqueries, WITH, UNION, windows, more kinds of joins, and JSON operators",
+            )
         if own_stream and request.HasField("watch"):
             watch = (Following if request.watch.whole else WatchExchange)(self, request)
             self.keep(watch)

@@ -103,6 +103,8 @@ class Steps(NamedTuple):
 
 _ROLLBACK: Final = pb.TransactionCommand.ROLLBACK
 _WRITE_NOTHING: Final = (pb.MODE_EXPLAIN, pb.MODE_DRY_RUN)
+LANGUAGE: Final = 2
+"""The highest ``Request.language`` that the server understands."""
 _LOADING_S: Final = 0.01
 TRIES_FREE: Final = 4
 """The number of conflicts with other commits after which a statement blocks other writes to its namespace, so that it
@@ -220,6 +222,8 @@ class Executor:
 
     async def _dispatch(self, call: Call, command: str | None, steps: Steps | None) -> Result:
         transaction = call.lane.transaction
+        if call.request.language > LANGUAGE:
+            raise errors.error(errors.NOT_SUPPORTED, "the server is too old for this statement", hint="upgrade it")
         if transaction is not None:
             transaction.last_used_s = time.monotonic()
         if command == "transaction":
@@ -411,7 +415,7 @@ def _only_reads_pairs(request: pb.Request) -> bool:
     are_columns = all(
         [step.op for step in item.expression.steps] == [pb.OP_COLUMN] for item in request.select.projections
     )
-    return are_columns and clauses <= {"namespace", "from_session", "projections", "where"}
+    return are_columns and not request.queries and clauses <= {"namespace", "from_session", "projections", "where"}
 
 
 def _unknown(command: str | None) -> Error:

@@ -28,10 +28,12 @@ _REQUEST: Final = {
     "tell_expiry",
     "tell_changed",
     "export",
+    "queries",
+    "language",
 }
 _SELECT: Final = {
     "namespace", "from_session", "projections", "where", "distinct", "group_by", "group_all", "having", "order_by",
-    "limit", "offset", "alias", "joins",
+    "limit", "offset", "alias", "joins", "sources", "distinct_on", "named", "column_names",
 }  # fmt: skip
 SUPPORTED: Final[dict[str, set[str]]] = {
     "get": {"keys", "each"},
@@ -46,8 +48,8 @@ SUPPORTED: Final[dict[str, set[str]]] = {
     "insert": {"namespace", "columns", "values", "width", "ttl_ms", "on_conflict", "returning", "select"},
     "delete": {"keys"},
     "expire": {"key", "ttl_ms"},
-    "update_rows": {"namespace", "assignments", "where", "returning", "batch_size"},
-    "delete_rows": {"namespace", "where", "returning", "batch_size"},
+    "update_rows": {"namespace", "assignments", "where", "returning", "batch_size", "alias", "sources"},
+    "delete_rows": {"namespace", "where", "returning", "batch_size", "alias", "sources"},
     "transaction": {"action"},
 }
 """The commands that a foreign store supports, each with the fields of its message that it may use."""
@@ -76,9 +78,12 @@ class ForeignExecutor(Executor):
         message = getattr(request, command)
         self._check_fields(request, _REQUEST | {command})
         self._check_fields(message, SUPPORTED[command])
-        queries = {"assertion": request.assertion.subqueries, "insert": (request.insert.select,)}
-        for query in queries.get(command, ()):
+        queries = [*request.queries, *request.assertion.subqueries, request.insert.select, request.select]
+        for query in queries:
             self._check_fields(query, _SELECT)
+        clauses = [request.update_rows.sources, request.delete_rows.sources, *[query.sources for query in queries]]
+        if any(source.kind == source.HISTORY for sources in clauses for source in sources):
+            raise self._unsupported("history")
         if command == "transaction" and message.action not in (
             pb.TransactionCommand.COMMIT,
             pb.TransactionCommand.ROLLBACK,

@@ -12,17 +12,19 @@ becomes a function of its own, because Python's compiler allows only a limited d
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
+from copy import copy
 from functools import partial
 from typing import Any, Final
 
 from kvql import errors
 from kvql.codec import decode_values
 from kvql.errors import Error
+from kvql.names import ROW_FUNCTIONS
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NESTING_MAX, Type, from_micros, type_of
-from kvql_server.expressions import conditions, runtime, values
+from kvql_server.expressions import conditions, quantifiers, runtime, values
 from kvql_server.expressions.constants import Constants, Known
 from kvql_server.expressions.fields import MISSING, Decoder, FieldPath, present
 from kvql_server.expressions.grouping import Grouping
@@ -40,9 +42,9 @@ from kvql_server.expressions.items import (
 from kvql_server.expressions.library import operators
 from kvql_server.expressions.library.aggregates import AGGREGATES
 from kvql_server.expressions.library.functions import FUNCTIONS, date_trunc
-from kvql_server.expressions.library.readings import ANY, OF_FIELD, OF_VALUE
-from kvql_server.expressions.scope import Found, Scope, source_of
-from kvql_server.expressions.steps import inside_aggregates, operands, result_steps
+from kvql_server.expressions.library.readings import OF_FIELD, OF_VALUE
+from kvql_server.expressions.scope import Columns, Found, Scope, source_of
+from kvql_server.expressions.steps import QUERIES, WINDOW_FUNCTIONS, inside_aggregates, operands, result_steps
 from kvql_server.expressions.weights import COMPARISONS, is_heavy, long
 
 Handler = Callable[["Builder", pb.Step, list[Item]], Item]
@@ -135,12 +137,12 @@ class Builder:
         self.extra = 0
         """The estimated time for each row that slow operators need, such as the search for a long pattern. The unit is
         the time of a simple operator."""
-        self.subqueries: Sequence[tuple[Any, Type | None]] | None = None
-        """The results of the statement's subqueries, each with its type. None if the statement cannot contain
-        subqueries."""
+        self.given: dict[Hashable, Item] = {}
+        """Operands that a plan computes: subqueries, by their operator and index, and columns of other sources, by
+        their names."""
         self.base = 0
         """The number of operators and operands in the statement before the expression that is being translated."""
-        self._decode = Decoder()
+        self._decode: dict[str, Decoder] = {}
         self.now = now
         self.constants = Constants(now)
         self.may_change = False
@@ -186,21 +188,6 @@ class Builder:
         known.name = known.name or self.name("c")
         self.variables[known.name] = known.peek()
         return known.name
-
-    def _subquery(self, index: int) -> Item:
-        """Return the Python code for the result of a subquery, which was computed before."""
-        if self.subqueries is None:
-            raise errors.error(
-                errors.NOT_SUPPORTED,
-                "a subquery is supported in ASSERT only",
-                hint="a subquery cannot contain another subquery",
-            )
-        if index >= len(self.subqueries):
-            raise malformed("a subquery is missing")
-        value, kind = self.subqueries[index]
-        item = self.constant(value, kind)
-        item.may_be = ANY if kind is None else None  # a field converts no constant, whatever type it has in this pair
-        return item
 
     def function(self, body: str) -> str:
         """Add a function to the generated Python code, and return the code that calls it. ``body`` has the indented
@@ -274,9 +261,9 @@ class Builder:
             for at, step in enumerate(steps):
                 self.step = 0 if base is None else base + at + 1
                 self.is_new_value = at in self._new_values
-                item = self._step(step, at, expression.names, constants, stack)
+                item = self.translate(step, at, expression.names, constants, stack)
                 if base is not None and item.code:
-                    self._remember(item, base + at + 1)
+                    self.remember(item, base + at + 1)
                 stack.append(item)
         except Error as e:
             if base is not None and not e.item and e.span is None:
@@ -284,12 +271,16 @@ class Builder:
             raise
         finally:
             self._inside = outer
-        if len(stack) != 1:
-            raise malformed("it does not leave one value")
-        if stack[0].is_star:
-            raise malformed("* is not a value")
         if self.clause in ("SET", "ON CONFLICT") and len(steps) == 1:
             self._may_be_text(stack)
+        return self.whole(stack)
+
+    def whole(self, stack: list[Item]) -> Item:
+        """Return the result of an expression after its last step."""
+        if len(stack) != 1:
+            raise malformed("it does not leave one value")
+        if stack[0].is_star or stack[0].rows:
+            raise malformed("* is not a value")
         self.settle(stack[0])
         return stack[0]
 
@@ -298,7 +289,7 @@ class Builder:
             if item.is_bare and item.location is not None:
                 self.paths[item.location].may_be_text = True
 
-    def _remember(self, item: Item, step: int) -> None:
+    def remember(self, item: Item, step: int) -> None:
         """Remember the position of an operand in the statement. If the operand cannot be computed for a row, the error
         refers to this position."""
         if item.code[-1:] == ")":
@@ -310,7 +301,8 @@ class Builder:
             if self.clause in _CONDITIONS or test not in self.places:
                 self.places[test] = step
 
-    def _step(self, step: pb.Step, at: int, names: Sequence[str], constants: list[Any], stack: list[Item]) -> Item:
+    def translate(self, step: pb.Step, at: int, names: Sequence[str], constants: list[Any], stack: list[Item]) -> Item:
+        """Translate the step with the index ``at``, and remove its operands from the stack."""
         count = operands(step)
         if count > len(stack):
             raise malformed("an operand is missing")
@@ -329,8 +321,13 @@ class Builder:
             item.is_given = True
             if changes:
                 self.constants.given.append((known, self.constants.before + step.argument))
-        elif op == pb.OP_SUBQUERY:
-            item = self._subquery(step.argument)
+        elif op in QUERIES:
+            if (op, step.argument) not in self.given:
+                hint = "a subquery can stand in SELECT, INSERT, UPDATE, DELETE and ASSERT"
+                raise errors.error(errors.NOT_SUPPORTED, f"a subquery is not supported in {self.clause}", hint=hint)
+            item = copy(self.given[op, step.argument])
+        elif any(child.rows for child in (children[:-1] if op == pb.OP_ANY else children)):
+            raise malformed("the rows of a subquery are not a value")
         elif op == pb.OP_COLUMN:
             item = self._column(names_of(names, step.argument, step.arity or 1), at)
         elif op == pb.OP_CALL:
@@ -362,6 +359,8 @@ class Builder:
             return self.folded(values.cast(self, names_of(names, step.argument, 1)[0], children), children)
         if op == pb.OP_FIELD:
             return values.index(self, children[0], self.constant(names_of(names, step.argument, 1)[0]))
+        if op in (pb.OP_SORT, pb.OP_WINDOW, pb.OP_FRAME_END):
+            raise errors.error(errors.WINDOWING, f"aggregates and window functions are not allowed in {self.clause}")
         handler = _HANDLERS.get(op)
         if handler is None:
             raise malformed(f"unknown operator {op}")
@@ -436,22 +435,29 @@ class Builder:
                 return self.program(alias)
             finally:
                 self._expanding, self.about_rows = False, all_inside
+        if self.given and (given := self.given.get(tuple(parts))) is not None:
+            return copy(given)
         found = self.scope.find(parts)
+        item = self.column(found, self.scope.columns, at, is_bare=len(parts) == 1)
+        if self.grouping is not None and not found.clock:
+            item.loose = (".".join(parts), self.base + at + 1)
+            item.identity = self.grouping.intern(("column", found.column, found.entry, found.path))
+        return item
+
+    def column(self, found: Found, columns: Columns, at: int = 0, *, is_bare: bool) -> Item:
+        """Return the Python code that reads a column or a field of a pair."""
         if found.clock:
             return self._clock(found, at)
         self.columns.add(found.column)
-        code, kind = source_of(self.scope.columns, found)
+        code, kind = source_of(columns, found)
         if found.path:
             item = self.path_item(code, found.path)
             if found.declared is not None:
                 item = values.declared(self, item, found.declared)
         else:
-            item = Item(code, code.count("("), kind, is_key=code in ("k", "k[0]"), column=found.column)
+            item = Item(code, code.count("("), kind, is_key=code == "k", column=found.column)
             item.may_be = OF_VALUE if kind is None else None
-        item.is_bare = len(parts) == 1 and bool(found.path)
-        if self.grouping is not None:
-            item.loose = (".".join(parts), self.base + at + 1)
-            item.identity = self.grouping.intern(("column", found.column, found.entry, found.path))
+        item.is_bare = is_bare and bool(found.path)
         return item
 
     def _clock(self, found: Found, at: int) -> Item:
@@ -478,7 +484,8 @@ class Builder:
         path = self.paths.get((value, steps))
         if path is None:
             looks = len(self.paths) < _PATHS_LOOKED_AROUND
-            path = self.paths[value, steps] = FieldPath(steps, self._decode, looks=looks)
+            decode = self._decode.get(value) or self._decode.setdefault(value, Decoder())
+            path = self.paths[value, steps] = FieldPath(steps, decode, looks=looks)
             path.name = self.bind(path)
         raw = f"{path.name}({value})"
         return Item(f"present({raw})", value.count("(") + 2, raw=raw, location=(value, steps), may_be=OF_FIELD)
@@ -488,6 +495,14 @@ class Builder:
     def _call(self, name: str, step: pb.Step, children: list[Item], at: int) -> Item:
         if name in AGGREGATES:
             return self._aggregate(name, step, children, at)
+        if name in ROW_FUNCTIONS:
+            hint = f"write it after FROM, or in a subquery: EXISTS (SELECT 1 FROM {name}(…) AS item WHERE …)"
+            raise errors.error(
+                errors.NOT_SUPPORTED, f"{name} returns rows and is not allowed in {self.clause}", hint=hint
+            )
+        if name in WINDOW_FUNCTIONS:
+            hint = f"write {name}(…) OVER (ORDER BY …) in the list after SELECT"
+            raise errors.error(errors.WINDOWING, f"window function {name} requires an OVER clause", hint=hint)
         if any(child.is_star for child in children) or step.flags & (DISTINCT | FILTER):
             if name != "now" and name not in FUNCTIONS:
                 raise values.unknown(name)
@@ -538,4 +553,4 @@ def _after(check: Callable[[], None], function: Callable[..., Any], *arguments: 
     return function(*arguments)
 
 
-_HANDLERS: Final[dict[int, Handler]] = {**conditions.HANDLERS, **values.HANDLERS}
+_HANDLERS: Final[dict[int, Handler]] = {**conditions.HANDLERS, **values.HANDLERS, pb.OP_ANY: quantifiers.quantified}

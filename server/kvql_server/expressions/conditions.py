@@ -96,7 +96,7 @@ def compare(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     is_reported = op in _ORDERINGS and not a.is_constant and builder.shows_notices
     wrong = None if is_reported else mismatch(builder, a, [b])
     if op == pb.OP_NE:
-        _refuse(builder, wrong)
+        refuse(builder, wrong)
     if op == pb.OP_NE or (op in _ORDERINGS and builder.shows_notices):
         wrong = None
 
@@ -121,7 +121,7 @@ def compare(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     return Item(f"({both})", depth, Type.BOOLEAN, path, test=f"({both} is True)", mismatch=wrong)
 
 
-def _refuse(builder: Builder, wrong: Error | None) -> None:
+def refuse(builder: Builder, wrong: Error | None) -> None:
     """Raise the error for a comparison that is never TRUE, if its opposite chooses pairs to change or to watch."""
     if wrong is not None and (builder.writes or not builder.shows_notices) and builder.clause == "WHERE":
         raise wrong
@@ -133,7 +133,7 @@ def distinct(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     code = f"distinct({arguments(builder, (a, b))})"
     if step.flags & NEGATED:
         return Item(f"(not {code})", deepest(operands, 3), Type.BOOLEAN, mismatch=wrong)
-    _refuse(builder, wrong)
+    refuse(builder, wrong)
     return Item(code, deepest(operands, 2), Type.BOOLEAN)
 
 
@@ -158,7 +158,7 @@ def in_(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     operand, *items = operands = meet(builder, operands)
     wrong = mismatch(builder, operand, items)
     if step.flags & NEGATED:
-        _refuse(builder, wrong)
+        refuse(builder, wrong)
     elif any(can_be_equal(operand, item) for item in items):
         wrong = None
     if len(items) == 1 and items[0].is_given and items[0].kind is Json and operand.type is not Type.JSON:
@@ -252,7 +252,7 @@ def match(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
 
 def not_(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     (a,) = operands
-    _refuse(builder, a.mismatch)
+    refuse(builder, a.mismatch)
     test = f"({a.code} is False)" if a.type is Type.BOOLEAN else ""
     return Item(f"negation({a.code})", a.depth + 1, Type.BOOLEAN, test=test)
 

@@ -57,17 +57,10 @@ class Grouping:
     def aggregate(self, name: str, distinct: bool, arguments: list[Item], condition: Item | None, step: int) -> Item:
         """Add an aggregate such as ``sum(value)`` to the query. Return the Python code that reads its result. If the
         query contains the same aggregate several times, it is computed only once."""
-        least, most = AGGREGATES[name]
-        stars = [a for a in arguments if a.is_star]
-        if stars and (name != "count" or len(arguments) > 1 or distinct):
-            raise errors.error(errors.UNKNOWN_FUNCTION, f"{name}(*) does not exist", hint="only count(*) does")
+        stars = len([a for a in arguments if a.is_star])
+        check_arguments(name, len(arguments), stars, is_distinct=distinct)
         if stars:
             arguments = []
-        if not least <= len(arguments) <= most or (distinct and not arguments):
-            wanted = f"{least}" if least == most else f"{least} or {most}"
-            raise errors.error(
-                errors.UNKNOWN_FUNCTION, f"function {name} takes {wanted} {'argument' if most == 1 else 'arguments'}"
-            )
         if any(item.aggregated for item in (*arguments, *([condition] if condition else []))):
             raise errors.error(errors.GROUPING, "aggregate function calls cannot be nested")
         made = Aggregate(
@@ -80,6 +73,18 @@ class Grouping:
         types = None if kind else frozenset(filter(None, [result_type(name, one) for one in arguments[0].types]))
         identity = self.intern(("aggregate", position))
         return Item(f"e[{position}]", 1, kind, identity=identity, aggregated=True, may_be=types)
+
+
+def check_arguments(name: str, count: int, stars: int, *, is_distinct: bool) -> None:
+    """Raise error 42883 unless an aggregate takes ``count`` arguments, of which ``stars`` are ``*``."""
+    least, most = AGGREGATES[name]
+    if stars and (name != "count" or count > 1 or is_distinct):
+        raise errors.error(errors.UNKNOWN_FUNCTION, f"{name}(*) does not exist", hint="only count(*) does")
+    if not least <= count - stars <= most or (is_distinct and not count):
+        wanted = f"{least}" if least == most else f"{least} or {most}"
+        raise errors.error(
+            errors.UNKNOWN_FUNCTION, f"function {name} takes {wanted} {'argument' if most == 1 else 'arguments'}"
+        )
 
 
 def check_grouped(item: Item) -> Item:

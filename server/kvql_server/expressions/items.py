@@ -17,6 +17,7 @@ from kvql_server.expressions.constants import EVERYWHERE, Known
 from kvql_server.expressions.library.readings import ANY, Types
 
 NEGATED, INSENSITIVE, DISTINCT, FILTER, HAS_OPERAND, HAS_ELSE, HAS_ESCAPE, PLACE = (1 << bit for bit in range(8))
+EVERY, DESCENDING, NULLS_FIRST, NULLS_LAST, WITHIN_GROUP = (1 << bit for bit in range(8, 13))
 
 DEPTH_MAX: Final = 40
 """The maximum number of nested brackets in generated Python code. An operand that reaches it becomes a function of its
@@ -87,6 +88,8 @@ class Item:
     """Whether the result can be a ``Glued`` text."""
     mismatch: Error | None = None
     """For a condition that is never TRUE because of its types: the error that says so."""
+    rows: Sequence[Item] = ()
+    """For the rows of a subquery after IN, ANY or ALL: an operand with the types of each column."""
 
     @property
     def types(self) -> Types:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
 from kvql import errors, names
 from kvql.errors import Error
@@ -24,6 +24,7 @@ from kvql_server.expressions.library.casts import ALIASES
 from kvql_server.expressions.library.readings import OF_FIELD, OF_VALUE, Types
 from kvql_server.expressions.steps import STARS
 
+Columns: TypeAlias = Mapping[str, tuple[str, Type | None]]
 # for each column: the Python code that reads it from a pair, and the type of the column. In the code, {} stands for the
 # variable that holds the pair's value and metadata, and {key} for the pair's key
 COLUMNS: Final[dict[str, tuple[str, Type | None]]] = {
@@ -160,7 +161,7 @@ class Scope:
         self.kinds_of = lambda: found
 
     @property
-    def columns(self) -> Mapping[str, tuple[str, Type | None]]:
+    def columns(self) -> Columns:
         """The columns that an expression can read: those of a pair, or those of its earlier states (FROM HISTORY
         OF)."""
         return HISTORY_COLUMNS if self.history else COLUMNS
@@ -269,10 +270,10 @@ class Scope:
         if qualifier.lower() in self.qualifiers:
             return star(self.fields, qualifier)
         if qualifier and names.exact(qualifier) != self.namespace:
-            raise self._unread(qualifier, [self.namespace or ""])
+            raise self.unread(qualifier, [self.namespace or ""])
         return star(self.fields)
 
-    def _unread(self, qualifier: str, known: Sequence[str]) -> Error:
+    def unread(self, qualifier: str, known: Sequence[str]) -> Error:
         """Return the error 42P01 for ``qualifier.*``. ``known`` are the namespaces that the statement reads."""
         name = names.exact(qualifier)
         if name in self.renamed:
@@ -294,7 +295,7 @@ class Scope:
         )
 
 
-def source_of(columns: Mapping[str, tuple[str, Type | None]], found: Found) -> tuple[str, Type | None]:
+def source_of(columns: Columns, found: Found) -> tuple[str, Type | None]:
     """Return the Python code that reads a column of a pair, and the type of the column."""
     template, kind = columns[found.column]
     code = template.format(found.entry, key=found.key)

@@ -12,8 +12,15 @@ from kvql_server.expressions.items import FILTER, HAS_ELSE, HAS_ESCAPE, HAS_OPER
 from kvql_server.expressions.library.aggregates import AGGREGATES
 
 STARS: Final = frozenset({pb.OP_STAR, pb.OP_STAR_OF})
-NO_OPERANDS: Final = STARS | {pb.OP_CONSTANT, pb.OP_COLUMN, pb.OP_SUBQUERY}
-_ONE: Final = frozenset({pb.OP_NOT, pb.OP_IS_NULL, pb.OP_IS_MISSING, pb.OP_NEGATE, pb.OP_PLUS, pb.OP_FIELD})
+QUERIES: Final = frozenset({pb.OP_SUBQUERY, pb.OP_EXISTS, pb.OP_ARRAY_OF, pb.OP_ROWS})
+NAMED: Final = frozenset({pb.OP_COLUMN, pb.OP_CALL, pb.OP_CAST, pb.OP_FIELD})
+NO_OPERANDS: Final = STARS | QUERIES | {pb.OP_CONSTANT, pb.OP_COLUMN}
+_ONE: Final = frozenset({pb.OP_NOT, pb.OP_IS_NULL, pb.OP_IS_MISSING, pb.OP_NEGATE, pb.OP_PLUS, pb.OP_FIELD, pb.OP_SORT})
+WINDOW_FUNCTIONS: Final = {
+    "row_number": (0, 0), "rank": (0, 0), "dense_rank": (0, 0), "percent_rank": (0, 0), "cume_dist": (0, 0),
+    "ntile": (1, 1), "lag": (1, 3), "lead": (1, 3), "first_value": (1, 1), "last_value": (1, 1), "nth_value": (2, 2),
+}  # fmt: skip
+"""The smallest and the largest number of arguments of each function that needs OVER."""
 LONG: Final = 64
 """The maximum length, in characters, of a text that counts as short. Only longer texts add to the estimated time of an
 expression."""
@@ -27,12 +34,12 @@ def operands(step: pb.Step) -> int:
     if op in _ONE:
         return 1
     if op == pb.OP_CALL:
-        return arity + bool(flags & FILTER)
+        return arity + bool(flags & FILTER) + step.clauses
     if op == pb.OP_CAST:
         return arity or 1
-    if op in (pb.OP_AND, pb.OP_OR, pb.OP_JSON_ARRAY):
+    if op in (pb.OP_AND, pb.OP_OR, pb.OP_JSON_ARRAY, pb.OP_WINDOW, pb.OP_FRAME_END):
         return arity
-    if op == pb.OP_IN:
+    if op in (pb.OP_IN, pb.OP_ANY):
         return arity + 1
     if op == pb.OP_CASE:
         return 2 * arity + bool(flags & HAS_OPERAND) + bool(flags & HAS_ELSE)
@@ -65,7 +72,8 @@ def has_aggregate(expression: pb.Expression) -> bool:
         step.op == pb.OP_CALL
         and step.argument < len(expression.names)
         and expression.names[step.argument].lower() in AGGREGATES
-        for step in expression.steps
+        and not (step.clauses and expression.steps[at - 1].op == pb.OP_WINDOW)
+        for at, step in enumerate(expression.steps)
     )
 
 

@@ -10,7 +10,20 @@ from kvql import errors
 from kvql.codec import decode_values
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, literal
-from kvql_server.expressions.items import DISTINCT, FILTER, HAS_ELSE, HAS_ESCAPE, HAS_OPERAND, INSENSITIVE, NEGATED
+from kvql_server.expressions.items import (
+    DESCENDING,
+    DISTINCT,
+    EVERY,
+    FILTER,
+    HAS_ELSE,
+    HAS_ESCAPE,
+    HAS_OPERAND,
+    INSENSITIVE,
+    NEGATED,
+    NULLS_FIRST,
+    NULLS_LAST,
+    WITHIN_GROUP,
+)
 
 TEXT_MAX: Final = 1_000
 """The maximum length, in characters, of an expression that is shown to the user. Longer text is cut."""
@@ -21,7 +34,9 @@ _INFIX: Final[dict[int, tuple[str, int]]] = {
     pb.OP_CONCAT: ("||", 7), pb.OP_ADD: ("+", 8), pb.OP_SUBTRACT: ("-", 8), pb.OP_MULTIPLY: ("*", 9),
     pb.OP_DIVIDE: ("/", 9), pb.OP_MODULO: ("%", 9),
 }  # fmt: skip
-_NOT, _IS, _LIKE, _UNARY, _POSTFIX, _ATOM = 3, 4, 6, 10, 11, 12
+_NOT, _IS, _LIKE, _UNARY, _POSTFIX, _ATOM, _SORT, _FRAME_END, _OVER = 3, 4, 6, 10, 11, 12, 13, 14, 15
+
+_QUERIES: Final = {pb.OP_SUBQUERY: "", pb.OP_ROWS: "", pb.OP_EXISTS: "EXISTS ", pb.OP_ARRAY_OF: "ARRAY"}
 
 _Part = tuple[str, int]
 """A part of an expression as text, and a number that says how strongly its outermost operator binds. ``*`` binds more
@@ -40,8 +55,9 @@ def text(expression: pb.Expression, subqueries: Sequence[pb.SelectCommand] = ())
         children = stack[len(stack) - count :]
         del stack[len(stack) - count :]
         try:
-            if step.op == pb.OP_SUBQUERY:
-                stack.append(_cut((f"({_select(subqueries[step.argument])})", _ATOM)))
+            if step.op in _QUERIES:
+                query = _select(subqueries[step.argument]) if subqueries else f"subquery {step.argument + 1}"
+                stack.append(_cut((f"{_QUERIES[step.op]}({query})", _ATOM)))
                 continue
             stack.append(_cut(_step(step, expression.names, constants, children)))
         except (IndexError, ValueError):
@@ -50,6 +66,8 @@ def text(expression: pb.Expression, subqueries: Sequence[pb.SelectCommand] = ())
 
 
 def _select(command: pb.SelectCommand) -> str:
+    if command.sources or command.distinct_on:
+        return "SELECT …"
     parts = ["SELECT DISTINCT" if command.distinct else "SELECT"]
     parts.append(", ".join(text(p.expression) + (f" AS {p.name}" if p.aliased else "") for p in command.projections))
     if command.namespace:
@@ -132,6 +150,17 @@ def _further(step: pb.Step, names: Sequence[str], parts: list[_Part], negated: s
         return f"{_within(parts[0], _POSTFIX)}.{names[step.argument]}", _POSTFIX
     if op == pb.OP_CALL:
         return _call(step, names, parts), _ATOM
+    if op == pb.OP_ANY:
+        left = parts[0] if len(parts) == 2 else (f"({', '.join(p for p, _ in parts[:-1])})", _ATOM)
+        among = parts[-1][0] if parts[-1][0].startswith("(") else f"({parts[-1][0]})"
+        right = f"{'ALL' if flags & EVERY else 'ANY'} {among}", _ATOM
+        compared: Any = step.argument if step.argument != pb.OP_ANY else pb.OP_EQ
+        return _step(pb.Step(op=compared, flags=flags & (NEGATED | INSENSITIVE)), names, [], [left, right])
+    if op in (pb.OP_SORT, pb.OP_FRAME_END, pb.OP_WINDOW):
+        return _clause(step, parts)
+    if op == pb.OP_CALL and len(parts) == 2 and not names[step.argument][:1].isalpha():
+        binding = _INFIX[pb.OP_CONCAT][1]
+        return f"{_within(parts[0], binding)} {names[step.argument]} {_within(parts[1], _UNARY)}", binding
     if op == pb.OP_CASE:
         return _case(step, [p for p, _ in parts]), _ATOM
     # inside JSON, expressions stand in parentheses
@@ -142,11 +171,30 @@ def _further(step: pb.Step, names: Sequence[str], parts: list[_Part], negated: s
     return "{" + ", ".join([f"{n}: {v}" for n, v in zip(names, values[1::2], strict=True)]) + "}", _ATOM
 
 
+def _clause(step: pb.Step, parts: list[_Part]) -> _Part:
+    """Return a part of ORDER BY or OVER. Its number says which kind it is."""
+    if step.op == pb.OP_SORT:
+        words = {DESCENDING: " DESC", NULLS_FIRST: " NULLS FIRST", NULLS_LAST: " NULLS LAST"}
+        return parts[0][0] + "".join([word for flag, word in words.items() if step.flags & flag]), _SORT
+    if step.op == pb.OP_FRAME_END:
+        offset = parts[0][0] if parts else "UNBOUNDED"
+        return (f"{offset} PRECEDING", "CURRENT ROW", f"{offset} FOLLOWING")[step.argument], _FRAME_END
+    ends = " AND ".join([text for text, kind in parts if kind == _FRAME_END])
+    clauses = {
+        "PARTITION BY": ", ".join([text for text, kind in parts if kind < _SORT]),
+        "ORDER BY": ", ".join([text for text, kind in parts if kind == _SORT]),
+        ("", "ROWS", "RANGE", "GROUPS")[step.argument] + " BETWEEN": ends,
+    }
+    return f" OVER ({' '.join([f'{words} {text}' for words, text in clauses.items() if text])})", _OVER
+
+
 def _call(step: pb.Step, names: Sequence[str], parts: list[_Part]) -> str:
-    arguments = [p for p, _ in parts]
-    condition = f" FILTER (WHERE {arguments.pop()})" if step.flags & FILTER else ""
-    head = "DISTINCT " if step.flags & DISTINCT else ""
-    return f"{names[step.argument]}({head}{', '.join(arguments)}){condition}"
+    arguments = [text for text, kind in parts if kind < _SORT]
+    after = f" FILTER (WHERE {arguments.pop()})" if step.flags & FILTER else ""
+    inside = ("DISTINCT " if step.flags & DISTINCT else "") + ", ".join(arguments)
+    if order := ", ".join([text for text, kind in parts if kind == _SORT]):
+        inside += f") WITHIN GROUP (ORDER BY {order}" if step.flags & WITHIN_GROUP else f" ORDER BY {order}"
+    return f"{names[step.argument]}({inside}){after}" + "".join([text for text, kind in parts if kind == _OVER])
 
 
 def _case(step: pb.Step, parts: list[str]) -> str:

@@ -35,24 +35,27 @@ from kvql_server.transaction.interfaces import SharedSnapshot
 _AS_COMMITTED: Final = -(2**63)
 """AS OF REVISION compares expiry times with this time instead of the current time. It is so early that no pair counts
 as expired: a pair is visible until the commit that deletes it."""
+_SOURCES: Final = 200
 _KEYS_ONE_BY_ONE: Final = 16
 """The maximum number of keys whose histories a query reads one by one. Each such read goes through the whole history of
 the namespace. So for more keys, the query reads one range of keys once, and leaves out the other keys."""
 
 
 def is_asked(request: pb.Request, command: str) -> bool:
-    """Return whether the request reads an earlier state of pairs. ``command`` is the name of the request's command:
-    SELECT, INSERT, ASSERT or RESTORE. No other command can read earlier states."""
+    """Return whether the request reads an earlier state of pairs. ``command`` is the name of the request's command."""
     if command == "restore":
         return True
-    if command == "assertion":
-        # a hostile client may send millions of subqueries, so look only at as many as a statement may have
-        return any(map(_names_state, request.assertion.subqueries[:SUBQUERIES_MAX]))
-    return _names_state(request.select if command == "select" else request.insert.select)
+    if not request.language and command != "assertion":
+        return _names_state(request.select if command == "select" else request.insert.select)
+    # a hostile client may send millions of queries, so look only at as many as a statement may have
+    queries = (request.queries or request.assertion.subqueries)[:SUBQUERIES_MAX]
+    return any(map(_names_state, [request.select if command == "select" else request.insert.select, *queries]))
 
 
 def _names_state(select: pb.SelectCommand) -> bool:
-    return select.history or select.HasField("as_of")
+    return (
+        select.history or select.HasField("as_of") or any(one.kind == one.HISTORY for one in select.sources[:_SOURCES])
+    )
 
 
 # ── readers ───────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -198,12 +201,18 @@ def read(reader: Reader, namespace: str, path: Path, order: Order = "key") -> As
 
 
 async def of_select(
-    transaction: Transaction, call: Call, namespace: str, record: Namespace, base: int
+    transaction: Transaction,
+    call: Call,
+    namespace: str,
+    record: Namespace,
+    command: pb.SelectCommand,
+    base: int,
+    *,
+    history: bool,
 ) -> AsOf | History:
     """Return the reader for the AS OF or HISTORY OF clause of a SELECT. Close the reader after use."""
-    command = call.request.select
     if command.HasField("as_of"):
-        if command.history:
+        if history:
             raise errors.error(
                 errors.INVALID, "FROM HISTORY OF cannot be combined with AS OF", hint="use a condition on key.revision"
             )

@@ -99,7 +99,7 @@ def recipe(where: pb.Expression, scope: Scope, record: Namespace, lookup: Lookup
     if lookup.declared.condition:
         return None  # whether a partial index has all pairs depends on the constants
     found = {r.path: r.places for r in reversed(restrictions(where, scope)) if r.operator == pb.OP_EQ}
-    places = [found.get(path, ()) for path in lookup.declared.paths]  # () in a SELECT with JOIN
+    places = [found.get(path, ()) for path in lookup.declared.paths]
     if any(len(one) != 1 for one in places):
         return None
     return Recipe(record.indexes, lookup.declared, tuple([one[0] for one in places]))

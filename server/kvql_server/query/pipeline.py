@@ -81,6 +81,23 @@ class Memory:
         self._max = bytes_max
         self._held = held
         self._setting = setting
+        self._whole: Memory | None = None
+
+    def part(self) -> Memory:
+        """Return a counter for a part of the query, which can give all its memory back with ``free``."""
+        made = Memory(self._max, None, self._setting)
+        made._whole = self
+        return made
+
+    def free(self) -> None:
+        self.give_back(self._max - self._left)
+
+    def give_back(self, size: int) -> None:
+        self._left += size
+        if self._whole is not None:
+            self._whole.give_back(size)
+        if self._held is not None:
+            self._held.give_back(size)
 
     def hold(self, rows: Sequence[Any]) -> None:
         """Count the memory of rows that the query keeps from now on. The size of all rows is estimated from a few of
@@ -100,16 +117,15 @@ class Memory:
             )
         if self._held is not None:
             self._held.take(size)
+        if self._whole is not None:
+            self._whole.take(size)
 
     def release(self, rows: Sequence[Any]) -> None:
         """Stop counting the memory of rows that the query no longer keeps. The size of all rows is estimated from a few
         of them."""
         if rows:
             sample = rows[:: max(1, len(rows) // _SAMPLE)]
-            size = sum(map(weight, sample)) * len(rows) // len(sample)
-            self._left += size
-            if self._held is not None:
-                self._held.give_back(size)
+            self.give_back(sum(map(weight, sample)) * len(rows) // len(sample))
 
 
 # ── limit, distinct ───────────────────────────────────────────────────────────────────────────────────────────────

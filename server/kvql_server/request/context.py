@@ -31,8 +31,8 @@ T = TypeVar("T")
 PIECE_ROWS: Final = 256
 CHECK_S: Final = 0.5
 """The time, in seconds, after which the rights of a user are checked again while rows are sent."""
-SUBQUERIES_MAX: Final = 100
-"""The maximum number of subqueries in one statement. There is a limit because each may read a whole namespace."""
+SUBQUERIES_MAX: Final = 1_000
+"""The maximum number of queries inside one statement. There is a limit because each may read a whole namespace."""
 
 
 class Changed(NamedTuple):
@@ -249,7 +249,7 @@ class Call:
 
     __slots__ = (
         "_space", "access", "clock", "engine", "lane", "places", "plans", "principal", "request", "sessions",
-        "settings", "watches", "work",
+        "settings", "statement", "watches", "work",
     )  # fmt: skip
 
     def __init__(
@@ -272,6 +272,8 @@ class Call:
         self._space = space
         self.plans = plans
         self.request = request
+        self.statement = request
+        """The whole request, even in a copy whose ``request`` is only the SELECT of an INSERT."""
         self.lane = lane
         self.principal = principal
         self.work = work

@@ -11,12 +11,11 @@ from __future__ import annotations
 import time
 from collections.abc import AsyncIterator, Callable
 from datetime import datetime
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 from kvql.values import Json
 from kvql_server.engines.base import Page
 from kvql_server.engines.foreign import ForeignEntry
-from kvql_server.expressions import Builder
 from kvql_server.request.context import Call, Work
 
 T = TypeVar("T")
@@ -40,6 +39,14 @@ _FEW: Final = 8
 _STEPS_AT_ONCE: Final = 300
 _FIXED: Final = frozenset({int, bool, float, type(None), datetime})
 """The types whose values are always small, so that their length does not matter for the cost of a row."""
+
+
+class Cost(Protocol):
+    """The estimated cost of the expressions for one row. See ``Builder`` for the attributes."""
+
+    heavy: bool
+    steps: int
+    extra: int
 
 
 class Aside(Page):
@@ -96,7 +103,7 @@ async def single(page: Page) -> AsyncIterator[Page]:
 
 
 async def in_turns(
-    pages: AsyncIterator[Page], work: Work, builder: Builder, kinds: frozenset[type] | None
+    pages: AsyncIterator[Page], work: Work, builder: Cost, kinds: frozenset[type] | None
 ) -> AsyncIterator[Page]:
     """Split pages of rows into pieces that take about a third of a millisecond each. ``kinds`` are the types of the
     values, if known."""
@@ -128,14 +135,10 @@ async def in_turns(
             at = end
 
 
-def is_short(page: Page, builder: Builder) -> bool:
+def is_short(page: Page, builder: Cost) -> bool:
     """Return whether a page takes so little time to compute that no other request has to wait for it."""
     end, _ = _piece(page, 0, _PIECE_COST // (builder.steps + builder.extra + 1))
     return end == len(page)
-
-
-def _length(value: Any) -> int:
-    return len(value) if type(value) in (str, bytes) else len(value.text) if type(value) is Json else 16
 
 
 def _piece(page: Page, start: int, budget: int) -> tuple[int, int]:
@@ -148,8 +151,8 @@ def _piece(page: Page, start: int, budget: int) -> tuple[int, int]:
         return len(page), 0  # a foreign store is used in process, where no other request waits
     for at in range(start, len(page)):
         entry = page.entries[at]
-        if type(entry) is tuple:  # the pairs that a JOIN has found
-            more = sum([_length(one.value) for one in entry if one is not None])
+        if type(entry) is int:  # the number of a row in a batch; the page has its length in place of a key
+            more: Any = page.keys[at]
         else:
             value = entry.value
             kind = type(value)

@@ -45,6 +45,10 @@ class Skipped:
         self.types: defaultdict[Type, int] = defaultdict(int)
         self._row: object = object()
 
+    def next_row(self) -> None:
+        """Count the next row that is skipped, even if it is identified by the same object as the last."""
+        self._row = object()
+
     def note(self, value: Any, row: object) -> None:
         """Count a row that was skipped because of the type of ``value``. ``row`` is any object that identifies the row,
         so that the row is counted only once."""

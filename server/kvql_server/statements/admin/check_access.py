@@ -16,8 +16,8 @@ from kvql_server.access.auth import NAMES, READ, Subject, rights_on
 from kvql_server.access.catalog import Grant, Namespace
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import Keys
-from kvql_server.query.joins import JOINS_MAX
-from kvql_server.request.context import Call
+from kvql_server.planning.opening import queries_of, sources_of
+from kvql_server.request.context import SUBQUERIES_MAX, Call
 from kvql_server.statements.admin import roles
 from kvql_server.statements.admin.grants import written
 from kvql_server.statements.write.insert_rows import constant_keys
@@ -92,7 +92,7 @@ def needs_of(call: Call, request: pb.Request) -> list[Needs]:
     if not known.right:
         return []
     if kind == "select":
-        return _reads(call, command)
+        return _reads(call, request, command)
     keys: Any = getattr(command, "keys", ())
     if kind in ("rename", "expire"):
         keys = [getattr(command, name) for name in ("key", "new_key") if hasattr(command, name)]
@@ -100,15 +100,20 @@ def needs_of(call: Call, request: pb.Request) -> list[Needs]:
     needs = Needs(
         pb.Right.Value(f"RIGHT_{known.right}"), call.namespace(getattr(command, "namespace", "")), keys, creates
     )
-    return [needs, *_reads(call, command.select)] if kind == "insert" else [needs]
+    own = command.select if kind == "insert" else pb.SelectCommand(sources=getattr(command, "sources", ()))
+    return [needs, *_reads(call, request, own)]
 
 
-def _reads(call: Call, command: pb.SelectCommand) -> list[Needs]:
-    """Return the rights that a SELECT needs."""
-    if not command.namespace and not command.from_session:
-        return []
-    read = [call.namespace(command.namespace), *[join.namespace for join in command.joins[:JOINS_MAX]]]
-    return [Needs(READ, namespace, (), creates=False) for namespace in read]
+def _reads(call: Call, request: pb.Request, command: pb.SelectCommand) -> list[Needs]:
+    """Return the rights that a query needs, and those inside its statement."""
+    read: list[str] = []
+    has_sources = request.HasField("update_rows") or request.HasField("delete_rows")
+    for query in (command, *queries_of(request)):
+        named = [source.name for source in sources_of(query) if source.kind in (source.NAMESPACE, source.HISTORY)]
+        # without FROM, a subquery of a query with sources reads their rows
+        read += [call.namespace(name) for name in named if name or not has_sources]
+        has_sources = has_sources or (query is command and bool(sources_of(query)))
+    return [Needs(READ, namespace, (), creates=False) for namespace in read[:SUBQUERIES_MAX]]
 
 
 def decide(subject: Subject, needs: Needs, record: Namespace | None, *, creates: bool) -> tuple[bool, str]:

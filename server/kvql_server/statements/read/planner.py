@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from itertools import accumulate
@@ -20,10 +19,9 @@ from kvql_server.expressions import Builder, Grouping, Item, Scope, check_groupe
 from kvql_server.expressions.access_path import FULL
 from kvql_server.expressions.generated import cells, first_function
 from kvql_server.expressions.items import PLACE
-from kvql_server.expressions.joined import JoinedScope
 from kvql_server.expressions.reuse import Translated
 from kvql_server.history import as_of
-from kvql_server.query import groups, index_choice, joins
+from kvql_server.query import groups, index_choice
 from kvql_server.query.pipeline import Stage
 from kvql_server.request import expiry
 from kvql_server.request.context import Call
@@ -35,34 +33,22 @@ class Planner(Stages):
     """Builds the plan of one SELECT."""
 
     def __init__(
-        self,
-        reader: as_of.Reader,
-        transaction: Transaction,
-        call: Call,
-        namespace: str,
-        record: Namespace,
-        joined: Sequence[joins.Joined] = (),
+        self, reader: as_of.Reader, transaction: Transaction, call: Call, namespace: str, record: Namespace
     ) -> None:
         command = call.request.select
         aliases = {p.name: p.expression for p in reversed(command.projections) if p.aliased and p.name}
         self.history = isinstance(reader, as_of.History)
-        self.joined = joined
         name = command.alias or namespace
-        self.scope = (
-            joins.scope_of((namespace, name, record.fields), joined, command, aliases)
-            if joined
-            else Scope(
-                name,
-                record.fields,
-                aliases=aliases,
-                kinds_of=partial(reader.kinds, namespace),
-                history=self.history,
-                renamed={} if name == namespace else {namespace: name},
-            )
+        self.scope = Scope(
+            name,
+            record.fields,
+            aliases=aliases,
+            kinds_of=partial(reader.kinds, namespace),
+            history=self.history,
+            renamed={} if name == namespace else {namespace: name},
         )
         builder = Builder(self.scope, transaction.time, call.settings.expression_steps_max, call.places)
         super().__init__(reader, transaction, call, namespace, record, builder)
-        self.uses_columns = self.uses_columns and not joined
         self.builder.clause = "SELECT"
         self.projections = list(expressions.projected(command.projections, self.scope))
         self.bases = bases(command)
@@ -74,15 +60,11 @@ class Planner(Stages):
     def plan(self) -> Plan:
         if (
             self.call.request.tell_expiry
-            and not self.joined
             and not self._is_grouped()
             and expiry.is_missing([p[0] for p in self.projections])
         ):
             self.projections.append((expiry.COLUMN.name, expiry.EXPRESSION, 0))
-        if isinstance(self.scope, JoinedScope):
-            self._join(self.scope)
-        else:
-            self._where()
+        self._where()
         return self._finished(self._grouped() if self._is_grouped() else self._plain())
 
     def _columns_of(self, items: list[Item]) -> tuple[ResultColumn, ...]:
@@ -108,17 +90,6 @@ class Planner(Stages):
         self._look_up(where, self.scope)
         if self.lookup is None:
             self._use_columns(where)
-
-    def _join(self, scope: JoinedScope) -> None:
-        """Compile the clauses WHERE and JOIN."""
-        made = joins.Joins(self.builder, scope, self.joined, self.call)
-        if self.command.HasField("where"):
-            where = made.where(self.bases["where"])
-            self.path, self.condition, self.condition_left = where.path, where.condition, where.shown
-            self.joining += where.before
-            if where.first is not None:
-                self._look_up(where.first, Scope(scope.namespace, self.record.fields))
-        self.joining += made.stages(self.bases["joins"])
 
     # ── a row for each pair ───────────────────────────────────────────────────────────────────────────────────
 
@@ -150,7 +121,7 @@ class Planner(Stages):
         order: Order = by_key or ("any" if orders and not command.distinct else "key")
         row, reverse = cells(builder, items), None
         if orders and not by_key:
-            tie = ("k", "e.revision") if self.history else ("k[0]",) if self.joined else ("k",)
+            tie = ("k", "e.revision") if self.history else ("k",)
             key, reverse = _sort_key(builder, orders, tie)
             row = f"({key}, {row})"
         translate = expressions.page_function if self.count is None else first_function
@@ -158,8 +129,7 @@ class Planner(Stages):
         recipe = index_choice.recipe(command.where, self.scope, self.record, self.lookup)
         rows = Rows(self._columns_of(items), order, reverse, self.count is not None, recipe)
         self._select_rows(rows, function, ", ".join(self._text(e) for _, e, _ in self.projections))
-        if not self.joined:
-            self.translated = rows, Translated(builder, self.path, function)
+        self.translated = rows, Translated(builder, self.path, function)
         return rows.columns
 
     def _order_of_reading(self, orders: list[tuple[pb.Ordering, Item]]) -> Order | None:
@@ -286,7 +256,7 @@ class Planner(Stages):
         """Return whether the query is count(*) over all pairs of a namespace. The engine always knows this number, so
         no pairs must be read."""
         only = [a for a in grouping.aggregates if a.arguments or a.condition]
-        return not only and not self.condition and self.path == FULL and not self.joined
+        return not only and not self.condition and self.path == FULL
 
     async def _counted(self, _: None) -> groups.Groups:
         grouping = self.builder.grouping
@@ -302,10 +272,6 @@ class Planner(Stages):
         out = []
         names = {name: i for i, (name, _, _) in reversed(list(enumerate(self.projections)))}
         by_name = self.builder.grouping is not None
-        if self.joined:
-            # here a name such as ``key`` means a result column, unless there are several
-            count = Counter([name for name, _, _ in self.projections])
-            names, by_name = {name: i for name, i in names.items() if count[name] == 1}, True
         self._positions = {_written(e): i for i, (_, e, _) in reversed(list(enumerate(self.projections)))}
         self.scope.aliases_first = True
         self.builder.clause = "ORDER BY"
@@ -396,11 +362,7 @@ def bases(command: pb.SelectCommand) -> dict[str, Any]:
     out["having"] = base
     base += len(command.having.steps)
     *out["order_by"], base = accumulate((len(order.expression.steps) for order in command.order_by), initial=base)
-    out["joins"] = base
-    base += sum([len(join.condition.steps) for join in command.joins])
     out["as_of"] = base
-    point = command.as_of.WhichOneof("point")
-    out["end"] = base + (len(getattr(command.as_of, point).steps) if point else 0)
     return out
 
 

@@ -65,8 +65,6 @@ def shape_of(call: Call, namespace: str) -> Shape | None:
     where = command.where
     if call.request.mode or command.history or command.HasField("as_of") or len(where.steps) > STEPS_MAX:
         return None
-    if command.joins:
-        return None
     constants = where.constants
     if constants.ByteSize() > _BYTES_MAX:
         return None
@@ -97,7 +95,7 @@ def shape_of(call: Call, namespace: str) -> Shape | None:
 def shape_of_change(call: Call, namespace: str, command: pb.UpdateRowsCommand | pb.DeleteRowsCommand) -> Shape | None:
     """Return the shape of an UPDATE or DELETE, or None if its plan cannot be kept. The constants of SET may change,
     too."""
-    if call.request.mode or command.returning or not command.HasField("where"):
+    if call.request.mode or command.returning or not command.HasField("where") or call.request.language:
         return None
     kind, assigned = (b"u", command.assignments) if isinstance(command, pb.UpdateRowsCommand) else (b"d", ())
     changing = [*[one.expression for one in assigned], command.where]

@@ -2,29 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
-from kvql.result import Result
+from kvql.names import ROW_FUNCTIONS
+from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server import expressions
-from kvql_server.access.catalog import Namespace
+from kvql_server.access.catalog import Field, Namespace
 from kvql_server.expressions import Builder, Scope
 from kvql_server.expressions import text as sql
 from kvql_server.expressions.access_path import Path
 from kvql_server.expressions.generated import placed
+from kvql_server.expressions.library.aggregates import AGGREGATES
 from kvql_server.expressions.reuse import Translated
 from kvql_server.expressions.steps import STARS
 from kvql_server.history import as_of
+from kvql_server.planning.opening import listed, steps_of
 from kvql_server.query.explain import analyzed, explained
 from kvql_server.query.pipeline import Stage
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call, Pages
 from kvql_server.statements.keys import AT_ONCE_MAX
-from kvql_server.statements.read.joined import Table, joined_of, tables_of
 from kvql_server.statements.read.planner import Planner, bases
 from kvql_server.statements.read.plans import Shape, shape_of
 from kvql_server.statements.read.sparse_fields import correct_hints
@@ -32,7 +34,15 @@ from kvql_server.statements.read.stages import Plan, Rows, Stages
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.interfaces import SharedSnapshot
 
+if TYPE_CHECKING:
+    from kvql_server.operators.base import Operator
+
 INTEGER_MAX: Final = 2**63 - 1
+_OF_PLANNER: Final = ROW_FUNCTIONS | AGGREGATES.keys() - {"count", "sum", "avg", "min", "max", "string_agg"}
+"""The functions that only the general planner knows."""
+_LOOKED_AT: Final = 5_000
+
+__all__ = ["select", "steps_of"]
 
 
 async def select(transaction: Transaction, call: Call, stages: list[Stage] | None = None) -> Result:
@@ -46,6 +56,10 @@ async def select(transaction: Transaction, call: Call, stages: list[Stage] | Non
         raise errors.error(errors.INVALID, "LIMIT and OFFSET must be 64-bit integers")
     if not command.projections:
         raise errors.error(errors.INVALID, "SELECT needs at least one column")
+    if call.statement.queries or command.sources or command.joins or command.distinct_on:
+        return await _by_planner(transaction, call, stages)
+    if not command.namespace and _needs_planner(command, ()):
+        return await _by_planner(transaction, call, stages)
     if not command.namespace and not command.from_session:
         if command.history or command.HasField("as_of"):
             raise errors.error(errors.INVALID, "AS OF and HISTORY OF need a namespace", hint="SELECT … FROM ns AS OF …")
@@ -53,14 +67,14 @@ async def select(transaction: Transaction, call: Call, stages: list[Stage] | Non
         return await time_slices.aside(call.work, cost, lambda: _one_row(transaction, call, stages))
     namespace = call.namespace(command.namespace)
     record = await call.access.existing(transaction, call.principal, namespace)
-    if command.joins:
-        return await _join(transaction, call, namespace, record, stages)
     if not command.history and not command.HasField("as_of"):
         result = await _from(transaction, transaction, call, namespace, record, stages)
         if result.notices:
             await correct_hints(transaction, call, namespace, result.notices)
         return result
-    before = await as_of.of_select(transaction, call, namespace, record, bases(command)["as_of"])
+    before = await as_of.of_select(
+        transaction, call, namespace, record, command, bases(command)["as_of"], history=command.history
+    )
     try:
         return await _from(before, transaction, call, namespace, record, stages)
     finally:
@@ -96,6 +110,8 @@ async def _from(
                 return result
             plan = made.again(*known)
     if plan is None:
+        if _needs_planner(call.request.select, record.fields):
+            return await _by_planner(transaction, call, stages)
         planner = Planner(reader, transaction, call, namespace, record)
         plan = await _planned(planner, call)
         if planner.translated is not None and not call.request.mode:
@@ -104,43 +120,76 @@ async def _from(
             result = await planner.few(*planner.translated)
             if result is not None:
                 return result
-    return await _result(plan, [Table(namespace, record, reader)], transaction, call, stages)
-
-
-async def _join(
-    transaction: Transaction, call: Call, namespace: str, record: Namespace, stages: list[Stage] | None
-) -> Result:
-    """Carry out a SELECT with JOIN, and return its result."""
-    transaction.will_read(("value",))  # the length of the values decides how many rows are computed at a time
-    with ExitStack() as opened:
-        tables = await tables_of(transaction, call, namespace, record, opened)
-        joined = joined_of(tables, transaction, call)
-        planner = Planner(tables[0].reader, transaction, call, namespace, record, joined)
-        return await _result(await _planned(planner, call), tables, transaction, call, stages)
-
-
-async def _result(
-    plan: Plan, tables: Sequence[Table], transaction: Transaction, call: Call, stages: list[Stage] | None
-) -> Result:
-    """Return the result of a plan. Its rows are computed while the caller reads them."""
     if stages is not None:
         stages += plan.stages
     elif call.request.mode == pb.MODE_EXPLAIN:
         return explained(plan.stages)
     elif call.request.mode == pb.MODE_EXPLAIN_ANALYZE:
         return await analyzed(plan.stages, plan.rows(measured=True), expressions.notices, plan.builder)
-    shared = [table.reader.share() for table in tables]
-    rows = Pages(plan.rows(measured=call.request.mode == pb.MODE_EXPLAIN_ANALYZE), partial(_release, shared))
-    result = Result(plan.columns, rows, -1)
-    used = [(table.namespace, table.record) for table in tables]
+    rows = plan.rows(measured=call.request.mode == pb.MODE_EXPLAIN_ANALYZE)
+    return _result(plan.columns, rows, plan.builder, [(namespace, record, reader)], transaction, call)
+
+
+def _needs_planner(command: pb.SelectCommand, fields: Sequence[Field]) -> bool:
+    """Return whether a query on one namespace has something that only the general planner can do."""
+    for expression in (*listed(command), *command.group_by, command.having):
+        names = [name.lower() for name in expression.names]
+        if (command.group_by or command.group_all) and len(expression.steps) == 1 and names[-1:] == ["key"]:
+            return True  # grouping by the key allows all fields
+        if fields and "all" in names:
+            return True
+        for step in expression.steps[:_LOOKED_AT]:
+            if step.op == pb.OP_CALL and (step.clauses or not _OF_PLANNER.isdisjoint(names[step.argument :][:1])):
+                return True
+    return False
+
+
+async def _by_planner(transaction: Transaction, call: Call, stages: list[Stage] | None) -> Result:
+    from kvql_server.statements.read import planned  # most programs never need the planner, so import it only now
+
+    command, mode, insert = call.request.select, call.request.mode, call.statement.insert
+    later = [one.expression for one in insert.on_conflict.assignments] + [one.expression for one in insert.returning]
+    steps = range(steps_of(command) + sum([len(one.steps) for one in (*later, insert.on_conflict.where)]))
+    with ExitStack() as closing:
+        planner, plan = await planned.planned(transaction, call, command, steps, closing, planned.of_select)
+        builder, rows = planner.context.builder, planned.rows_of(plan)
+        if stages is not None:
+            stages += plan.last.stages()
+            rows = _measured(rows, plan.last, stages) if mode else rows
+        elif mode == pb.MODE_EXPLAIN:
+            return explained(plan.last.stages())
+        elif mode == pb.MODE_EXPLAIN_ANALYZE:
+            stages = []
+            return await analyzed(stages, _measured(rows, plan.last, stages), expressions.notices, builder)
+        tables = [(table.namespace, table.record, table.reader) for table in planned.tables_of(planner)]
+        return _result(planned.columns_of(plan), rows, builder, tables, transaction, call)
+
+
+async def _measured(rows: AsyncIterator[Any], last: Operator, stages: list[Stage]) -> AsyncIterator[Any]:
+    async for page in rows:
+        yield page
+    stages[:] = last.stages()
+
+
+def _result(
+    columns: tuple[ResultColumn, ...],
+    pages: AsyncIterator[Any],
+    builder: Builder,
+    tables: Sequence[tuple[str, Namespace, as_of.Reader]],
+    transaction: Transaction,
+    call: Call,
+) -> Result:
+    """Return a result whose rows are computed while the caller reads them."""
+    rows = Pages(pages, partial(_release, [reader.share() for _, _, reader in tables]))
+    result = Result(columns, rows, -1)
+    used = [(namespace, record) for namespace, record, _ in tables]
     rows.check = call.access.check_while_reading(transaction, call.principal, used)
     rows.on_error = lambda e: _failed(e, transaction, call)
 
     async def at_end() -> None:
-        result.notices.extend(expressions.notices(plan.builder))
-        for table in tables:
-            if table.reader is transaction:
-                await correct_hints(transaction, call, table.namespace, result.notices)
+        result.notices.extend(expressions.notices(builder))
+        for namespace in {namespace for namespace, _, reader in tables if reader is transaction}:
+            await correct_hints(transaction, call, namespace, result.notices)
 
     rows.at_end = at_end
     return result
@@ -177,11 +226,6 @@ def _weight(command: pb.SelectCommand) -> int:
     there are many, a thread compiles them."""
     steps = steps_of(command)
     return steps * 10 if any(p.aliased for p in command.projections) else steps
-
-
-def steps_of(command: pb.SelectCommand) -> int:
-    end: int = bases(command)["end"]
-    return end
 
 
 def _failed(error: errors.Error, transaction: Transaction, call: Call) -> errors.Error:

@@ -19,7 +19,7 @@ from kvql_server.expressions import text as sql
 from kvql_server.expressions.access_path import FULL
 from kvql_server.expressions.reuse import Translated
 from kvql_server.history import as_of
-from kvql_server.query import index_choice, indexed, joins, pairs, pipeline
+from kvql_server.query import index_choice, indexed, pairs, pipeline
 from kvql_server.query.explain import described
 from kvql_server.query.index_choice import Lookup, Recipe
 from kvql_server.query.pipeline import Memory, Stage
@@ -93,10 +93,6 @@ class Stages:
         self.stages: list[Stage] = []
         self._begun: AsyncIterator[Page] | None = None
         """The pairs, if reading has begun before the stages run."""
-        self.joining: list[Stage] = []
-        """The stages that carry out JOIN. They follow the first stage, which reads the pairs."""
-        self.condition_left = ""
-        """The part of WHERE that is checked after JOIN, as text for EXPLAIN. It is empty without JOIN."""
 
     @cached
     def memory(self) -> Memory:
@@ -191,7 +187,7 @@ class Stages:
             self.columns = pairs.columns(self.transaction, self.namespace, where, self.builder, self.call.work)
 
     def _filter_detail(self) -> str:
-        return (self.condition_left or self._text(self.command.where)) if self.condition else ""
+        return self._text(self.command.where) if self.condition else ""
 
     def _read(self, order: Order) -> None:
         """Add the first stage of the plan, which reads the pairs."""
@@ -202,7 +198,7 @@ class Stages:
             read = self._begun or await self._source(order)
             kinds = reader.kinds(namespace) if builder.heavy and path.keys is None else None
             read = time_slices.in_turns(read, call.work, builder, kinds)
-            async for page in joins.rows_of(read) if self.joining else read:
+            async for page in read:
                 call.work.page_done()
                 yield page
 
@@ -214,7 +210,7 @@ class Stages:
             else:
                 detail = described(path, what, order) if columns is None else f"{columns.shown} of namespace {what}"
                 detail += self.transaction.scan_size(namespace) if path.keys is None else ""
-        self.stages += [Stage("read", detail, pages), *self.joining]
+        self.stages.append(Stage("read", detail, pages))
 
     async def _source(self, order: Order) -> AsyncIterator[Page]:
         """Return the pairs that the statement must read. They come from columns, from an index or from the

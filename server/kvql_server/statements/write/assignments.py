@@ -24,7 +24,7 @@ from kvql_server.request.context import Call
 from kvql_server.statements.write import defaults
 from kvql_server.statements.write.declared import assigned, conform
 from kvql_server.statements.write.new_fields import NewFields
-from kvql_server.statements.write.targets import EXPIRES_AT, TTL, Path, Target
+from kvql_server.statements.write.targets import EXPIRES_AT, TTL, Path, Target, position
 from kvql_server.transaction import Transaction
 
 
@@ -69,6 +69,12 @@ class Assignments:
                 items.append(builder.new_value(assignment.expression, base))
             builder.may_change = False
             builder.constants.before += len(assignment.expression.constants.types)
+            if rest := self.targets[-1].rest:
+                # the value of this assignment is a tuple: the new value, and then the rest of the path
+                steps = [
+                    builder.program(one) if isinstance(one, pb.Expression) else builder.constant(one) for one in rest
+                ]
+                items[-1] = Item(cells(builder, [items[-1], *steps]))
             self.programs.append(Program(assignment.expression, base, ANY))
             base += len(assignment.expression.steps)
             self.targets[-1].step = base
@@ -98,9 +104,11 @@ class Assignments:
         for target in self.targets:
             # key.ttl and key.expires_at both set the expiry time, so a statement may set only one of them
             path: Path = (target.column.replace(TTL, EXPIRES_AT),) if target.column else ("value", *target.path)
+            if target.rest:
+                path += (id(target),)  # it is known only for each pair
             if (
                 path in seen
-                or (target.path and ("value",) in seen)
+                or (not target.column and ("value",) in seen)
                 or (target.column == "value" and any(p[:1] == ("value",) for p in seen))
             ):
                 raise errors.error(
@@ -119,8 +127,12 @@ class Assignments:
         target = self.targets[0]
         try:
             for target, new in zip(self.targets, values, strict=True):
+                path = target.path
+                if target.rest:
+                    new, *rest = new
+                    path += tuple(map(position, rest))
                 if type(new) is Glued:
-                    new = unglued(new, None if target.column.startswith("key.") else entry.value, target.path)
+                    new = unglued(new, None if target.column.startswith("key.") else entry.value, path)
                 elif new is defaults.DEFAULT and target.field:
                     new = defaults.value_of(target.field, self._now)
                 if target.column == "value":
@@ -129,11 +141,11 @@ class Assignments:
                     expires_at = end_of(target.column, new, self._now)
                 else:
                     if document is None:
-                        document = _document(key, value, target.path)
+                        document = _document(key, value, path)
                         if self.new_fields.missing:
                             self.new_fields.look(document)
                     piece = assigned(target.field, new) if target.field is not None else plain(new)
-                    with_member(document, target.path, piece)
+                    with_member(document, path, piece)
             if document is not None:
                 value = Json.dump(document)
             if self._record.fields:

@@ -33,7 +33,7 @@ _HEAVY_ROWS: Final = 16
 class Returning:
     """The RETURNING clause of one statement, which can use the pair before and after the write. ``old`` and ``new``
     describe these two versions: the name of their variable in the compiled code, and whether the version may be
-    missing."""
+    missing. ``give`` adds the operands that other sources compute."""
 
     def __init__(
         self,
@@ -46,6 +46,8 @@ class Returning:
         *,
         old: tuple[str, bool],
         new: tuple[str, bool],
+        alias: str = "",
+        give: Callable[[Builder], None] | None = None,
     ) -> None:
         self.rows: list[tuple[Any, ...]] = []
         self._work = call.work
@@ -56,9 +58,13 @@ class Returning:
             return
         self._memory = Memory(call.settings.query_bytes_max, call.work.held)
         self._row_max = call.settings.message_bytes_max - MESSAGE_SPARE_BYTES
-        scope = Scope(namespace, record.fields, {"old": old, "new": new})
+        scope = Scope(
+            alias or namespace, record.fields, {"old": old, "new": new}, renamed={namespace: alias} if alias else {}
+        )
         self._builder = Builder(scope, transaction.time, call.settings.expression_steps_max, call.places)
         self._builder.clause = "RETURNING"
+        if give is not None:
+            give(self._builder)
         transaction.will_read(self._builder.columns)
         items, names = [], []
         for name, expression, before in expressions.projected(projections, scope, base):

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final, TypeAlias
+from decimal import Decimal
+from itertools import takewhile
+from typing import Any, Final, TypeAlias
 
 from kvql import errors
 from kvql.codec import decode_values
 from kvql.names import short
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import NESTING_MAX
+from kvql.values import NESTING_MAX, type_of
 from kvql_server.expressions import text as sql
 from kvql_server.expressions.items import malformed, names_of
 from kvql_server.expressions.scope import Scope, is_meant
+from kvql_server.expressions.steps import begins
 
 TTL: Final = "key.ttl"
 EXPIRES_AT: Final = "key.expires_at"
@@ -20,21 +23,25 @@ _SETTABLE: Final = ("value", TTL, EXPIRES_AT)
 _STEPS_MAX: Final = 2 * NESTING_MAX + 1
 """The maximum number of steps in a target: one for the column, and two for each index, a constant and OP_INDEX."""
 Path: TypeAlias = tuple[str | int, ...]
+Step: TypeAlias = str | int | pb.Expression
 
 
 class Target:
     """The left side of an assignment: a column such as ``key.ttl``, or a field or an item inside a JSON value. In the
     second case, ``path`` has the names and indexes that lead to it, and ``column`` is empty."""
 
-    __slots__ = ("column", "field", "is_meant", "path", "step")
+    __slots__ = ("column", "field", "is_meant", "path", "rest", "step")
 
     def __init__(self, scope: Scope, assignment: pb.Assignment) -> None:
         parts, inside = _read(assignment)
         found = scope.find(list(parts))
         if inside and found.column != "value":
             raise errors.error(errors.UNKNOWN_COLUMN, f"column {found.column} has no fields")
-        self.path: Path = (*found.path, *inside)
-        self.column = "" if self.path else found.column
+        fixed: list[Any] = list(takewhile(lambda step: not isinstance(step, pb.Expression), inside))
+        self.path: Path = (*found.path, *fixed)
+        self.rest = inside[len(fixed) :]
+        """The steps after ``path``, from the first that is computed for each pair."""
+        self.column = "" if self.path or self.rest else found.column
         self.field = None if inside else found.declared
         self.is_meant = is_meant(parts, found.path)
         """Whether the name clearly means a field, because it begins with ``value``."""
@@ -55,36 +62,50 @@ class Target:
             )
 
 
-def _read(assignment: pb.Assignment) -> tuple[Sequence[str], Path]:
+def computed(assignment: pb.Assignment) -> list[pb.Expression]:
+    """Return the expressions in the brackets of a target that are not constants."""
+    return [step for step in _read(assignment)[1] if isinstance(step, pb.Expression)]
+
+
+def _read(assignment: pb.Assignment) -> tuple[Sequence[str], list[Step]]:
     """Return the parts of the column that an assignment names, and the names and indexes that follow it."""
     if not assignment.HasField("target"):
-        return assignment.path, ()
+        return assignment.path, []
     target = assignment.target
     if len(target.steps) > _STEPS_MAX or len(target.constants.types) > _STEPS_MAX:
         raise errors.error(errors.TOO_COMPLEX, f"JSON is nested at most {NESTING_MAX} levels deep")
-    constants = decode_values(target.constants)
-    parts: Sequence[str] = ()
-    inside: list[str | int] = []
-    index = None
-    for at, step in enumerate(target.steps):
-        if step.op == pb.OP_COLUMN and not at:
-            parts = names_of(target.names, step.argument, step.arity or 1)
-        elif step.op == pb.OP_FIELD and index is None:
+    constants, steps, first = decode_values(target.constants, intervals=True), target.steps, begins(target)
+    inside: list[Step] = []
+    at = len(steps) - 1
+    while at > 0 and steps[at].op in (pb.OP_FIELD, pb.OP_INDEX):
+        step, index = steps[at], steps[at - 1]
+        if step.op == pb.OP_FIELD:
             inside += names_of(target.names, step.argument, 1)
-        elif step.op == pb.OP_CONSTANT and index is None and step.argument < len(constants):
-            index = constants[step.argument]
-        elif step.op == pb.OP_INDEX and isinstance(index, str | int) and not isinstance(index, bool):
-            inside.append(index)
-            index = None
+            at -= 1
+            continue
+        if index.op == pb.OP_CONSTANT and index.argument < len(constants):
+            inside.append(position(constants[index.argument]))
         else:
-            raise errors.error(
-                errors.NOT_SUPPORTED,
-                "SET needs a number, a text or a parameter in brackets",
-                hint="write tags[0], value['name'] or tags[:place]",
+            inside.append(
+                pb.Expression(steps=steps[first[at - 1] : at], names=target.names, constants=target.constants)
             )
-    if not parts or index is not None:
+        at = first[at - 1] - 1
+    if at or steps[0].op != pb.OP_COLUMN:
         raise malformed("it does not name a column")
-    return parts, tuple(inside)
+    return names_of(target.names, steps[0].argument, steps[0].arity or 1), inside[::-1]
+
+
+def position(value: object) -> str | int:
+    """Return a value that stands in the brackets of a target. Raise 42804 unless it is a name or an index."""
+    if type(value) is Decimal and value == value.to_integral_value() and abs(value) < 2**63:
+        return int(value)
+    if type(value) is str or type(value) is int:
+        return value
+    raise errors.error(
+        errors.TYPE_MISMATCH,
+        f"SET needs a name (TEXT) or an index (INTEGER) in brackets, not {type_of(value).name}",
+        hint="write tags[0] or value['name']",
+    )
 
 
 def shown(assignment: pb.Assignment) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql.errors import Error
@@ -39,6 +39,7 @@ from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
     from kvql_server.query.columnar import Columns
+    from kvql_server.statements.write.other_sources import OtherSources
 
 _LONG_JSON: Final = 65_536
 _STRANGERS: Final = frozenset(("old", "new", "excluded"))
@@ -55,7 +56,9 @@ class _Search:
         record: Namespace,
         command: pb.UpdateRowsCommand | pb.DeleteRowsCommand,
         some: Batches | None,
+        others: OtherSources | None,
     ) -> None:
+        self.others = others
         self.transaction = transaction
         self.batches = some
         self.call = call
@@ -69,9 +72,12 @@ class _Search:
         self.shape = shape_of_change(call, namespace, command) if has_plan else None
         known = None if self.shape is None else call.plans.find(call, self.shape, transaction, namespace, record.fields)
         if known is None:
-            scope = Scope(namespace, record.fields, strangers=_STRANGERS)
+            renamed = {namespace: command.alias} if command.alias else {}
+            scope = Scope(command.alias or namespace, record.fields, strangers=_STRANGERS, renamed=renamed)
             self.builder = Builder(scope, transaction.time, call.settings.expression_steps_max, call.places)
             self.builder.writes = True
+            if others is not None:
+                others.give(self.builder)
         else:
             self.targets, (self.builder, self.path, self.function) = known
         transaction.will_read(self.builder.columns, self.builder.notes)
@@ -94,6 +100,9 @@ class _Search:
             self.call.plans.keep(self.call, self.shape, self.record.fields, (targets, translated))
 
     def where(self, command: pb.UpdateRowsCommand | pb.DeleteRowsCommand, base: int) -> None:
+        if self.others is not None:
+            self.stages = self.others.plan.last.stages()
+            return
         if command.HasField("where"):
             self.path, self.condition = expressions.condition_of(self.builder, command.where, base)
             if not command.HasField("batch_size"):  # batches read the pairs in the order of their keys
@@ -107,6 +116,17 @@ class _Search:
         self.stages = [Stage("read", (shown or described(self.path, self.namespace, "key")) + size)]
         if self.condition:
             self.stages.append(Stage("filter", sql.text(command.where)))
+
+    def condition_of(self, command: batches.Command, base: int) -> list[Program]:
+        """Return the condition, unless ``others`` checks its names."""
+        return [Program(command.where, base, TRUE)] if self.others is None else []
+
+    def returning(self, command: batches.Command, base: int, old: tuple[str, bool], new: tuple[str, bool]) -> Returning:
+        give = None if self.others is None else self.others.give
+        return Returning(
+            self.transaction, self.call, self.namespace, self.record, command.returning, base,
+            old=old, new=new, alias=command.alias, give=give,
+        )  # fmt: skip
 
     def _use_index(self, command: pb.UpdateRowsCommand | pb.DeleteRowsCommand) -> None:
         """Choose an index or columns that find the pairs without reading all others."""
@@ -131,7 +151,9 @@ class _Search:
                 yield found
             return
         read = await self.columns.pages("key") if self.columns is not None else None
-        if read is None:
+        if self.others is not None:
+            read = self.others.pages()
+        elif read is None:
             read = indexed.read(self.transaction, self.namespace, self.path, "key", self.lookup)
         async for page in time_slices.in_turns(read, work, builder, self.transaction.kinds(self.namespace)):
             found, error = await _until_error(work, function, page)
@@ -170,10 +192,30 @@ def _steps(command: pb.UpdateRowsCommand | pb.DeleteRowsCommand) -> int:
 async def update(transaction: Transaction, call: Call, some: Batches | None = None) -> Result:
     """Carry out ``UPDATE ns SET …``. In its RETURNING clause, a column name such as ``value`` means the new value.
     ``some`` chooses the pairs of one commit if the statement has BATCHES."""
-    command = call.request.update_rows
+    return await _searching(_update, transaction, call, call.request.update_rows, some)
+
+
+async def _searching(
+    write: Callable[[_Search], Awaitable[Result]],
+    transaction: Transaction,
+    call: Call,
+    command: batches.Command,
+    some: Batches | None,
+) -> Result:
     batches.check(call, command)
     namespace, record = await _target(transaction, call, command.namespace)
-    search = _Search(transaction, call, namespace, record, command, some)
+    if not call.request.queries and not command.sources:
+        return await write(_Search(transaction, call, namespace, record, command, some, None))
+    from kvql_server.statements.write.other_sources import OtherSources
+
+    with ExitStack() as closing:
+        others = await OtherSources.of(transaction, call, namespace, command, closing)
+        return await write(_Search(transaction, call, namespace, record, command, some, others))
+
+
+async def _update(search: _Search) -> Result:
+    transaction, call, record, some = search.transaction, search.call, search.record, search.batches
+    command = call.request.update_rows
 
     def compiled() -> tuple[Assignments, Returning]:
         now = time_of(transaction, call)
@@ -183,11 +225,9 @@ async def update(transaction: Transaction, call: Call, some: Batches | None = No
             search.where(command, assignments.base)
         else:
             assignments = Assignments.again(search.builder, search.targets, command.assignments, record, now)
-        search.programs = [*assignments.programs, Program(command.where, assignments.base, TRUE)]
+        search.programs = [*assignments.programs, *search.condition_of(command, assignments.base)]
         base = assignments.base + len(command.where.steps)
-        return assignments, Returning(
-            transaction, call, namespace, record, command.returning, base, old=("o", False), new=("e", False)
-        )
+        return assignments, search.returning(command, base, ("o", False), ("e", False))
 
     assignments, returning = await time_slices.aside(call.work, _steps(command), compiled)
     if call.request.mode:
@@ -222,19 +262,18 @@ async def _change(search: _Search, assignments: Assignments, returning: Returnin
 
 
 async def delete(transaction: Transaction, call: Call, some: Batches | None = None) -> Result:
-    command = call.request.delete_rows
-    batches.check(call, command)
-    namespace, record = await _target(transaction, call, command.namespace)
-    search = _Search(transaction, call, namespace, record, command, some)
+    return await _searching(_delete, transaction, call, call.request.delete_rows, some)
+
+
+async def _delete(search: _Search) -> Result:
+    call, namespace, command = search.call, search.namespace, search.call.request.delete_rows
 
     def compiled() -> Returning:
         if search.targets is None:
             search.where(command, 0)
-        search.programs = [Program(command.where, 0, TRUE)]
+        search.programs = search.condition_of(command, 0)
         base = len(command.where.steps)
-        return Returning(
-            transaction, call, namespace, record, command.returning, base, old=("e", False), new=("o", True)
-        )
+        return search.returning(command, base, ("e", False), ("o", True))
 
     returning = await time_slices.aside(call.work, _steps(command), compiled)
     search.stages.append(Stage("delete", f"from namespace {namespace}{batches.shown(command)}"))
@@ -274,6 +313,8 @@ async def _checked(search: _Search, command: batches.Command, writing: Awaitable
         raise
     if some is None or count or some.is_last:
         await names.check(search.programs, count, search.path)
+    if count and search.others is not None:
+        await search.others.check_names()
     return count
 
 
@@ -295,11 +336,14 @@ async def _done(
     search: _Search, returning: Returning, count: int, started: float, new_fields: NewFields | None = None
 ) -> Result:
     if search.call.request.mode == pb.MODE_EXPLAIN_ANALYZE:
+        if search.others is not None:
+            search.stages[:-1] = search.others.plan.last.stages()
         return _analyzed(search.stages, count, started)
     if search.batches is not None:
         return search.batches.result(count)
     result = returning.result(count)
-    result.notices = [*expressions.notices(search.builder), *result.notices]
+    found = [] if search.others is None else expressions.notices(search.others.planner.context.builder)
+    result.notices = [*found, *expressions.notices(search.builder), *result.notices]
     await correct_hints(search.transaction, search.call, search.namespace, result.notices)
     if new_fields is not None and new_fields.missing:
         result.notices += new_fields.notices()

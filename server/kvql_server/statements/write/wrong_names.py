@@ -34,7 +34,7 @@ _LOOKED_AROUND: Final = 1_000
 """The maximum number of values in which the check looks for similar field names, to suggest one in the error."""
 
 
-class _Suspect(NamedTuple):
+class Suspect(NamedTuple):
     """A field name in the statement that may be misspelt: no pair that was read so far has such a field."""
 
     field: FieldPath
@@ -43,6 +43,11 @@ class _Suspect(NamedTuple):
     step: int
     """The position of the field name among all operators, constants and names in the expressions of the statement,
     counted from 1."""
+
+    @classmethod
+    def of(cls, field: FieldPath, step: int) -> Suspect:
+        name = next(part for part in reversed(field.steps) if isinstance(part, str))
+        return cls(field, json.dumps(name, ensure_ascii=False), step)
 
 
 class WrongNames:
@@ -80,6 +85,11 @@ class WrongNames:
         if missing and changed:
             raise _refusal(self._builder, missing[0], f"no pair of {self._namespace} has it")
 
+    async def refuse(self, suspect: Suspect) -> None:
+        """Raise 42703 unless a pair had the field before the statement."""
+        if await self._search([suspect], self._as_before()):
+            raise _refusal(self._builder, suspect, f"no pair of {self._namespace} has it")
+
     # ── the search ────────────────────────────────────────────────────────────────────────────────────────────
 
     async def _written(self) -> AsyncIterator[Page]:
@@ -92,7 +102,7 @@ class WrongNames:
     def _as_before(self) -> AsyncIterator[Page]:
         return self._transaction.look(self._namespace, order="entries", decided=self._before)
 
-    async def _search(self, missing: list[_Suspect], pages: AsyncIterator[Page]) -> list[_Suspect]:
+    async def _search(self, missing: list[Suspect], pages: AsyncIterator[Page]) -> list[Suspect]:
         """Search the pairs in ``pages`` for the fields in ``missing``. Return the fields that no pair has."""
         async for page in time_slices.in_turns(pages, self._work, self._builder, None):
             missing = await time_slices.computed(self._work, partial(self._not_in, missing), page)
@@ -100,7 +110,7 @@ class WrongNames:
                 break
         return missing
 
-    def _not_in(self, missing: list[_Suspect], page: Page) -> list[_Suspect]:
+    def _not_in(self, missing: list[Suspect], page: Page) -> list[Suspect]:
         for entry in page.entries:
             value = entry.value
             if type(value) is not Json:
@@ -128,7 +138,7 @@ def check_pair(builder: Builder, expression: pb.Expression, key: str, value: Val
 
 def _suspects(
     builder: Builder, programs: Iterable[Program], changed: bool = True, keyed: bool = False
-) -> list[_Suspect]:
+) -> list[Suspect]:
     """Return the fields whose names may be misspelt, in the order of the statement. ``keyed`` is true if the statement
     names its keys. Such a statement may use new fields, so only names that are almost certainly wrong are returned."""
     scope, out = builder.scope, []
@@ -136,6 +146,8 @@ def _suspects(
     for program in programs:
         lenient = keyed and len(program.expression.steps) > 1
         for mention in mentions(program.expression, program.wanted):
+            if mention.parts in builder.given:
+                continue
             path = scope.find(list(mention.parts)).path
             field = fields.get((*path, *mention.inside))
             if field is None or not path or is_meant(mention.parts, path):
@@ -146,12 +158,11 @@ def _suspects(
             names = [step for step in field.steps if isinstance(step, str)]
             # skip fields that CREATE NAMESPACE declares, because they always exist
             if len(names) > 1 or not scope.fields:
-                name = json.dumps(names[-1], ensure_ascii=False)
-                out.append(_Suspect(field, name, program.base + mention.at + 1))
+                out.append(Suspect.of(field, program.base + mention.at + 1))
     return sorted(out, key=lambda suspect: suspect.step)
 
 
-def _refusal(builder: Builder, suspect: _Suspect, why: str) -> Error:
+def _refusal(builder: Builder, suspect: Suspect, why: str) -> Error:
     steps = suspect.field.steps
     near, field = absent(suspect.field, builder.scope).hint, short(_in_full(steps))
     if near is None:

@@ -1,0 +1,54 @@
+"""Collect the queries inside a statement. A request has them in one flat list, and refers to them by their indexes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+from kvql import ast, errors
+
+LANGUAGE: Final = 2
+"""The value of ``Request.language`` for a request that released servers do not understand."""
+
+
+class Waiting(NamedTuple):
+    """A query that is compiled after the statement. ``names`` are the names of WITH that it can use."""
+
+    select: ast.Select
+    names: Mapping[str, int]
+    columns: tuple[ast.Name, ...] = ()
+
+
+class Nested:
+    """The queries of the statement that is being compiled."""
+
+    def __init__(self) -> None:
+        self.queries: list[Waiting] = []
+        self.names: Mapping[str, int] = {}
+        """The index of each query of WITH that the current query can use, by its name in lower case."""
+        self.is_new = False
+        """Whether the statement uses anything of ``LANGUAGE`` besides scalar subqueries."""
+
+    def add(self, select: ast.Select) -> int:
+        self.queries.append(Waiting(select, self.names))
+        return len(self.queries) - 1
+
+    def define(self, clause: ast.With) -> range:
+        """Add the queries of a WITH, and return their indexes. Raise 42712 if two have the same name."""
+        first, own = len(self.queries), dict[str, int]()
+        for at, query in enumerate(clause.queries, first):
+            if own.setdefault(query.name.text.lower(), at) != at:
+                message = f'WITH query name "{query.name.text}" specified more than once'
+                raise errors.error(errors.DUPLICATE_ALIAS, message, span=query.name.span)
+        if len(own) > _NAMES_MAX:
+            raise errors.error(errors.TOO_COMPLEX, f"WITH has at most {_NAMES_MAX:,} queries", span=clause.span)
+        if clause.recursive:
+            self.names = {**self.names, **own}
+        for query, (name, at) in zip(clause.queries, own.items(), strict=True):
+            self.queries.append(Waiting(query.select, self.names, query.columns))
+            self.names = {**self.names, name: at}
+        self.is_new = True
+        return range(first, len(self.queries))
+
+
+_NAMES_MAX: Final = 1_000

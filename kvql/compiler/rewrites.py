@@ -1,0 +1,91 @@
+"""Rewrite constructs of the language as others that mean the same, so that the protocol needs no form for them."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from kvql import ast, errors
+from kvql.node import Node, changed, replaced
+
+_STRICT: Final = {"<": "<", "<=": "<", ">": ">", ">=": ">"}
+_EACH: Final[dict[str, type[ast.And | ast.Or]]] = {
+    "=": ast.And,
+    "IS NOT DISTINCT FROM": ast.And,
+    "<>": ast.Or,
+    "IS DISTINCT FROM": ast.Or,
+}
+
+
+def without_rows(node: ast.Compare | ast.In | ast.Between | ast.IsTest) -> ast.Expression:
+    """Return a comparison of rows, such as ``(a, b) > (1, 2)``, as comparisons of their values."""
+    span = node.span
+    if isinstance(node, ast.IsTest):
+        return ast.And(tuple([changed(node, operand=item) for item in items_of(node.operand)]), span=span)
+    if isinstance(node, ast.In):
+        either = ast.Or(tuple([ast.Compare("=", node.operand, item, span=span) for item in node.items]), span=span)
+        return ast.Not(either, span=span) if node.negated else either
+    if isinstance(node, ast.Between):
+        low, high = (
+            ast.Compare(sign, node.operand, end, span=span) for sign, end in ((">=", node.low), ("<=", node.high))
+        )
+        both = ast.And((low, high), span=span)
+        return ast.Not(both, span=span) if node.negated else both
+    left, right, operator = items_of(node.left), items_of(node.right), node.operator
+    if len(left) != len(right):
+        raise errors.error(errors.SYNTAX, "unequal number of entries in row expressions", span=span)
+    pairs = list(zip(left, right, strict=True))
+    if operator in _EACH:
+        return _EACH[operator](tuple([ast.Compare(operator, a, b, span=span) for a, b in pairs]), span=span)
+    if operator not in _STRICT:
+        raise errors.error(errors.UNKNOWN_FUNCTION, f"operator {operator} does not compare rows", span=span)
+    out: ast.Expression = ast.Compare(operator, *pairs.pop(), span=span)
+    for a, b in reversed(pairs):
+        # with >= first, a key or an index can find the start of the rows
+        rest = ast.Or((ast.Compare(_STRICT[operator], a, b, span=span), out), span=span)
+        out = ast.And((ast.Compare(_STRICT[operator] + "=", a, b, span=span), rest), span=span)
+    return out
+
+
+def items_of(node: ast.Expression) -> tuple[ast.Expression, ...]:
+    """Return the values of a row. Refuse rows inside it: each level would double the length of a comparison."""
+    if not isinstance(node, ast.Row):
+        return (node,)
+    waiting: list[Any] = [node.items]
+    while waiting:
+        item = waiting.pop()
+        if isinstance(item, ast.Row):
+            raise errors.error(errors.NOT_SUPPORTED, "a row cannot contain another row", span=item.span)
+        if isinstance(item, tuple):
+            waiting += item
+        elif isinstance(item, Node):
+            waiting += [getattr(item, name) for name in item._fields]
+    return node.items
+
+
+def without_named_windows(select: ast.Select) -> ast.Select:
+    """Return a query in which each OVER has its whole window, instead of a name of the clause WINDOW."""
+    known: dict[str, ast.Window] = {}
+
+    def whole(window: Any) -> Any:
+        if isinstance(window, ast.Select) or window.name is None:
+            return window
+        named = known.get(window.name.text.lower())
+        if named is None:
+            raise unknown_window(window.name)
+        if window.partition_by or (window.order_by and named.order_by):
+            clause = "PARTITION BY" if window.partition_by else "ORDER BY"
+            message = f'cannot override {clause} clause of window "{window.name.text}"'
+            raise errors.error(errors.WINDOWING, message, span=window.span)
+        return changed(named, order_by=window.order_by or named.order_by, frame=window.frame or named.frame)
+
+    for one in select.windows:
+        known[one.name.text.lower()] = whole(one.window)
+    kinds: Any = (ast.Window, ast.Select)
+    clauses = {name: replaced(getattr(select, name), kinds, whole) for name in ("items", "order_by", "distinct_on")}
+    made: ast.Select = changed(select, windows=(), **clauses)
+    return made
+
+
+def unknown_window(name: ast.Name) -> errors.Error:
+    hint = f"define it before ORDER BY: WINDOW {name.text} AS (PARTITION BY …)"
+    return errors.error(errors.NO_SUCH_OBJECT, f'window "{name.text}" does not exist', hint=hint, span=name.span)

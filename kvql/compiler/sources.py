@@ -1,0 +1,93 @@
+"""Turn a FROM clause into the flat list that a request contains: ``a JOIN b`` becomes a, b, INNER."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any, Final, NamedTuple, assert_never
+
+from kvql import ast, errors
+from kvql.compiler.expressions import compile_expression
+from kvql.compiler.operands import name_of
+from kvql.compiler.parameters import Parameters, encodable
+from kvql.v1 import kvql_pb2 as pb
+
+From = ast.FromItem | ast.Values | ast.Combined
+_KINDS: Final[dict[str, Any]] = {**dict(pb.Source.Kind.items()), "CROSS": pb.Source.INNER, ",": pb.Source.INNER}
+
+
+class Part(NamedTuple):
+    """A source, or an operator that combines the two sources before it. See ``Source`` in ``kvql.proto``."""
+
+    kind: Any
+    name: ast.Name | None = None
+    select: ast.Select | None = None
+    expressions: Sequence[ast.Expression] = ()
+    alias: ast.Name | None = None
+    columns: Sequence[ast.Name] = ()
+    width: int = 0
+    option: bool = False
+
+
+def parts_of(source: From | None) -> Iterator[Part]:
+    match source:
+        case None:
+            pass
+        case ast.Source():
+            yield Part(
+                pb.Source.HISTORY if source.history else pb.Source.NAMESPACE, source.namespace, alias=source.alias
+            )
+            for join in source.joins:
+                yield Part(pb.Source.NAMESPACE, join.namespace, alias=join.alias)
+                yield Part(pb.Source.LEFT if join.left else pb.Source.INNER, expressions=(join.condition,))
+        case ast.Derived(alias=alias, columns=columns):
+            kind = pb.Source.LATERAL if source.lateral else pb.Source.QUERY
+            yield Part(kind, select=source.select, alias=alias, columns=columns)
+        case ast.TableFunction(call=call, alias=alias, columns=columns):
+            yield Part(pb.Source.FUNCTION, expressions=(call,), alias=alias, columns=columns, option=source.ordinality)
+        case ast.Values(rows=rows):
+            for row in rows:
+                if len(row) != len(rows[0]):
+                    raise errors.error(errors.SYNTAX, "VALUES lists must all be of the same length", span=row[-1].span)
+            yield Part(pb.Source.VALUES, expressions=[value for row in rows for value in row], width=len(rows[0]))
+        case ast.Joined():
+            yield from parts_of(source.first)
+            for step in source.steps:
+                yield from parts_of(step.source)
+                condition = () if step.condition is None else (step.condition,)
+                yield Part(_KINDS[step.kind], expressions=condition, columns=step.using, option=step.natural)
+        case ast.Combined():
+            yield Part(pb.Source.QUERY, select=source.first)
+            for operand in source.steps:
+                yield Part(pb.Source.QUERY, select=operand.select)
+                yield Part(_KINDS[operand.operator], option=operand.all)
+        case _:
+            assert_never(source)
+
+
+def as_of_in(source: From | None) -> ast.AsOf | None:
+    return source.as_of if isinstance(source, ast.Source | ast.Joined) else None
+
+
+def is_plain(source: ast.Source, bound: Parameters) -> bool:
+    """Return whether a FROM clause has no name of WITH. Then it fits the fields that released servers know."""
+    named = bound.nested.names if bound.has_nested else ()
+    return not any(name.text.lower() in named for name in (source.namespace, *[one.namespace for one in source.joins]))
+
+
+def compile_sources(source: From, bound: Parameters, into: Any) -> None:
+    """Compile a FROM clause, and append it to the list ``into`` of a request."""
+    nested = bound.nested
+    nested.is_new = True
+    for part in parts_of(source):
+        out = into.add(kind=part.kind, width=part.width, option=part.option)
+        out.columns.extend([encodable(column.text, column.span) for column in part.columns])
+        if part.alias is not None:
+            out.alias = name_of(part.alias)
+        if part.name is not None:
+            out.name = name_of(part.name)
+            if part.kind == pb.Source.NAMESPACE and out.name.lower() in nested.names:
+                out.kind, out.query = pb.Source.NAMED, nested.names[out.name.lower()]
+        if part.select is not None:
+            out.query = nested.add(part.select)
+        for expression in part.expressions:
+            compile_expression(expression, bound, out.expressions.add())

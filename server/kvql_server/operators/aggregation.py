@@ -1,0 +1,142 @@
+"""Compute GROUP BY and aggregates."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Sequence
+from typing import Any, Final, NamedTuple
+
+from kvql.errors import Error
+from kvql_server.expressions.library.aggregates import Accumulator, make
+from kvql_server.expressions.trees import Node, Slot, blamed
+from kvql_server.operators.base import Batches, Operator
+from kvql_server.operators.batches import Batch
+from kvql_server.operators.sorting import SortKey, sort_keys
+from kvql_server.operators.sources import Given
+from kvql_server.query.pipeline import Memory, in_order
+from kvql_server.request.context import PIECE_ROWS
+
+_GROUP_BYTES: Final = 300
+"""The estimated memory, in bytes, of a group and of each of its aggregates, besides the values."""
+
+
+class Call(NamedTuple):
+    """A call of an aggregate or a window function. ``condition`` is TRUE in the rows that FILTER accepts."""
+
+    name: str
+    is_distinct: bool
+    arguments: Sequence[Slot]
+    condition: Slot | None
+    order: Sequence[SortKey]
+    result: Slot
+    node: Node
+
+    @property
+    def reads(self) -> list[Slot]:
+        return [*self.arguments, *([self.condition] if self.condition else []), *[key.slot for key in self.order]]
+
+    def values(self, batch: Batch) -> Sequence[Any]:
+        """Return what an accumulator takes for each row."""
+        if len(self.arguments) == 1:
+            return batch[self.arguments[0]]
+        return batch.rows(self.arguments) if self.arguments else [True] * batch.size
+
+    def add(self, accumulator: Accumulator, values: list[Any], memory: Memory) -> None:
+        before = accumulator.held_bytes
+        try:
+            accumulator.add_many(values)
+        except Error as e:
+            raise blamed(e, self.node) from None
+        if grown := accumulator.held_bytes - before:
+            memory.take(grown)
+
+    def result_of(self, accumulator: Accumulator) -> Any:
+        try:
+            return accumulator.result()
+        except Error as e:
+            raise blamed(e, self.node) from None
+
+
+class Aggregate(Operator):
+    """Returns a row for each group of rows that are equal in ``keys``. It has the results of ``calls``, and the values
+    that the first row of the group has in ``keys`` and ``carried``.
+
+    With ``is_whole`` (no GROUP BY), there is a group even without rows. In a subquery, there is one for each row of
+    ``outer``."""
+
+    def __init__(
+        self,
+        source: Operator,
+        keys: Sequence[Slot],
+        calls: Sequence[Call],
+        carried: Sequence[Slot],
+        *,
+        is_whole: bool,
+        outer: Given | None,
+    ) -> None:
+        super().__init__(source.context, [source], [*keys, *[slot for call in calls for slot in call.reads]])
+        self.name = "aggregate" if is_whole else "group"
+        self._keys, self._calls, self._carried = keys, calls, list(dict.fromkeys([*keys, *carried]))
+        self._is_whole, self._outer = is_whole, outer
+        self.size = (outer.size if outer else 1) if is_whole else max(1, self.size / 10)
+
+    def need(self, wanted: frozenset[Slot]) -> None:
+        self.wanted, self._carried = wanted, [slot for slot in self._carried if slot in wanted]
+        self.inputs[0].need(self.reads.union(self._carried))
+
+    async def run(self) -> Batches:
+        self.memory.free()
+        groups: dict[Hashable, list[Any]] = {}
+        """For each group: its carried values, and then the state of each call."""
+        if self._is_whole:
+            for batch in [Batch({}, 1)] if self._outer is None else self._outer.rows:
+                self._groups_of(batch, groups)
+        async for whole in self.inputs[0].batches():
+            async for batch in whole.pieces(self.reads, self.work):
+                await self._add(batch, self._groups_of(batch, groups))
+        states, slots = list(groups.values())[::-1], [*self._carried, *[call.result for call in self._calls]]
+        groups.clear()
+        while states:
+            rows = []
+            for _ in range(min(len(states), PIECE_ROWS)):
+                await self.work.turn()
+                values, *own = states.pop()
+                rows.append([*values, *[await self._result(*both) for both in zip(self._calls, own, strict=True)]])
+            yield Batch.of(slots, rows)
+        self.memory.free()
+
+    def _groups_of(self, batch: Batch, groups: dict[Hashable, list[Any]]) -> list[tuple[list[Any], Sequence[int]]]:
+        """Return the groups that a batch has, each with the numbers of its rows. Add the new ones to ``groups``."""
+        found: dict[Hashable, Any] = {}
+        if self._keys:
+            for at, key in enumerate(batch.keys(self._keys)):
+                found.setdefault(key, []).append(at)
+        else:
+            found[()] = range(batch.size)
+        if new := [key for key in found if key not in groups]:
+            first = batch.take([found[key][0] for key in new], self._carried)
+            self.memory.take(first.weight(self._carried) + len(new) * _GROUP_BYTES * (1 + len(self._calls)))
+            for key, values in zip(new, first.rows(self._carried), strict=True):
+                groups[key] = [values, *[[] if one.order else make(one.name, one.is_distinct) for one in self._calls]]
+        return [(groups[key], rows) for key, rows in found.items()]
+
+    async def _add(self, batch: Batch, groups: list[tuple[list[Any], Sequence[int]]]) -> None:
+        for place, call in enumerate(self._calls, 1):
+            await self.work.turn()
+            values, passes = call.values(batch), None if call.condition is None else batch[call.condition]
+            if call.order:
+                values = list(zip(sort_keys(batch, call.order, False), values, strict=True))
+                self.memory.hold(values)
+            for state, rows in groups:
+                some = [values[at] for at in rows if passes is None or passes[at]]
+                if call.order:
+                    state[place] += some
+                else:
+                    call.add(state[place], some, self.memory)
+
+    async def _result(self, call: Call, state: Any) -> Any:
+        if not call.order:
+            return call.result_of(state)
+        accumulator = make(call.name, call.is_distinct)
+        async for some in in_order(state, False, self.work):
+            call.add(accumulator, [value for _, value in some], self.memory)
+        return call.result_of(accumulator)

@@ -1,0 +1,155 @@
+"""Define what all operators share: how they are connected, which columns they pass on, and how EXPLAIN shows them."""
+
+from __future__ import annotations
+
+import time
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from typing import Any, Final, TypeAlias
+
+from kvql import errors
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Type
+from kvql_server.expressions import Builder, Scope
+from kvql_server.expressions import text as sql
+from kvql_server.expressions.items import only
+from kvql_server.expressions.library.readings import ANY, Types
+from kvql_server.expressions.meetings import name_of
+from kvql_server.expressions.trees import Node, Nodes, Slot, flat, translated
+from kvql_server.operators.batches import Batch
+from kvql_server.query.pipeline import Memory, Stage
+from kvql_server.request.context import Call
+from kvql_server.transaction import Transaction
+
+Batches: TypeAlias = AsyncIterator[Batch]
+DEPTH_MAX: Final = 350
+"""The maximum number of operators that wait for each other. Each is a call in Python, which allows 1,000."""
+
+
+class Context:
+    """The objects that all operators of one statement share."""
+
+    def __init__(self, transaction: Transaction, call: Call) -> None:
+        self.transaction = transaction
+        self.work = call.work
+        self.builder = Builder(Scope(""), transaction.time, call.settings.expression_steps_max, call.places)
+        self.memory = Memory(call.settings.query_bytes_max, call.work.held)
+        self.nodes = Nodes()
+        self.explains = call.request.mode in (pb.MODE_EXPLAIN, pb.MODE_EXPLAIN_ANALYZE)
+        transaction.will_read(self.builder.columns, self.builder.notes)
+
+    def slot(self, types: Types = ANY, kind: Type | None = None, name: str = "") -> Slot:
+        return Slot(self.builder.name("s"), types, kind or only(types), name)
+
+    def like(self, *slots: Slot) -> Slot:
+        """Return a new slot that can hold the values of all these."""
+        types = frozenset[Type]().union(*[slot.types for slot in slots])
+        return self.slot(types, slots[0].type if len(slots) == 1 else None, slots[0].name)
+
+    def slot_for(self, node: Node) -> Slot:
+        """Return a new slot for the values of a column."""
+        item = translated(self.builder, node)
+        return self.slot(item.types, item.type, name_of(item))
+
+    def text(self, nodes: Iterable[Node], between: str = ", ") -> str:
+        """Return expressions as text for EXPLAIN. For other statements, return an empty text."""
+        return between.join([sql.text(flat(node)) for node in nodes]) if self.explains else ""
+
+
+class Operator(ABC):
+    """A step of a plan. It reads the batches of its ``inputs``; the first one is the stream that it continues."""
+
+    name = ""
+    """The name in EXPLAIN. An operator without a name is not shown; its time counts for the next one."""
+    detail = ""
+    keeps_order = False
+    """Whether the rows stay in the order of the first input."""
+
+    def __init__(self, context: Context, inputs: Sequence[Operator], reads: Iterable[Slot] = ()) -> None:
+        self.context = context
+        self.work = context.work
+        self.memory = context.memory.part()
+        self.inputs = inputs
+        self.reads = frozenset(reads)
+        self.wanted: frozenset[Slot] = frozenset()
+        """The slots that later operators read. A batch may lack all others."""
+        self.size: float = inputs[0].size if inputs else 1
+        """The estimated number of rows."""
+        self.depends: frozenset[Operator] = frozenset[Operator]().union(*[one.depends for one in inputs])
+        """The ``Given`` operators below this one. Without any, each run has the same rows."""
+        self.depth: int = 1 + max([one.depth for one in inputs], default=0)
+        if self.depth > DEPTH_MAX:
+            hint = "use fewer joins and subqueries, or store a part of the result with INSERT … SELECT"
+            raise errors.error(errors.TOO_COMPLEX, "the query is too complex", hint=hint)
+        self._returned = 0
+        self._time_s: float | None = None
+
+    def need(self, wanted: frozenset[Slot]) -> None:
+        """Say which slots later operators read. Call this for the last operator, before the plan runs."""
+        self.wanted = wanted
+        for one in self.inputs:
+            one.need(wanted | self.reads)
+
+    @abstractmethod
+    def run(self) -> Batches:
+        """Yield the rows. No batch is empty."""
+
+    def batches(self) -> Batches:
+        return self._measured() if self.context.explains and self.name else self.run()
+
+    async def _measured(self) -> Batches:
+        stream = self.run()
+        while True:
+            start = time.perf_counter()
+            batch = await anext(stream, None)
+            self._time_s = (self._time_s or 0.0) + time.perf_counter() - start
+            if batch is None:
+                return
+            self._returned += batch.size
+            yield batch
+
+    def stream(self) -> list[Operator]:
+        """Return the operators up to this one through which the rows pass in the same order."""
+        out = [self]
+        while out[-1].keeps_order:
+            out.append(out[-1].inputs[0])
+        return out[::-1]
+
+    def shown_inputs(self) -> Sequence[Operator]:
+        return self.inputs
+
+    def _stages(self, level: int, seen: set[Operator]) -> Iterator[tuple[Stage, float]]:
+        """Yield the stages up to this operator, each with its own time."""
+        before = 0.0
+        for at, one in enumerate(self.shown_inputs()):
+            if one not in seen:
+                seen.add(one)
+                for stage, own in one._stages(level + bool(at), seen):
+                    before += own
+                    yield stage, own
+        if self.name:
+            stage = Stage("  " * level + self.name, self.detail, rows=self._returned, time_s=self._time_s)
+            yield stage, max(0.0, (self._time_s or 0.0) - before)
+
+    def stages(self) -> list[Stage]:
+        """Return the plan for EXPLAIN. The second input of an operator stands before it, indented."""
+        out, total = [], 0.0
+        for stage, own in self._stages(0, set()):
+            total += own
+            stage.time_s = None if stage.time_s is None else total
+            out.append(stage)
+        return out
+
+    async def gathered(self, source: Operator, slots: Iterable[Slot] | None) -> Batch:
+        """Return all rows of ``source`` as one batch, and count their memory. Without ``slots``, it has the columns
+        that this or a later operator reads."""
+        columns: dict[Slot, Any] = {slot: [] for slot in slots or ()}
+        size = 0
+        async for batch in source.batches():
+            if slots is None and not size:
+                columns = {slot: [] for slot in batch.columns if slot in self.wanted or slot in self.reads}
+            self.memory.take(batch.weight(columns))
+            for slot, column in columns.items():
+                column += batch[slot]
+            size += batch.size
+        return Batch(columns, size)

@@ -1,0 +1,63 @@
+"""Sort the rows of a query."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterable, Sequence
+from typing import Any, NamedTuple
+
+from kvql_server.expressions.library.ordering import Descending, order_key
+from kvql_server.expressions.trees import Slot
+from kvql_server.operators.base import Batches, Operator
+from kvql_server.operators.batches import Batch
+from kvql_server.query import pipeline
+
+
+class SortKey(NamedTuple):
+    slot: Slot
+    descending: bool = False
+    nulls_first: bool | None = None
+    """None if NULL is smaller than all other values."""
+
+
+def sort_keys(batch: Batch, keys: Sequence[SortKey], reverse: bool, *last: Iterable[Any]) -> list[tuple[Any, ...]]:
+    """Return for each row a tuple by which Python sorts it, if it sorts in ``reverse``. ``last`` are further columns
+    for the tuples."""
+    columns: list[Iterable[Any]] = []
+    for slot, descending, nulls_first in keys:
+        column: Iterable[Any] = map(order_key, batch[slot])
+        if nulls_first is descending:
+            column = zip([value is None for value in batch[slot]], column, strict=True)
+        columns.append(column if descending is reverse else map(Descending, column))
+    return list(zip(*columns, *last, strict=True)) if columns or last else [()] * batch.size
+
+
+class Sort(Operator):
+    """Sorts rows, and keeps only the first ``count`` if this is set. Equal rows keep their order. With
+    ``reverses_ties``, they get the direction of the first key instead."""
+
+    name = "sort"
+
+    def __init__(
+        self, source: Operator, keys: Sequence[SortKey], count: int | None = None, *, reverses_ties: bool = False
+    ) -> None:
+        super().__init__(source.context, [source], [key.slot for key in keys])
+        self._keys, self._count, self._reverses_ties = keys, count, reverses_ties
+
+    async def run(self) -> Batches:
+        self.memory.free()
+        reverse, slots = self._keys[0].descending, list[Slot]()
+        sign = 1 if self._reverses_ties or not reverse else -1
+
+        async def rows() -> AsyncIterator[list[Any]]:
+            seen = 0
+            async for whole in self.inputs[0].batches():
+                slots[:] = slots or [slot for slot in whole.columns if slot in self.wanted]
+                async for batch in whole.pieces(self.reads, self.work):
+                    numbers = range(sign * seen, sign * (seen + batch.size), sign)
+                    yield list(zip(sort_keys(batch, self._keys, reverse, numbers), batch.rows(slots), strict=True))
+                    seen += batch.size
+
+        async for some in pipeline.ordered(rows(), reverse, self.memory, self.work, self._count):
+            if some:
+                yield Batch.of(slots, some)
+        self.memory.free()

@@ -1,0 +1,193 @@
+"""Operators that begin a plan: they read a namespace, rows that another operator gives them, or a query of WITH."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from typing import Any, Final
+
+from kvql import errors
+from kvql.values.limits import KEY_BYTES_MAX
+from kvql_server.engines.base import Order, Page
+from kvql_server.expressions import access_path
+from kvql_server.expressions.trees import Slot
+from kvql_server.history import as_of
+from kvql_server.operators.base import Batches, Context, Operator
+from kvql_server.operators.batches import ONE_ROW, Batch
+from kvql_server.operators.rows import Combine, Seen, Side
+from kvql_server.operators.tables import Table
+from kvql_server.query.explain import described
+from kvql_server.query.index_choice import Lookup
+
+ROUNDS_MAX: Final = 100_000
+"""The maximum number of times that the second query of WITH RECURSIVE runs."""
+
+
+class Scan(Operator):
+    """Reads the pairs of a namespace whose keys are in ``path``, or those that an index finds."""
+
+    name = "read"
+
+    def __init__(self, context: Context, table: Table, keys: Slot, entries: Slot) -> None:
+        super().__init__(context, [])
+        self.table, self.keys, self.entries = table, keys, entries
+        self.size = table.size
+        self.path = access_path.FULL
+        self.lookup: Lookup | None = None
+        self.order: Order = "key"
+        self.chosen: Callable[[], Awaitable[Sequence[Any] | None]] | None = None
+        """A function that returns the values of a subquery. Only these can be keys of the result."""
+
+    @property
+    def is_whole(self) -> bool:
+        return self.path == access_path.FULL and self.lookup is None and self.chosen is None
+
+    def need(self, wanted: frozenset[Slot]) -> None:
+        super().need(wanted)
+        table = self.table
+        if not self.context.explains:
+            return
+        if self.lookup is not None:
+            self.detail = self.lookup.described(table.namespace)
+        elif self.chosen is not None:
+            self.detail = f"the keys that a subquery returns, of namespace {table.shown}"
+        else:
+            size = table.scan_size if self.path.keys is None else ""
+            self.detail = described(self.path, table.shown, self.order) + size
+
+    async def _pages(self) -> AsyncIterator[Page]:
+        path = self.path
+        values = None if self.chosen is None else await self.chosen()
+        if values is not None and len(values) <= _CHOSEN_MAX:
+            keys = [key for key in values if key is not None and len(key) <= KEY_BYTES_MAX and path.holds(key)]
+            path = access_path.point(*keys)
+        return self.table.read(path, self.order, self.lookup)
+
+    async def run(self) -> Batches:
+        async for page in await self._pages():
+            await self.work.turn()
+            if len(page):
+                yield Batch({self.keys: page.keys, self.entries: page.entries}, len(page))
+
+
+_CHOSEN_MAX: Final = 10_000
+"""The maximum number of keys from a subquery that are looked up. To sort more would block other requests."""
+
+
+class Count(Operator):
+    """Returns the number of pairs in a namespace, which the engine knows."""
+
+    name = "count"
+
+    def __init__(self, context: Context, table: Table, added: Sequence[Slot]) -> None:
+        super().__init__(context, [])
+        self._table, self._added = table, added
+        self.detail = f"all pairs of namespace {table.namespace}{as_of.suffix(table.reader)}"
+
+    async def run(self) -> Batches:
+        count = await self._table.reader.count(self._table.namespace, self.work.turn)
+        yield Batch({slot: [count] for slot in self._added}, 1)
+
+
+class OneRow(Operator):
+    """Returns a row without columns, for a query without FROM."""
+
+    async def run(self) -> Batches:
+        yield ONE_ROW
+
+
+class Given(Operator):
+    """Returns the batches that another operator puts into ``rows`` before each run."""
+
+    def __init__(self, context: Context, added: list[Slot], name: str = "", detail: str = "") -> None:
+        super().__init__(context, [])
+        self.added, self.name, self.detail = added, name, detail
+        self.rows: Sequence[Batch] = ()
+        self.depends = frozenset({self})
+        self.size = 100
+
+    async def run(self) -> Batches:
+        for batch in self.rows:
+            await self.work.turn()
+            yield batch
+
+
+class Shared:
+    """The rows of a query of WITH. They are computed once, as far as somebody reads them."""
+
+    def __init__(self, source: Operator, slots: Sequence[Slot]) -> None:
+        self.source, self.slots = source, slots
+        self.readers = 0
+        self.is_repeated = False
+        """Whether a reader may run several times."""
+        self.kept: list[Batch] = []
+        self.stream: Batches | None = None
+        source.need(frozenset(slots))
+
+
+class Named(Operator):
+    """Reads a query of WITH."""
+
+    name = "with"
+
+    def __init__(self, shared: Shared, name: str) -> None:
+        super().__init__(shared.source.context, [shared.source])
+        self._shared, self.detail = shared, name
+        self.added = [self.context.like(slot) for slot in shared.slots]
+        shared.readers += 1
+
+    def need(self, wanted: frozenset[Slot]) -> None:
+        self.wanted = wanted
+
+    async def run(self) -> Batches:
+        shared, at = self._shared, 0
+        if shared.readers == 1 and not shared.is_repeated:
+            async for batch in shared.source.batches():
+                yield batch.renamed(shared.slots, self.added)
+            return
+        shared.stream = shared.stream or shared.source.batches()
+        while True:
+            await self.work.turn()
+            if at == len(shared.kept):
+                more = await anext(shared.stream, None)
+                if more is None:
+                    return
+                shared.kept.append(more.renamed(shared.slots, shared.slots))
+                self.context.memory.take(more.weight(shared.slots))
+            yield shared.kept[at].renamed(shared.slots, self.added)
+            at += 1
+
+
+class Recursion(Combine):
+    """Carries out WITH RECURSIVE: runs the second query on the rows of its last run, until it returns none."""
+
+    name = "recursion"
+
+    def __init__(self, sides: Sequence[Side], last: Given, *, is_distinct: bool) -> None:
+        super().__init__(last.context, sides)
+        self._last, self._is_distinct = last, is_distinct
+        self.depends -= {last}
+        self.size *= 10
+
+    async def run(self) -> Batches:
+        self.memory.free()
+        seen = Seen(self.added, self.memory) if self._is_distinct else None
+        source, slots = self.sides[0]
+        for _ in range(ROUNDS_MAX + 1):
+            found: list[Batch] = []
+            async for whole in source.batches():
+                async for batch in whole.renamed(slots, self.added).pieces(self.added, self.work):
+                    new = batch if seen is None else batch.take(seen.new(batch), self.added)
+                    if new.size:
+                        # all rounds count, so that a recursion that grows without end soon fails
+                        self.memory.take(new.weight(self.added))
+                        found.append(new.renamed(self.added, self._last.added))
+                        yield new
+            if not found:
+                self.memory.free()
+                return
+            self._last.rows, (source, slots) = found, self.sides[1]
+        raise errors.error(
+            errors.TOO_COMPLEX,
+            f"the recursion of WITH has not ended after {ROUNDS_MAX:,} rounds",
+            hint="add a condition that ends it; UNION without ALL ends at cycles; generate_series counts",
+        )

@@ -1,0 +1,60 @@
+"""Read the namespaces of a query: now, at an earlier revision, or their history."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Sequence
+from typing import Final
+
+from kvql_server.access.catalog import Namespace
+from kvql_server.engines.base import Entry, Order, Page
+from kvql_server.expressions.access_path import Path
+from kvql_server.history import as_of
+from kvql_server.query import indexed, pairs
+from kvql_server.query.index_choice import Lookup
+from kvql_server.transaction import Transaction
+
+GUARDED_MAX: Final = 10_000
+"""The maximum number of keys that a source guards one by one. If it looks up more, its transaction conflicts with every
+change of the namespace."""
+
+
+class Table:
+    """A namespace after FROM. It shows the writes that its transaction had made when the statement began, even if its
+    pairs are read after later ones. ``size`` is the estimated number of pairs."""
+
+    def __init__(
+        self, transaction: Transaction, namespace: str, record: Namespace, reader: as_of.Reader, size: int
+    ) -> None:
+        self.namespace, self.record, self.reader, self.size = namespace, record, reader, size
+        self.is_current = reader is transaction
+        self.is_history = isinstance(reader, as_of.History)
+        self.shown = namespace + as_of.suffix(reader)
+        self.scan_size = ""
+        self._transaction = transaction
+        self._decided = transaction.decided(namespace) if self.is_current else None
+        self._looked_up = 0
+
+    def read(self, path: Path, order: Order, lookup: Lookup | None = None) -> AsyncIterator[Page]:
+        transaction = self._transaction
+        if not self.is_current:
+            return as_of.read(self.reader, self.namespace, path, order)
+        if lookup is not None and path.keys is None and transaction.decided(self.namespace) == self._decided:
+            return indexed.read(transaction, self.namespace, path, order, lookup)
+        return pairs.read(self, self.namespace, path, order)
+
+    def scan(
+        self, namespace: str, start: str = "", end: str | None = None, order: Order = "key"
+    ) -> AsyncIterator[Page]:
+        self._transaction.guard(namespace, start, end)
+        return self._transaction.look(namespace, start, end, order, self._decided)
+
+    async def get_many(self, namespace: str, keys: Sequence[str]) -> list[Entry | None]:
+        transaction = self._transaction
+        if not self.is_current:
+            return await self.reader.get_many(namespace, keys)
+        self._looked_up += len(keys)
+        if self._looked_up <= GUARDED_MAX:
+            return await transaction.get_many(namespace, keys, self._decided)
+        transaction.guard(namespace)
+        with transaction.looking():
+            return await transaction.get_many(namespace, keys, self._decided)

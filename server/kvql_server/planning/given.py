@@ -1,0 +1,90 @@
+"""Plan what UPDATE, DELETE and ASSERT need of other sources: the pairs to change, and the values of subqueries.
+
+These statements translate their expressions themselves. A plan gives them the operands that they cannot compute
+(``Builder.given``).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable, Sequence
+from typing import NamedTuple
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.expressions.items import names_of
+from kvql_server.expressions.steps import QUERIES
+from kvql_server.expressions.trees import AGGREGATE, ROWS, WINDOW, Node, Slot, blamed
+from kvql_server.operators.base import Operator
+from kvql_server.operators.rows import Distinct
+from kvql_server.planning.binding import Bound, refuse
+from kvql_server.planning.joining import Group, Joiner
+from kvql_server.planning.names import Names, Pairs
+from kvql_server.planning.opening import STATEMENT
+from kvql_server.planning.queries import Planner
+from kvql_server.planning.sources import From
+
+
+class Clause(NamedTuple):
+    """An expression of the statement, and the number of steps before it. ``is_after`` is true if it is computed after
+    the pair has changed."""
+
+    expression: pb.Expression
+    base: int
+    is_after: bool = False
+
+
+class Operands(NamedTuple):
+    """A plan whose rows have the operands in ``slots``. There is one row for each pair of ``target``, if this is
+    set."""
+
+    last: Operator
+    slots: dict[Hashable, Slot]
+    target: Pairs | None
+
+
+def operands(planner: Planner, clauses: Iterable[Clause], where: Clause | None = None) -> Operands:
+    """Plan the operands of some expressions. The first source of the statement, if it has any, is the namespace that it
+    changes."""
+    query, nest = planner.queries[STATEMENT], planner.top
+    group, names = From(planner, STATEMENT, query, query.base, nest, None).bound()
+    target = names.members[0] if names.members and isinstance(names.members[0], Pairs) else None
+    nodes: dict[Hashable, Node] = {}
+    for clause in clauses:
+        nodes |= _operands_in(planner, clause, names, target)
+    conditions: Sequence[Node] = [planner.binder.bind(where.expression, where.base, names)] if where else []
+    refuse(conditions, AGGREGATE | WINDOW | ROWS, "WHERE")
+    joiner = Joiner(planner.context, nest, asks_engine=planner.asks_engine)
+    flow = joiner.plan(Group(group.units, [*group.conditions, *conditions]), has_outer=False)
+    if target is not None and len(names.members) > 1:
+        flow.last = Distinct(flow.last, [target.keys])
+        flow.last.detail = "on key"
+    flow.slots([node for node in nodes.values() if not node.kind])
+    for node in nodes.values():
+        flow.lowered(node)
+    slots = {name: node.plain or flow.known[node.identity] for name, node in nodes.items()}
+    flow.last.need(frozenset([*slots.values(), *(target.slots if target else ())]))
+    return Operands(flow.last, slots, target)
+
+
+def _operands_in(planner: Planner, clause: Clause, names: Names, target: Pairs | None) -> dict[Hashable, Node]:
+    out: dict[Hashable, Node] = {}
+    expression, base, is_after = clause
+    planner.binder.count(len(expression.steps))
+    planner.binder.bound.append(bound := Bound(expression, base, {}))
+    for at, step in enumerate(expression.steps):
+        try:
+            if step.op in QUERIES:
+                node = out[step.op, step.argument] = planner.binder.subquery(step, base + at + 1, names)
+                if is_after and target is not None and target.entries in node.slots:
+                    message = "a subquery in RETURNING can read only the key of the changed pair"
+                    raise errors.error(errors.NOT_SUPPORTED, message, hint="read the pairs with a SELECT afterwards")
+            elif step.op == pb.OP_COLUMN and target is not None and len(names.members) > 1:
+                parts = names_of(expression.names, step.argument, step.arity or 1)
+                if len(parts) == 1 or parts[0].lower() not in ("old", "new"):
+                    node = names.find(parts)
+                    if node.slots.isdisjoint(target.slots):
+                        out[tuple(parts)] = bound.names[at] = node
+        except Error as e:
+            raise blamed(e, Node(step, at=base + at + 1)) from None
+    return out

@@ -1,0 +1,238 @@
+"""Plan one SELECT, clause by clause."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from itertools import accumulate
+from typing import Final, NamedTuple
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.names import CLOCKS, exact
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import INTEGER_MAX
+from kvql_server.access.catalog import Field
+from kvql_server.expressions import Scope, has_aggregate
+from kvql_server.expressions.items import PLACE, names_of
+from kvql_server.expressions.library.aggregates import AGGREGATES
+from kvql_server.expressions.steps import STARS
+from kvql_server.expressions.trees import AGGREGATE, ROWS, WINDOW, Node, Slot, blamed, terms_of
+from kvql_server.operators.rows import Distinct, Limit, Pass
+from kvql_server.operators.sorting import Sort, SortKey
+from kvql_server.operators.sources import Scan
+from kvql_server.planning import calls
+from kvql_server.planning.binding import Aliases, refuse
+from kvql_server.planning.flow import Flow
+from kvql_server.planning.joining import Group, Joiner
+from kvql_server.planning.names import Named, Names, Nest, Pairs
+from kvql_server.planning.opening import Query, expressions_of, listed
+from kvql_server.planning.sources import From, Plan, Queries
+
+_NOT_FOR_ROWS: Final = AGGREGATE | WINDOW | ROWS
+
+
+class _Order(NamedTuple):
+    node: Node
+    descending: bool
+    nulls_first: bool | None
+
+
+class Select:
+    """Plans a query. ``outer`` has the sources of the queries around it."""
+
+    def __init__(self, queries: Queries, index: int, query: Query, nest: Nest, outer: Names | None) -> None:
+        self._context, self._binder, self._nest = queries.context, queries.binder, nest
+        command = self._command = query.command
+        if command.offset > INTEGER_MAX or command.limit > INTEGER_MAX:
+            raise errors.error(errors.INVALID, "LIMIT and OFFSET must be 64-bit integers")
+        if not command.projections:
+            raise errors.error(errors.INVALID, "SELECT needs at least one column")
+        if command.from_session and not command.namespace and not query.is_apart and not _reads_session(command, outer):
+            query = query._replace(sources=())
+        bases = iter(accumulate([len(one.steps) for one in expressions_of(command)], initial=query.base))
+        self._items_at = [next(bases) for _ in command.projections]
+        self._where_at, *self._groups_at, self._having_at = [next(bases) for _ in range(len(command.group_by) + 2)]
+        self._orders_at = [next(bases) for _ in command.order_by]
+        rest = list(bases)
+        self._distinct_at = rest[len(rest) - 3 - len(command.distinct_on) : -3]
+        self._group, self._names = From(queries, index, query, rest[0], nest, outer).bound()
+        self._is_grouped = bool(command.group_by or command.group_all or command.HasField("having")) or any(
+            map(has_aggregate, listed(command))
+        )
+        self._items: list[Named] = []
+        self._has_documents = False
+        self._aliases = self._bind_items()
+
+    def plan(self, *, asks_engine: bool, is_ordered: bool) -> Plan:
+        """Return the plan. ``is_ordered`` says whether rows have their usual order even without ORDER BY."""
+        command, nest = self._command, self._nest
+        where = [self._bind(command.where, self._where_at)] if command.HasField("where") else []
+        refuse(where, _NOT_FOR_ROWS, "WHERE")
+        keys = self._group_by()
+        having = [self._bind(command.having, self._having_at, groups=True)] if command.HasField("having") else []
+        refuse(having, WINDOW | ROWS, "HAVING")
+        self._aliases.scope.aliases_always, self._aliases.scope.aliases_first = False, True
+        orders = [
+            _Order(
+                self._listed(one.expression, base, "ORDER BY"),
+                one.descending,
+                one.nulls_first if one.HasField("nulls_first") else None,
+            )
+            for one, base in zip(command.order_by, self._orders_at, strict=True)
+        ]
+        firsts = [
+            self._listed(*both, "DISTINCT ON") for both in zip(command.distinct_on, self._distinct_at, strict=True)
+        ]
+        values = [node for _, node in self._items]
+        later = [*values, *[order.node for order in orders], *firsts]
+
+        group = Group(self._group.units, [*self._group.conditions, *where])
+        flow = Joiner(self._context, nest, asks_engine=asks_engine).plan(group, has_outer=bool(nest.imports))
+        each = [nest.number] if nest.number and nest.imports else []
+        if self._is_grouped:
+            calls.group(flow, keys, [*later, *having], self._names)
+            if keys and is_ordered:
+                flow.last = Sort(flow.last, [SortKey(flow.known[key.identity]) for key in keys])
+                flow.last.name = ""
+            flow.filter([term for one in having for term in terms_of(one)], "having")
+        calls.add_windows(flow, later, each)
+        flow.expand(later)
+        slots = flow.slots(later)
+        flow.last = Pass(flow.last, "project", self._context.text(values))
+        columns, ordered, first = (
+            slots[: len(values)],
+            slots[len(values) :][: len(orders)],
+            slots[len(later) - len(firsts) :],
+        )
+        if command.distinct:
+            flow.last = Distinct(flow.last, [*each, *columns])
+        self._sort(flow, orders, ordered, has_limit=not each and not firsts)
+        if firsts:
+            flow.last = Distinct(flow.last, [*each, *first])
+            flow.last.detail = "on " + self._context.text(firsts)
+        if command.offset or command.HasField("limit"):
+            limit, is_done = command.limit if command.HasField("limit") else None, flow.last.name == "top"
+            if command.offset or not is_done:
+                flow.last = Limit(flow.last, limit, command.offset, *each)
+        return Plan(flow.last, columns, [name for name, _ in self._items], self._has_documents)
+
+    def _bind(self, expression: pb.Expression, base: int, *, groups: bool = False) -> Node:
+        return self._binder.bind(expression, base, self._names, self._aliases, groups=groups)
+
+    def _bind_items(self) -> Aliases:
+        names, aliased, nodes = self._names, dict[str, pb.Expression](), dict[int, Node]()
+        for projection, base in zip(self._command.projections, self._items_at, strict=True):
+            expression = projection.expression
+            step = expression.steps[0] if len(expression.steps) == 1 else None
+            if step is None or step.op not in STARS:
+                node = self._binder.bind(expression, base, names, groups=self._is_grouped)
+                self._items.append((projection.name, node))
+                if projection.aliased and aliased.setdefault(projection.name, expression) is expression:
+                    nodes[id(expression)] = node
+                continue
+            qualifier = "" if step.op == pb.OP_STAR else names_of(expression.names, step.argument, 1)[0]
+            try:
+                columns = names.star(qualifier)
+            except Error as e:
+                raise blamed(e, Node(step, at=base + 1)) from None
+            self._binder.count(len(columns))
+            self._items += [(name, replace(node, at=base + 1)) for name, node in columns]
+            members = [names.member(qualifier)] if qualifier else names.members
+            self._has_documents |= any(member is not None and member.has_documents for member in members)
+        declared = [Field(name, "") for member in names.members for name in member.columns] if aliased else []
+        scope = Scope("" if names.members else None, declared, aliases=aliased)
+        return Aliases(scope, nodes, self._binder.count)
+
+    def _position(self, expression: pb.Expression, base: int, clause: str) -> Node | None:
+        """Return the item of the SELECT list for a position such as the 2 in ``ORDER BY 2``."""
+        steps, constants = expression.steps, expression.constants
+        if len(steps) != 1 or steps[0].op != pb.OP_CONSTANT or not steps[0].flags & PLACE:
+            return None
+        if len(constants.integers) != 1 or constants.types != b"\x03":
+            return None
+        if not 1 <= constants.integers[0] <= len(self._items):
+            message = f"{clause} position {constants.integers[0]} is not in select list"
+            raise errors.error(errors.INVALID_REFERENCE, message, item=base + 1, part=pb.PART_STEP)
+        return self._items[constants.integers[0] - 1][1]
+
+    def _by_name(self, expression: pb.Expression) -> Node | None:
+        """Return the item of the SELECT list that has this name, if there is just one."""
+        if len(expression.steps) != 1 or expression.steps[0].op != pb.OP_COLUMN or len(expression.names) != 1:
+            return None
+        name = exact(expression.names[0])
+        found = [node for own, node in self._items if own == name]
+        return found[0] if len({node.identity for node in found}) == 1 else None
+
+    def _group_by(self) -> list[Node] | None:
+        command = self._command
+        self._aliases.scope.aliases_always = True
+        if not command.group_by and not command.group_all:
+            return None
+        keys = [node for _, node in self._items if command.group_all and not node.contains & (AGGREGATE | WINDOW)]
+        for expression, base in zip(command.group_by, self._groups_at, strict=True):
+            try:
+                keys.append(self._position(expression, base, "GROUP BY") or self._bind(expression, base))
+            except Error as e:
+                # as in PostgreSQL, a name that no source has can be that of a result column
+                if e.sqlstate != errors.UNKNOWN_COLUMN or (node := self._by_name(expression)) is None:
+                    raise
+                keys.append(node)
+        refuse(keys, AGGREGATE | WINDOW, "GROUP BY")
+        return keys or None
+
+    def _listed(self, expression: pb.Expression, base: int, clause: str) -> Node:
+        """Bind an expression of ORDER BY or DISTINCT ON."""
+        members = self._names.members
+        has_fields = len(members) == 1 and isinstance(members[0], Pairs) and not self._is_grouped
+        node = self._position(expression, base, clause) or (None if has_fields else self._by_name(expression))
+        node = node or self._bind(expression, base, groups=self._is_grouped)
+        if self._command.distinct and all(node.identity != one.identity for _, one in self._items):
+            message = "for SELECT DISTINCT, ORDER BY expressions must appear in select list"
+            raise errors.error(errors.INVALID_REFERENCE, message, item=base + len(expression.steps), part=pb.PART_STEP)
+        return node
+
+    def _sort(self, flow: Flow, orders: Sequence[_Order], slots: Sequence[Slot], *, has_limit: bool) -> None:
+        if not orders:
+            return
+        command, scan = self._command, flow.last.stream()[0]
+        is_by_key = isinstance(scan, Scan) and list(slots) == [scan.keys] and not scan.table.is_history
+        if isinstance(scan, Scan) and is_by_key and self._context.transaction.abilities.sorts_keys:
+            if not orders[0].descending:
+                return
+            if not any(isinstance(one, Limit | Distinct) for one in flow.last.stream()):
+                scan.order = "reverse"
+                return
+        keys = [SortKey(slot, order.descending, order.nulls_first) for slot, order in zip(slots, orders, strict=True)]
+        count = command.limit + command.offset if has_limit and command.HasField("limit") else 0
+        flow.last = Sort(flow.last, keys, count or None, reverses_ties=not self._is_grouped and isinstance(scan, Scan))
+        if self._context.explains:
+            shown = ", ".join([self._context.text([one.node]) + _direction(one) for one in orders])
+            flow.last.detail = f"{count} by {shown}" if count else shown
+        flow.last.name, flow.last.size = ("top", min(count, flow.last.size)) if count else ("sort", flow.last.size)
+
+
+def _direction(order: _Order) -> str:
+    nulls = "" if order.nulls_first is None else " NULLS FIRST" if order.nulls_first else " NULLS LAST"
+    return " DESC" * order.descending + nulls
+
+
+def _reads_session(command: pb.SelectCommand, outer: Names | None) -> bool:
+    """Return whether a query without FROM reads the namespace in use. Inside a query with sources, it never does: its
+    names are theirs. Otherwise it does if it has a column, or an aggregate."""
+    if outer is not None and outer.has_sources:
+        return False
+    known = CLOCKS | {
+        one.name.lower() for one in command.projections if one.aliased and not _has_columns(one.expression)
+    }
+    for expression in expressions_of(command):
+        for step in expression.steps:
+            name = expression.names[step.argument].lower() if step.argument < len(expression.names) else ""
+            is_column = step.op == pb.OP_COLUMN and (step.arity > 1 or name not in known)
+            if is_column or step.op in STARS or (step.op == pb.OP_CALL and name in AGGREGATES):
+                return True
+    return False
+
+
+def _has_columns(expression: pb.Expression) -> bool:
+    return any(step.op == pb.OP_COLUMN for step in expression.steps)

@@ -1,0 +1,58 @@
+"""Run the plans that ``kvql_server.planning`` makes, for SELECT and for the statements that contain queries."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import ExitStack
+from typing import Any, TypeVar
+
+from kvql.result import ResultColumn
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.operators.tables import Table
+from kvql_server.planning.opening import STATEMENT, opened, steps_of
+from kvql_server.planning.queries import Planner
+from kvql_server.planning.sources import Plan
+from kvql_server.request import time_slices
+from kvql_server.request.context import Call
+from kvql_server.transaction import Transaction
+
+T = TypeVar("T")
+_STEP_COST = 4
+"""How much longer planning takes for each step than translating a single expression."""
+
+
+async def planned(
+    transaction: Transaction,
+    call: Call,
+    command: pb.SelectCommand,
+    steps: range,
+    closing: ExitStack,
+    plan: Callable[[Planner], T],
+) -> tuple[Planner, T]:
+    """Open the namespaces of a statement, and call ``plan``, in a thread if the statement is long. ``steps`` begins
+    where ``command`` does, and ends before the queries inside the statement."""
+    queries = await opened(transaction, call, command, steps.start, steps.stop, closing)
+    last = queries[max(queries)]
+    weight = _STEP_COST * (max(steps.stop, last.base + steps_of(last.command)) + 10 * len(queries))
+    weight += _STEP_COST * 10 * len(queries[STATEMENT].sources)
+    planner = Planner(transaction, call, queries, asks_engine=not time_slices.goes_aside(call.work, weight))
+    return planner, await time_slices.aside(call.work, weight, lambda: plan(planner))
+
+
+def of_select(planner: Planner) -> Plan:
+    plan = planner.statement()
+    plan.last.need(frozenset(plan.slots))
+    return plan
+
+
+def tables_of(planner: Planner) -> list[Table]:
+    return [table for query in planner.queries.values() for table in query.tables.values() if isinstance(table, Table)]
+
+
+def columns_of(plan: Plan) -> tuple[ResultColumn, ...]:
+    return tuple([ResultColumn(name, slot.type) for name, slot in zip(plan.names, plan.slots, strict=True)])
+
+
+async def rows_of(plan: Plan) -> AsyncIterator[list[tuple[Any, ...]]]:
+    async for batch in plan.last.batches():
+        yield batch.rows(plan.slots)
