@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from kvql import errors, names
 from kvql.errors import Error
@@ -39,8 +39,9 @@ class Member(ABC):
     def column(self, parts: Sequence[str], written: Sequence[str]) -> Node:
         """Return a column or field of this source. ``written`` is the whole name, with that of the source."""
 
-    def star(self) -> list[Named]:
-        return [(name, self.column([names.part(name)], [names.part(name)])) for name in self.columns]
+    def star(self, *, is_alone: bool = False) -> list[Named]:
+        before = [] if is_alone else [self.name]
+        return [(name, self.column([names.part(name)], [*before, names.part(name)])) for name in self.columns]
 
 
 class Pairs(Member):
@@ -58,7 +59,7 @@ class Pairs(Member):
 
     def column(self, parts: Sequence[str], written: Sequence[str]) -> Node:
         found = self.scope.find(list(parts))
-        if found.clock and len(written) > 1:  # after the name of a namespace, it is always a field
+        if found.clock and len(written) > len(parts):  # after the name of a namespace, it is always a field
             found = self.scope.find(["value", *parts])
         is_key = found.column == "key"
         found = found._replace(entry=self.entries.code, key=self.keys.code, nullable=found.nullable and not is_key)
@@ -105,7 +106,7 @@ class Rows(Member):
             raise unknown(written, self.columns)
         return self.nodes.of_slot(slots[0], parts=written, path=path)
 
-    def star(self) -> list[Named]:
+    def star(self, *, is_alone: bool = False) -> list[Named]:
         return [
             (name, self.nodes.of_slot(slot, parts=[name])) for name, slot in zip(self.columns, self.slots, strict=True)
         ]
@@ -161,8 +162,8 @@ class Names:
     """The columns of USING, which belong to both sides of a join."""
     columns: Sequence[Named] = ()
     """The columns that ``*`` stands for."""
-    unavailable: Sequence[Member] = field(default_factory=list)
-    """The sources of the same FROM clause that the expression must not use."""
+    unavailable: Sequence[str] = ()
+    """The names of the sources of the same FROM clause that the expression must not use."""
 
     @property
     def has_sources(self) -> bool:
@@ -249,7 +250,7 @@ class Names:
             return
         first = exact(parts[0])
         for level in self._levels():
-            if any(member.name == first for member in level.unavailable):
+            if first in level.unavailable:
                 hint = "the condition of a JOIN can use only its own sources; a subquery after FROM needs LATERAL"
                 raise errors.error(errors.UNKNOWN_TABLE, f"invalid reference to namespace {first}", hint=hint)
             for member in level.members:

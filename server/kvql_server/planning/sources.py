@@ -96,11 +96,13 @@ class From:
         if len(stack) > 1:
             raise malformed("the sources are not joined")
         side = stack[0] if stack else Side(Group([], []))
+        if len(side.members) == 1:
+            side = side._replace(columns=side.members[0].star(is_alone=True))
         return side.group, self._names(side)
 
     def _names(self, *sides: Side) -> Names:
         members = [member for side in sides for member in side.members]
-        others = [member for side in self._stack for member in side.members if member not in members]
+        others = [member.name for side in self._stack for member in side.members if member not in members]
         merged, columns = (
             [one for side in sides for one in side.merged],
             [one for side in sides for one in side.columns],
@@ -238,7 +240,10 @@ class From:
     # ── joins ─────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _join(self, source: pb.Source, left: Side, right: Side) -> Side:
-        conditions = self._bind(source, self._names(left, right))
+        visible = self._names(left, right)
+        own = {member.name for member in visible.members}
+        visible.unavailable = [name for one in self._query.sources if (name := one.alias or one.name) not in own]
+        conditions = self._bind(source, visible)
         refuse(conditions, AGGREGATE | WINDOW | ROWS, "JOIN conditions")
         shared: Sequence[str] = source.columns
         if source.option:
