@@ -34,10 +34,10 @@ def test_the_rows_are_the_same(postgres: cluster.Cluster, seed: int) -> None:
 @pytest.mark.long
 def test_a_planted_difference_is_noticed(postgres: cluster.Cluster) -> None:
     def differing(planted: str) -> set[int]:
-        failures = compare.run(postgres, 1, range(100), planted=planted).failures
+        failures = compare.run(postgres, 1, range(150), planted=planted).failures
         return {one.number for one in failures if not isinstance(one.found, str)}
 
-    assert differing("UPDATE users SET id = id + 1 WHERE key = 'ann'") - differing("")
+    assert differing("DELETE FROM users WHERE key = 'bob'") - differing("")
 
 
 @pytest.mark.long
