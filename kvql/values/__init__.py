@@ -12,7 +12,7 @@ TEXT         ``str``                no lone surrogates
 BYTES        ``bytes``
 TIMESTAMP    ``datetime``           aware, UTC, microseconds
 JSON         ``Json``               an object or an array, kept as text
-INTERVAL     ``timedelta``          in expressions only; never stored
+INTERVAL     ``timedelta``          in expressions only; ``times.Months`` if it has months
 ===========  =====================  ==========================================================
 
 ``types`` converts values from and to Python, and ``literals`` from and to text. ``limits`` checks them. ``times``,

@@ -6,15 +6,19 @@ import re
 from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.values.limits import INTEGER_MAX
 from kvql.values.texts import shorten
 
+if TYPE_CHECKING:
+    from fractions import Fraction
+
 EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 MICROSECOND: Final = timedelta(microseconds=1)
+_MONTH: Final = 30 * 86_400_000_000
 
 
 def utc(value: datetime) -> datetime:
@@ -56,11 +60,55 @@ def from_micros(micros: int) -> datetime:
         raise errors.error(errors.OVERFLOW, "timestamp out of range") from None
 
 
-def interval_of(micros: int) -> timedelta:
-    """Return an interval of ``micros`` microseconds. Raise error 22003 if they do not fit into 64 bits."""
-    if abs(micros) > INTEGER_MAX:
+class Months(timedelta):
+    """An interval with months, whose length depends on the time to which it is added.
+
+    As a ``timedelta``, it has 30 days for each month. Intervals are compared in this form, and sent to clients.
+    """
+
+    __slots__ = ("months",)
+    months: int
+
+
+def interval_of(micros: int, months: int = 0) -> timedelta:
+    """Return an interval of so many microseconds and months. Raise error 22003 if it does not fit into 64 bits."""
+    length = micros + months * _MONTH
+    if abs(length) > INTEGER_MAX or abs(micros) > INTEGER_MAX:
         raise errors.error(errors.OVERFLOW, "interval out of range")
-    return timedelta(microseconds=micros)
+    if not months:
+        return timedelta(microseconds=micros)
+    interval = Months(microseconds=length)
+    interval.months = months
+    return interval
+
+
+def interval_parts(value: timedelta) -> tuple[int, int]:
+    """Return the months of an interval, and the microseconds that it has besides them."""
+    months = value.months if type(value) is Months else 0
+    return months, value // MICROSECOND - months * _MONTH
+
+
+def scaled_interval(micros: Fraction, months: Fraction) -> timedelta:
+    """Return an interval from parts that need not be whole. A fraction of a month is that fraction of 30 days."""
+    whole = int(round(months, 6))
+    return interval_of(round(micros + (months - whole) * _MONTH), whole)
+
+
+def days_in_month(year: int, month: int) -> int:
+    return 31 if month == 12 else (date(year, month + 1, 1) - date(year, month, 1)).days
+
+
+def shifted(time: datetime, interval: timedelta) -> datetime:
+    """Add an interval to a time, the months first. If the new month is too short for the day, take its last day."""
+    try:
+        if type(interval) is not Months:
+            return time + interval
+        months, micros = interval_parts(interval)
+        year, month = divmod(time.year * 12 + time.month - 1 + months, 12)
+        day = min(time.day, days_in_month(year, month + 1))
+        return time.replace(year, month + 1, day) + timedelta(microseconds=micros)
+    except (OverflowError, ValueError):
+        raise errors.error(errors.OVERFLOW, "timestamp out of range") from None
 
 
 def to_interval_micros(value: timedelta) -> int:
@@ -75,9 +123,13 @@ def timestamp_text(value: datetime) -> str:
 
 def interval_text(value: timedelta) -> str:
     """Return the text of an interval as PostgreSQL writes it: ``'1 day 2 hours 0.5 seconds'``."""
-    micros = value // MICROSECOND
+    months, micros = interval_parts(value)
+    parts = [
+        f"{'-' if months < 0 else ''}{count} {unit}{'s' if count != 1 else ''}"
+        for count, unit in zip(divmod(abs(months), 12), ("year", "month"), strict=True)
+        if count
+    ]
     sign, micros = ("-", -micros) if micros < 0 else ("", micros)
-    parts: list[str] = []
     for unit, size in (("day", 86_400_000_000), ("hour", 3_600_000_000), ("minute", 60_000_000)):
         count, micros = divmod(micros, size)
         if count:
@@ -127,33 +179,47 @@ def parse_past(text: str, now: datetime) -> datetime:
 
 
 _UNITS: Final[dict[str, int]] = {
-    "ms": 1_000, "millisecond": 1_000, "milliseconds": 1_000,
+    "us": 1, "microsecond": 1, "microseconds": 1, "ms": 1_000, "millisecond": 1_000, "milliseconds": 1_000,
     "s": 1_000_000, "sec": 1_000_000, "secs": 1_000_000, "second": 1_000_000, "seconds": 1_000_000,
     "m": 60_000_000, "min": 60_000_000, "mins": 60_000_000, "minute": 60_000_000, "minutes": 60_000_000,
-    "h": 3_600_000_000, "hour": 3_600_000_000, "hours": 3_600_000_000,
+    "h": 3_600_000_000, "hr": 3_600_000_000, "hrs": 3_600_000_000, "hour": 3_600_000_000, "hours": 3_600_000_000,
     "d": 86_400_000_000, "day": 86_400_000_000, "days": 86_400_000_000,
     "w": 604_800_000_000, "week": 604_800_000_000, "weeks": 604_800_000_000,
 }  # fmt: skip
-_INTERVAL_PART: Final = re.compile(r"\s*([+-]?[0-9]{1,15}(?:\.[0-9]{1,6})?)\s*([A-Za-z]{1,12})(?![A-Za-z])")
+_MONTHS: Final[dict[str, int]] = {
+    "mon": 1, "mons": 1, "month": 1, "months": 1, "y": 12, "yr": 12, "yrs": 12, "year": 12, "years": 12,
+    "decade": 120, "decades": 120, "century": 1200, "centuries": 1200,
+}  # fmt: skip
+_INTERVAL_PART: Final = re.compile(
+    r"\s*(?:([+-]?[0-9]{1,15}(?:\.[0-9]{1,6})?)\s*([A-Za-z]{1,12})(?![A-Za-z])"
+    r"|([+-]?)([0-9]{1,9}):([0-5]?[0-9])(?::([0-5]?[0-9](?:\.[0-9]{1,6})?))?(?!\S))"
+)
 
 
-def parse_interval(text: str) -> timedelta:
-    """Read an interval: ``'5 minutes'``, ``'1 day 2 hours'``, ``'90s'``. Months and years fail with error 22P02."""
-    micros, at = 0, 0
+def parse_interval(text: str, *, with_months: bool = False) -> timedelta:
+    """Read an interval: ``'5 minutes'``, ``'1 day 2 hours'``, ``'90s'``, ``'1 day 02:30:00'``. Raise error 22P02 for
+    other text, and for months and years unless they are allowed."""
+    micros, months, at = 0, 0, 0
     stripped = text.strip()
-    while at < len(stripped):
+    while at < len(stripped) or not at:
         part = _INTERVAL_PART.match(stripped, at)
-        size = _UNITS.get(part[2].lower()) if part else None
-        if part is None or size is None:
+        unit = (part[2] or "").lower() if part else ""
+        if part and unit in _UNITS:
+            micros += int(Decimal(part[1]) * _UNITS[unit])
+        elif part and unit in _MONTHS and with_months:
+            count = Decimal(part[1]) * _MONTHS[unit]
+            whole = int(count) if _MONTHS[unit] == 1 else round(count)
+            months += whole
+            micros += int((count - whole) * _MONTH) if _MONTHS[unit] == 1 else 0
+        elif part and not unit:
+            seconds = int(part[4]) * 3600 + int(part[5]) * 60 + Decimal(part[6] or 0)
+            micros += int(seconds * 1_000_000) * (-1 if part[3] == "-" else 1)
+        else:
+            units = f"{'years, months, ' if with_months else ''}weeks, days, hours, minutes, seconds, milliseconds"
             raise errors.error(
                 errors.BAD_CAST,
                 f"invalid input syntax for type interval: {shorten(text)}",
-                hint="write it as '5 minutes'; the units are weeks, days, hours, minutes, seconds, milliseconds",
+                hint=f"write it as '5 minutes'; the units are {units}" if stripped else "write it as '5 minutes'",
             )
-        micros += int(Decimal(part[1]) * size)
         at = part.end()
-    if not stripped:
-        raise errors.error(
-            errors.BAD_CAST, "invalid input syntax for type interval: ''", hint="write it as '5 minutes'"
-        )
-    return interval_of(micros)
+    return interval_of(micros, months)

@@ -12,7 +12,7 @@ from typing import Any, Final, TypeAlias
 from kvql import errors
 from kvql.values.json_text import Json
 from kvql.values.limits import INTEGER_MAX, INTEGER_MIN, check_decimal, check_text
-from kvql.values.times import interval_of, plain_utc, to_interval_micros, utc
+from kvql.values.times import Months, interval_of, plain_utc, to_interval_micros, utc
 
 
 class Type(enum.IntEnum):
@@ -47,6 +47,7 @@ _TYPE_OF: Final[dict[type, Type]] = {
     bytes: Type.BYTES,
     Json: Type.JSON,
     timedelta: Type.INTERVAL,
+    Months: Type.INTERVAL,
 }
 
 
@@ -124,7 +125,10 @@ def _from_other(value: Any) -> Value | timedelta:
 
 
 def to_python(value: Any) -> Any:
-    """Convert a KVQL value into the Python object that users of the API get: JSON becomes a dict or a list."""
+    """Convert a KVQL value into the Python object that users of the API get: JSON becomes a dict or a list, and
+    an interval with months a plain ``timedelta``."""
+    if type(value) is Months:
+        return interval_of(to_interval_micros(value))
     return value.to_python() if type(value) is Json else value
 
 
@@ -151,7 +155,7 @@ TYPE_NAMES: Final[dict[str, Type]] = {
     "text": Type.TEXT, "varchar": Type.TEXT, "char": Type.TEXT,
     "character": Type.TEXT, "string": Type.TEXT,
     "bytes": Type.BYTES, "bytea": Type.BYTES, "blob": Type.BYTES,
-    "timestamp": Type.TIMESTAMP, "timestamptz": Type.TIMESTAMP,
+    "timestamp": Type.TIMESTAMP, "timestamptz": Type.TIMESTAMP, "date": Type.TIMESTAMP,
     "json": Type.JSON, "jsonb": Type.JSON, "interval": Type.INTERVAL,
 }  # fmt: skip
 """The names by which statements call the types."""

@@ -65,7 +65,7 @@ def plain(value: Any) -> Any:
     kind = type(value)
     if kind is Json:
         return json_python(value)
-    if kind is timedelta:
+    if isinstance(value, timedelta):
         raise errors.error(errors.INVALID, "an interval cannot be stored", hint="store a timestamp: now() + 5m")
     if kind is float and (value != value or value in (float("inf"), float("-inf"))):
         raise errors.error(errors.INVALID, f"JSON cannot represent {value}", hint="store NULL or a text")

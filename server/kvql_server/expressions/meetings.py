@@ -15,7 +15,7 @@ from kvql.result import Notice
 from kvql.values import Type
 from kvql_server.expressions.fields import shown
 from kvql_server.expressions.items import Item, types_of
-from kvql_server.expressions.library import readings
+from kvql_server.expressions.library import arrays, casts, readings
 from kvql_server.expressions.library.readings import NUMBERS, Quoted, Types
 
 if TYPE_CHECKING:
@@ -77,6 +77,21 @@ def is_quoted_json(builder: Builder, item: Item, beside: Item) -> bool:
     """Return whether ``quoted`` finds JSON. The code is used again only for constants with the same answer."""
     known = quoted(builder, item, beside).known
     return item.is_given and known is not None and builder.constants.derive(type, known).value is Quoted
+
+
+def as_json(builder: Builder, item: Item) -> Item:
+    """Read a text constant as JSON of any kind, or as an array such as ``'{a,b}'``."""
+    return converted(builder, item, _json_constant) if item.is_given and item.kind is str else item
+
+
+def _json_constant(text: str) -> Any:
+    try:
+        return casts.json_value(text)
+    except Error:
+        # a colon shows that an object was meant
+        if ":" in text or (array := arrays.array_in(text)) is None:
+            raise
+        return array
 
 
 def item_of(builder: Builder, item: Item) -> Item:

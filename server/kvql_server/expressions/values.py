@@ -4,18 +4,20 @@ JSON."""
 from __future__ import annotations
 
 from collections.abc import Callable
+from datetime import datetime
 from functools import lru_cache
+from itertools import product
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.names import nearest
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Type
+from kvql.values import Type, from_micros
 from kvql_server.access.catalog import Field
 from kvql_server.expressions import meetings
 from kvql_server.expressions.items import HAS_ELSE, HAS_OPERAND, PIECE, WIDE, Item, deepest, malformed, only, types_of
-from kvql_server.expressions.library import casts
-from kvql_server.expressions.library.functions import FUNCTIONS
+from kvql_server.expressions.library import arrays, casts
+from kvql_server.expressions.library.functions import FUNCTIONS, date_trunc
 from kvql_server.expressions.library.readings import ANY, NUMBERS, OF_FIELD, Types
 
 if TYPE_CHECKING:
@@ -27,11 +29,25 @@ ARITHMETIC: Final[dict[int, str]] = {
 }  # fmt: skip
 
 
+class _AsJson(frozenset[Type]):
+    """The types of an operand that was converted to JSON explicitly. Its value can be a number or a text."""
+
+
+def _listed(builder: Builder, item: Item, beside: Item) -> Item:
+    """Let ``||`` append a number or a text that was converted to JSON, as in ``tags || to_jsonb(name)``."""
+    if type(item.may_be) is not _AsJson:
+        return item
+    array = Item(f"{builder.bind(arrays.listed)}({item.code})", item.depth + 1, Type.JSON)
+    is_json = Type.JSON in beside.types or type(beside.may_be) is _AsJson
+    return array if is_json or meetings.is_quoted_json(builder, beside, array) else item
+
+
 def arithmetic(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     # Store the terms of a sum in a flat list. Otherwise, the code for 10,000 terms would be nested 10,000 levels deep.
     a, b = operands
     function = ARITHMETIC[step.op]
     if function == "concat":
+        a, b = _listed(builder, a, b), _listed(builder, b, a)
         a, b = meetings.quoted(builder, a, b), meetings.quoted(builder, b, a)
     types = _result_types(function, a.types or ANY, b.types or ANY)
     may_glue = Type.TEXT in types and any(item.is_glued or Type.JSON in item.types for item in operands)
@@ -54,29 +70,31 @@ def arithmetic(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
 @lru_cache(maxsize=1024)
 def _result_types(function: str, left: Types, right: Types) -> Types:
     """Return the types that the result of an operator can have."""
-    return frozenset([kind for a in left for b in right if (kind := _result_type(function, a, b)) is not None])
+    return frozenset([kind for a in left for b in right for kind in _results(function, a, b)])
 
 
-def _result_type(function: str, a: Type, b: Type) -> Type | None:
-    """Return the type of the result of an operator, or None if the operator does not exist for these types."""
+def _results(function: str, a: Type, b: Type) -> tuple[Type, ...]:
+    """Return the types of the result of an operator. There are none if it does not exist for these types."""
     if function == "concat":
-        return Type.TEXT if Type.TEXT in (a, b) else a if a is b and a in (Type.JSON, Type.BYTES) else None
+        return (Type.TEXT,) if Type.TEXT in (a, b) else (a,) if a is b and a in (Type.JSON, Type.BYTES) else ()
     if a in NUMBERS and b in NUMBERS:
-        return max(a, b)
-    return _OTHER_RESULTS.get((function, a, b))
+        return (max(a, b),)
+    return tuple(kind for (name, kind), pairs in _OTHER_RESULTS.items() if name == function and (a, b) in pairs)
 
 
-_OTHER_RESULTS: Final[dict[tuple[str, Type, Type], Type]] = {
-    ("add", Type.TIMESTAMP, Type.INTERVAL): Type.TIMESTAMP,
-    ("add", Type.INTERVAL, Type.TIMESTAMP): Type.TIMESTAMP,
-    ("add", Type.INTERVAL, Type.INTERVAL): Type.INTERVAL,
-    ("subtract", Type.TIMESTAMP, Type.INTERVAL): Type.TIMESTAMP,
-    ("subtract", Type.TIMESTAMP, Type.TIMESTAMP): Type.INTERVAL,
-    ("subtract", Type.INTERVAL, Type.INTERVAL): Type.INTERVAL,
-    ("subtract", Type.JSON, Type.TEXT): Type.JSON,
-    **{("multiply", number, Type.INTERVAL): Type.INTERVAL for number in NUMBERS},
-    **{(name, Type.INTERVAL, number): Type.INTERVAL for name in ("multiply", "divide") for number in NUMBERS},
+_TIMES: Final = (Type.TIMESTAMP, Type.TEXT)
+_SHIFTS: Final = {*product(_TIMES, [Type.INTERVAL]), *product([Type.TIMESTAMP], [Type.INTEGER, Type.TEXT])}
+_SCALINGS: Final = {*product([Type.INTERVAL], NUMBERS)}
+_OTHER_RESULTS: Final[dict[tuple[str, Type], set[tuple[Type, Type]]]] = {
+    ("add", Type.TIMESTAMP): _SHIFTS | {(b, a) for a, b in _SHIFTS},
+    ("add", Type.INTERVAL): {(Type.INTERVAL, Type.INTERVAL)},
+    ("subtract", Type.TIMESTAMP): _SHIFTS,
+    ("subtract", Type.INTERVAL): {*product(_TIMES, _TIMES), (Type.INTERVAL, Type.INTERVAL)},
+    ("subtract", Type.JSON): {*product([Type.JSON], [Type.TEXT, Type.INTEGER, Type.JSON])},
+    ("multiply", Type.INTERVAL): _SCALINGS | {(b, a) for a, b in _SCALINGS},
+    ("divide", Type.INTERVAL): _SCALINGS,
 }
+"""For each operator and type of its result, the types of the operands that can give it."""
 
 
 def sign(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
@@ -89,11 +107,18 @@ def cast(builder: Builder, name: str, operands: list[Item]) -> Item:
     operand, *arguments = operands
     if not all(a.kind is int for a in arguments):
         raise malformed("a type's arguments must be integers")
-    convert = builder.checked(casts.caster(name, tuple(a.value for a in arguments)))
-    target = casts.ALIASES[name.lower()]
+    convert = builder.checked(casts.expression_caster(name, tuple(a.value for a in arguments)))
+    target = casts.ALIASES.get(name.lower(), Type.JSON)
     if operand.known is not None:
-        return builder.known(builder.constants.derive(convert, operand.known), target)
-    return Item(f"{builder.bind(convert)}({operand.code})", operand.depth + 1, target)
+        item = builder.known(builder.constants.derive(convert, operand.known), target)
+    else:
+        item = Item(f"{builder.bind(convert)}({operand.code})", operand.depth + 1, target)
+    if casts.ALIASES.get(name.lower()) is Type.JSON:
+        if item.is_constant and item.type is not Type.JSON:
+            item.may_be = _AsJson(item.types)
+        elif not item.is_constant and operand.type is not Type.JSON:
+            item.type, item.may_be = None, _AsJson(OF_FIELD)
+    return item
 
 
 def declared(builder: Builder, item: Item, field: Field) -> Item:
@@ -117,6 +142,8 @@ def call(builder: Builder, name: str, operands: list[Item]) -> Item:
     function = FUNCTIONS.get(name)
     if function is None:
         raise unknown(name)
+    if name == "age" and len(operands) == 1:
+        operands = [builder.known(builder.constants.derive(_today, builder.constants.now)), *operands]
     count = len(operands)
     if count < function.least or (function.most is not None and count > function.most):
         if function.most is None:
@@ -125,6 +152,11 @@ def call(builder: Builder, name: str, operands: list[Item]) -> Item:
             wanted = f"{function.least}" if function.least == function.most else f"{function.least} to {function.most}"
         plural = "" if wanted == "1" else "s"
         raise errors.error(errors.UNKNOWN_FUNCTION, f"function {name} takes {wanted} argument{plural}, not {count}")
+    operands = [meetings.as_json(builder, o) if at in function.json_at else o for at, o in enumerate(operands)]
+    if name == "->>":
+        # read the field as ``->`` does, so that a document is decoded once, and a misspelt name gets its notice
+        field = index(builder, *operands)
+        return Item(f"{builder.bind(arrays.text_of)}({field.code})", field.depth + 1, Type.TEXT)
     if name == "coalesce":
         return _coalesce(builder, operands)
     if name == "nullif":
@@ -137,19 +169,17 @@ def call(builder: Builder, name: str, operands: list[Item]) -> Item:
             operands = [operands[0], meetings.item_of(builder, operands[1])]
         arguments = builder.spread([o.code for o in operands])
     code = f"{builder.bind(builder.checked(function.call))}({arguments})"
-    types = _function_types(name, operands) if function.type is None else frozenset({function.type})
-    return Item(code, deepest(operands, 2), only(types), may_be=types)
+    if name in ("json_typeof", "jsonb_typeof") and operands[0].raw:
+        # only a field shows the difference between JSON's null and an absent value
+        field_value = builder.name("t")
+        of_field = f"{builder.bind(function.call)}(present({field_value}))"
+        code = f"('null' if ({field_value} := {operands[0].raw}) is None else {of_field})"
+    types = function.types([operand.types for operand in operands])
+    return Item(code, deepest(operands, 3), only(types), may_be=_AsJson(types) if name.startswith("to_json") else types)
 
 
-def _function_types(name: str, operands: list[Item]) -> Types:
-    """Return the types that the result of a function can have, if they depend on its arguments."""
-    if name in ("greatest", "least"):
-        return types_of(operands)
-    if name == "round" and len(operands) == 2:
-        return frozenset({Type.DECIMAL})
-    if name in ("abs", "floor", "ceil", "round"):
-        return operands[0].types & NUMBERS
-    return operands[0].types & {Type.TEXT, Type.BYTES} if name in ("trim", "substr") else ANY
+def _today(now: int) -> datetime:
+    return date_trunc("day", from_micros(now))
 
 
 def _nullif(builder: Builder, value: Item, other: Item) -> Item:
@@ -190,33 +220,51 @@ def _coalesce(builder: Builder, operands: list[Item]) -> Item:
 
 def unknown(name: str) -> errors.Error:
     from kvql_server.expressions.library.aggregates import AGGREGATES
+    from kvql_server.expressions.library.row_functions import ROW_FUNCTIONS
 
+    if name in ROW_FUNCTIONS:
+        hint = f"write it as a source: FROM orders, {name}(…) AS item"
+        return errors.error(errors.UNKNOWN_FUNCTION, f"function {name} returns rows, not a value", hint=hint)
     shown = name if name.isidentifier() and len(name) <= 64 else "of that name"
-    hint = _ELSEWHERE.get(name)
-    if hint is None and (near := nearest(name, [*FUNCTIONS, *AGGREGATES, "now"])) is not None:
-        hint = f"did you mean {near}?"
-    return errors.error(errors.UNKNOWN_FUNCTION, f"function {shown} does not exist", hint=hint)
+    known = [*filter(str.isidentifier, FUNCTIONS), *AGGREGATES, *ROW_FUNCTIONS, "now"]
+    near = _OTHER_NAMES.get(name) or nearest(name, known)
+    advice = _ELSEWHERE.get(name) or (near and f"did you mean {near}?")
+    return errors.error(errors.UNKNOWN_FUNCTION, f"function {shown} does not exist", hint=advice)
 
 
+_OTHER_NAMES: Final = {
+    other: name
+    for name, others in {
+        "coalesce": "ifnull isnull nvl",
+        "length": "len",
+        "string_agg": "group_concat listagg",
+        "date_part": "datepart",
+        "to_char": "strftime date_format",
+        "to_timestamp": "from_unixtime strptime str_to_date",
+        "random": "rand",
+        "strpos": "instr locate charindex",
+        "gen_random_uuid": "uuid uuid_generate_v4",
+        "typeof": "pg_typeof",
+        "now": "getdate clock_timestamp statement_timestamp transaction_timestamp",
+        "array_agg": "json_group_array",
+        "any_value": "first last",
+        "jsonb_build_object": "json_object",
+        "regexp_substr": "regexp_extract",
+        "string_to_array": "split",
+    }.items()
+    for other in others.split()
+}
+"""The names that functions have in other SQL systems, each with its name in KVQL."""
 _ELSEWHERE: Final = {
-    **{unit: f"date_trunc('{unit}', …) returns the start of the {unit}" for unit in ("year", "month", "day", "hour")},
+    **{unit: f"write extract({unit} FROM …)" for unit in ("year", "month", "week", "day", "hour", "minute", "second")},
     **dict.fromkeys(
-        ("date_part", "datepart", "to_char", "strftime", "date_format"),
-        "date_trunc('month', …) returns the start of the month, and a cast its text",
-    ),
-    **dict.fromkeys(
-        ("any", "contains", "array_contains", "list_contains"),
+        ("contains", "array_contains", "list_contains"),
         "json_contains(tags, 'new') is true if the array tags has this item",
     ),
-    **dict.fromkeys(("ifnull", "isnull", "nvl"), "did you mean coalesce?"),
-    **dict.fromkeys(("char_length", "len"), "did you mean length?"),
     **dict.fromkeys(("if", "iif"), "write CASE WHEN … THEN … ELSE … END"),
     **dict.fromkeys(("json_extract", "json_value"), "write the path of the field, such as value.address.city"),
-    **dict.fromkeys(
-        ("json_object", "json_build_object", "jsonb_build_object"),
-        'write JSON with expressions in parentheses: {"total": (sum(total))}',
-    ),
-    **dict.fromkeys(("group_concat", "array_agg", "listagg"), "did you mean string_agg?"),
+    **dict.fromkeys(("datediff", "date_diff"), "subtract the times: extract(day FROM a - b)"),
+    **dict.fromkeys(("dateadd", "date_add"), "add an interval: t + INTERVAL '1 month'"),
 }
 """Hints for functions that other SQL systems have."""
 

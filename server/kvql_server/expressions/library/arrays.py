@@ -144,6 +144,11 @@ def array_of_values(values: Iterable[Any]) -> Json:
     return array_of(map(piece_of, values))
 
 
+def listed(value: Any) -> Json | None:
+    """Put a number, a text or a truth value into an array. Return objects, arrays and NULL unchanged."""
+    return value if value is None or type(value) is Json else array_of_values([value])
+
+
 def _enclosed(start: str, pieces: Iterable[str], end: str) -> Json:
     kept: list[str] = []
     length = 0

@@ -27,6 +27,7 @@ from kvql.values import (
     type_of,
 )
 from kvql.values.types import TYPE_NAMES
+from kvql_server.expressions.library import arrays
 
 ALIASES: Final = TYPE_NAMES
 
@@ -41,7 +42,7 @@ def caster(name: str, arguments: tuple[int, ...]) -> Callable[[Any], Any]:
             f"type {name if len(name) <= 64 else name[:63] + '…'} does not exist",
             hint="for example TEXT, INTEGER, DECIMAL, FLOAT",
         )
-    convert = _CASTS[target]
+    convert = _to_date if name.lower() == "date" else _CASTS[target]
 
     def cast(value: Any) -> Any:
         if value is None:
@@ -50,6 +51,40 @@ def caster(name: str, arguments: tuple[int, ...]) -> Callable[[Any], Any]:
         return _fit(out, target, arguments) if arguments else out
 
     return cast
+
+
+def expression_caster(name: str, arguments: tuple[int, ...]) -> Callable[[Any], Any]:
+    """Return the function for a cast in an expression. Unlike ``caster``, it also knows arrays such as ``text[]``, and
+    its cast to JSON can give a number, a text or a truth value."""
+    if not name.endswith("[]"):
+        convert = caster(name, arguments)
+        return json_value if ALIASES[name.lower()] is Type.JSON else convert
+    item_type = name.rstrip("[]")
+    convert = caster(item_type, arguments)
+
+    def cast(value: Any) -> Json | None:
+        items = arrays.items_of(value)
+        if items is None and value is not None:
+            raise _invalid("array", value) if type(value) is str else _refuse(value, "an array")
+        if items is not None and ALIASES[item_type.lower()] is not Type.JSON:
+            items = [cast(item) if arrays.is_array(item) else convert(item) for item in items]
+        return None if items is None else arrays.array_of_values(items)
+
+    return cast
+
+
+def json_value(value: Any) -> Any:
+    """Read a text as JSON of any kind. A value that a field of a document can have stays as it is."""
+    if type(value) is not str:
+        return value if value is None or type(value) in (bool, int, Decimal) else _to_json(value)
+    if value.lstrip()[:1] in ("{", "["):
+        return Json.parse(value)
+    items = arrays.items_of(f"[{value}]")
+    if items is None or len(items) != 1:
+        error = _invalid("json", value)
+        error.hint = "a text in JSON needs double quotes: '\"a\"'; to_jsonb(…) takes a text as it is"
+        raise error
+    return items[0]
 
 
 def _fit(value: Any, target: Type, arguments: tuple[int, ...]) -> Any:
@@ -198,6 +233,10 @@ def _to_timestamp(value: Any) -> datetime:
     raise _refuse(value, "TIMESTAMP")
 
 
+def _to_date(value: Any) -> datetime:
+    return _to_timestamp(value).replace(hour=0, minute=0, second=0, microsecond=0)
+
+
 def _to_json(value: Any) -> Json:
     if type(value) is Json:
         return value
@@ -207,10 +246,10 @@ def _to_json(value: Any) -> Json:
 
 
 def _to_interval(value: Any) -> timedelta:
-    if type(value) is timedelta:
+    if isinstance(value, timedelta):
         return value
     if type(value) is str:
-        return parse_interval(value)
+        return parse_interval(value, with_months=True)
     raise _refuse(value, "INTERVAL")
 
 

@@ -11,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta
 from decimal import ROUND_HALF_UP, Context, Decimal, DecimalException
+from fractions import Fraction
 from typing import Any, Final
 
 from kvql import errors
@@ -25,14 +26,17 @@ from kvql.values import (
     check_decimal,
     display,
     interval_of,
-    to_interval_micros,
+    parse_interval,
     type_of,
 )
+from kvql.values.times import Months, interval_parts, scaled_interval, shifted
+from kvql_server.expressions.library import arrays
 from kvql_server.expressions.library.lengths import TEXT_BYTES_MAX, check_length, text_length
 from kvql_server.expressions.library.ordering import group_key, order_key
-from kvql_server.expressions.library.readings import Quoted
+from kvql_server.expressions.library.readings import Quoted, time_in
 
 NUMBERS: Final = frozenset((int, Decimal, float))
+_INTERVALS: Final = frozenset((timedelta, Months))
 
 
 class Skipped:
@@ -58,7 +62,7 @@ class Skipped:
 
 
 def _class(kind: type) -> type:
-    return int if kind in NUMBERS else kind
+    return int if kind in NUMBERS else timedelta if kind is Months else kind
 
 
 # ── comparison ────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -69,7 +73,7 @@ def equal(a: Any, b: Any) -> bool | None:
     if a is None or b is None:
         return None
     ka, kb = type(a), type(b)
-    if ka is not kb and not (ka in NUMBERS and kb in NUMBERS):
+    if ka is not kb and not (ka in NUMBERS and kb in NUMBERS) and not (ka in _INTERVALS and kb in _INTERVALS):
         return False
     if ka is Json:
         # compare JSON values with ``group_key``, because Python's ``==`` treats true and 1 as equal
@@ -173,12 +177,14 @@ def no_operator(operator: str, *operands: Any) -> Error:
     shown = types if len(operands) > 1 else f"{operator} {types}"
     # If a text is combined with a time or an interval, suggest a cast to TIMESTAMP: JSON stores times as text.
     kinds = set(map(type, operands))
-    target = "TIMESTAMP" if str in kinds and kinds & {datetime, timedelta} else "INTEGER"
+    target = "TIMESTAMP" if str in kinds and kinds & {datetime, *_INTERVALS} else "INTEGER"
     hint = f"a cast may help: CAST(… AS {target})"
     if operator == "||" and Json in kinds:
         hint = "to append a value to an array, put it into brackets: || [5]"
     elif operator == "-" and Json in kinds:
         hint = "to remove a field, write value - 'name'"
+    elif operator in ("+", "-") and kinds == {datetime, int}:
+        hint = "write the number with a unit: 7d, or n * INTERVAL '1 day'"
     return errors.error(errors.UNKNOWN_FUNCTION, f"operator does not exist: {shown}", hint=hint)
 
 
@@ -222,11 +228,26 @@ def add(a: Any, b: Any) -> Any:
     if ka in NUMBERS and kb in NUMBERS:
         a, b = _numbers(a, b)
         return _float(a + b, a, b) if type(a) is float else _exact(lambda context: context.add(a, b))
-    if (ka is datetime or ka is timedelta) and kb is timedelta:
-        return _time(lambda: a + b)
-    if ka is timedelta and kb is datetime:
-        return _time(lambda: b + a)
+    if ka in _INTERVALS and kb in _INTERVALS:
+        (months, micros), (more_months, more_micros) = interval_parts(a), interval_parts(b)
+        return interval_of(micros + more_micros, months + more_months)
+    for one, other in ((a, b), (b, a)):
+        if (time := _time_in(one)) is not None and (step := _step(one, other)) is not None:
+            return shifted(time, step)
     raise no_operator("+", a, b)
+
+
+def _time_in(value: Any) -> datetime | None:
+    return value if type(value) is datetime else time_in(value) if type(value) is str else None
+
+
+def _step(time: Any, value: Any) -> timedelta | None:
+    """Return the interval that a value means beside a time, or None. Beside a date, an integer is a number of days."""
+    if type(time) is datetime and type(value) is str:
+        return parse_interval(value, with_months=True)
+    if type(time) is datetime and type(value) is int and time.time() == datetime.min.time():
+        return interval_of(value * 86_400_000_000)
+    return value if type(value) in _INTERVALS else None
 
 
 def subtract(a: Any, b: Any) -> Any:
@@ -238,19 +259,27 @@ def subtract(a: Any, b: Any) -> Any:
     if ka in NUMBERS and kb in NUMBERS:
         a, b = _numbers(a, b)
         return _float(a - b, a, b) if type(a) is float else _exact(lambda context: context.subtract(a, b))
-    if (ka is datetime and kb in (datetime, timedelta)) or (ka is timedelta and kb is timedelta):
-        return _time(lambda: a - b)
-    if ka is Json and kb is str:
-        return _without(a, b)
+    if ka in _INTERVALS and kb in _INTERVALS:
+        return add(a, negate(b))
+    if (time := _time_in(a)) is not None:
+        if (earlier := _time_in(b)) is not None:
+            return time - earlier
+        if (step := _step(a, b)) is not None:
+            return shifted(time, negate(step))
+    if ka is Json and (kb is str or arrays.is_array(b)):
+        return _without(a, [b] if kb is str else arrays.items_of(b) or [])
+    if kb is int and arrays.is_array(a):
+        pieces = arrays.item_pieces(a)
+        return arrays.array_of(piece for at, piece in enumerate(pieces) if b not in (at, at - len(pieces)))
     raise no_operator("-", a, b)
 
 
-def _without(json: Json, name: str) -> Json:
-    """Remove a field from an object, or all texts ``name`` from an array."""
-    value = json.load()
-    if isinstance(value, dict):
-        return Json.dump({key: field for key, field in value.items() if key != name}) if name in value else json
-    return Json.dump([item for item in value if item != name])
+def _without(json: Json, names: list[Any]) -> Json:
+    """Remove fields from an object, or all texts that equal one of ``names`` from an array."""
+    unwanted = set(map(arrays.text_of, names)) - {None}
+    if arrays.is_object(json):
+        return arrays.object_of({name: p for name, p in arrays.member_pieces(json).items() if name not in unwanted})
+    return arrays.array_of(p for p in arrays.item_pieces(json) if p[0] != '"' or arrays.value_of(p) not in unwanted)
 
 
 def multiply(a: Any, b: Any) -> Any:
@@ -262,9 +291,9 @@ def multiply(a: Any, b: Any) -> Any:
     if ka in NUMBERS and kb in NUMBERS:
         a, b = _numbers(a, b)
         return _float(a * b, a, b) if type(a) is float else _exact(lambda context: context.multiply(a, b))
-    if ka is timedelta and kb in NUMBERS:
+    if ka in _INTERVALS and kb in NUMBERS:
         return _scaled(a, b)
-    if kb is timedelta and ka in NUMBERS:
+    if kb in _INTERVALS and ka in NUMBERS:
         return _scaled(b, a)
     raise no_operator("*", a, b)
 
@@ -273,16 +302,18 @@ def divide(a: Any, b: Any) -> Any:
     if a is None or b is None:
         return None
     ka, kb = type(a), type(b)
-    if kb not in NUMBERS or not (ka in NUMBERS or ka is timedelta):
+    if kb not in NUMBERS or not (ka in NUMBERS or ka in _INTERVALS):
         raise no_operator("/", a, b)
     if b == 0:
-        raise _division_by_zero()
+        raise division_by_zero()
     if ka is int and kb is int:
         quotient = abs(a) // abs(b)
         return _integer(quotient if (a < 0) is (b < 0) else -quotient)
-    if ka is timedelta:
-        return _scaled(a, 1 / b if kb is float else divide_decimal(Decimal(1), Decimal(b)))
+    if ka in _INTERVALS:
+        return _scaled(a, 1 / b if kb is float else 1 / Fraction(b))
     a, b = _numbers(a, b)
+    if b == 0:  # a tiny DECIMAL has become zero as a FLOAT
+        raise errors.error(errors.OVERFLOW, "FLOAT out of range: underflow")
     return _float(a / b, a, b) if type(a) is float else divide_decimal(a, b)
 
 
@@ -294,7 +325,7 @@ def modulo(a: Any, b: Any) -> Any:
     if ka not in NUMBERS or kb not in NUMBERS or float in (ka, kb):
         raise no_operator("%", a, b)
     if b == 0:
-        raise _division_by_zero()
+        raise division_by_zero()
     if ka is int and kb is int:
         rest = abs(a) % abs(b)
         return -rest if a < 0 else rest
@@ -310,13 +341,15 @@ def negate(a: Any) -> Any:
         return _integer(-a)
     if kind is float or kind is timedelta:
         return -a
+    if kind is Months:
+        return _scaled(a, -1)
     if kind is Decimal:
         return a.copy_negate() if a else a
     raise no_operator("-", a)
 
 
 def plus(a: Any) -> Any:
-    if a is None or type(a) in NUMBERS or type(a) is timedelta:
+    if a is None or type(a) in NUMBERS or type(a) in _INTERVALS:
         return a
     raise no_operator("+", a)
 
@@ -377,24 +410,17 @@ def joined(values: Iterable[Any]) -> str:
     return "".join(pieces)
 
 
-def _division_by_zero() -> Error:
+def division_by_zero() -> Error:
     return errors.error(errors.DIVISION_BY_ZERO, "division by zero")
 
 
-def _time(compute: Callable[[], Any]) -> Any:
-    try:
-        out = compute()
-    except OverflowError:
-        raise errors.error(errors.OVERFLOW, "timestamp out of range") from None
-    return interval_of(to_interval_micros(out)) if type(out) is timedelta else out
-
-
 def _scaled(interval: timedelta, factor: Any) -> timedelta:
-    micros = interval // timedelta(microseconds=1)
+    months, micros = interval_parts(interval)
     try:
-        return interval_of(round(Decimal(micros) * Decimal(factor)))
-    except (DecimalException, ValueError, OverflowError):
+        exact = Fraction(factor)
+    except (ValueError, OverflowError):
         raise errors.error(errors.OVERFLOW, "interval out of range") from None
+    return scaled_interval(micros * exact, months * exact)
 
 
 def _weight(value: Decimal) -> tuple[int, int]:
@@ -406,7 +432,8 @@ def _weight(value: Decimal) -> tuple[int, int]:
     return weight, int(abs(value).scaleb(-4 * weight, EXACT))
 
 
-def _scale(value: Decimal) -> int:
+def scale_of(value: Decimal) -> int:
+    """Return the number of digits after the point."""
     exponent = value.as_tuple().exponent
     assert isinstance(exponent, int)
     return max(0, -exponent)
@@ -417,7 +444,7 @@ def divide_decimal(a: Decimal, b: Decimal) -> Decimal:
     at least 16 significant ones."""
     (weight_a, first_a), (weight_b, first_b) = _weight(a), _weight(b)
     weight = weight_a - weight_b - (first_a <= first_b)
-    scale = min(max(16 - weight * 4, _scale(a), _scale(b), 0), DECIMAL_DIGITS_MAX)
+    scale = min(max(16 - weight * 4, scale_of(a), scale_of(b), 0), DECIMAL_DIGITS_MAX)
     wide = Context(prec=DECIMAL_DIGITS_MAX * 4, rounding=ROUND_HALF_UP)
     return _exact(lambda _: wide.divide(a, b).quantize(Decimal(1).scaleb(-scale), context=wide))
 

@@ -19,6 +19,7 @@ import msgspec
 
 from kvql import errors
 from kvql.values import NESTING_MAX, Json, type_of
+from kvql.values.times import Months
 
 _NULL, _BOOLEAN, _NUMBER, _NAN, _INTERVAL, _TIMESTAMP, _TEXT, _BYTES, _ARRAY, _OBJECT = range(10)
 """The order of the types, for sorting values of different types. NaN comes after all other numbers."""
@@ -27,6 +28,7 @@ _RANKS: Final[dict[type, int]] = {
     bool: _BOOLEAN,
     Decimal: _NUMBER,
     timedelta: _INTERVAL,
+    Months: _INTERVAL,
     datetime: _TIMESTAMP,
     bytes: _BYTES,
 }
@@ -162,7 +164,7 @@ def _reduced(text: str) -> int | Decimal:
 
 
 _GROUP_KEYS: Final[dict[type, Callable[[Any], Hashable]]] = {
-    type(None): _itself, bytes: _itself, datetime: _itself, timedelta: _itself,
+    type(None): _itself, bytes: _itself, datetime: _itself, timedelta: _itself, Months: _itself,
     bool: lambda value: _TRUE if value else _FALSE,
     float: lambda value: value if value == value else _ONLY_NAN,
     Decimal: _decimal_key, Json: _json_key,

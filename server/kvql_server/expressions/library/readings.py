@@ -132,7 +132,7 @@ def as_key(value: Any, *, is_ordered: bool) -> Any:
         cast = "integer" if kind is Type.INTEGER else "decimal"
         hint = f"to compare keys as numbers, write key::{cast}; to compare them as texts, use single quotes"
     elif kind is Type.JSON:
-        hint = "for a list of keys, write key IN (?, ?, …) or json_contains(?, key)"
+        hint = "for a list of keys, write key = ANY (?)"
     raise errors.error(errors.UNKNOWN_FUNCTION, f"key is TEXT and cannot be compared with {kind.name}", hint=hint)
 
 

@@ -14,8 +14,9 @@ from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 from kvql import errors
 from kvql.errors import Error
 from kvql.values import Json, Type, parse_timestamp, type_of
+from kvql.values.texts import shorten
 from kvql_server.expressions.library import arrays, casts
-from kvql_server.expressions.library.readings import ANY, Types
+from kvql_server.expressions.library.readings import ANY, Quoted, Types
 
 F = TypeVar("F", bound=Callable[..., Any])
 Parameter: TypeAlias = Mapping[Type, Callable[[Any], Any] | None]
@@ -27,8 +28,9 @@ Result: TypeAlias = Type | Types | Callable[[Sequence[Types]], Types]
 def _array(value: Any) -> Json:
     array = arrays.array_in(value)
     if array is None:
-        kind = "an object" if type(value) is Json else "this text"
-        raise errors.error(errors.INVALID, f"an array is needed, not {kind}", hint="write it as [\"a\", 1] or '{a,1}'")
+        if type(value) is Json:
+            raise errors.error(errors.INVALID, "an array is needed, not an object")
+        raise errors.error(errors.BAD_CAST, f"malformed array literal: {shorten(value)}", hint="write it as '{a,b}'")
     return array
 
 
@@ -36,7 +38,6 @@ _to_float: Final = casts.caster("float", ())
 BOOLEAN: Final[Parameter] = {Type.BOOLEAN: None}
 INTEGER: Final[Parameter] = {Type.INTEGER: None}
 DECIMAL: Final[Parameter] = {Type.DECIMAL: None, Type.INTEGER: Decimal}
-ONLY_DECIMAL: Final[Parameter] = {Type.DECIMAL: None}
 FLOAT: Final[Parameter] = {Type.FLOAT: None, Type.INTEGER: _to_float, Type.DECIMAL: _to_float}
 NUMBER: Final[Parameter] = {Type.DECIMAL: None, Type.INTEGER: None, Type.FLOAT: None}
 TEXT: Final[Parameter] = {Type.TEXT: None}
@@ -54,9 +55,13 @@ def or_null(parameter: Parameter) -> Parameter:
     return {**parameter, Type.NULL: None}
 
 
+def _type(value: Any) -> Type:
+    return Type.TEXT if type(value) is Quoted else type_of(value)
+
+
 def no_function(name: str, arguments: Iterable[Any], hint: str) -> Error:
     """Return the error 42883, which says that no function with this name takes arguments of these types."""
-    types = [type_of(a).name for a in arguments]
+    types = [_type(a).name for a in arguments]
     if not name.isidentifier():
         return errors.error(errors.UNKNOWN_FUNCTION, f"operator does not exist: {f' {name} '.join(types)}", hint=hint)
     return errors.error(errors.UNKNOWN_FUNCTION, f"function {name}({', '.join(types)}) does not exist", hint=hint)
@@ -133,7 +138,7 @@ class Function:
         return compute(*arguments)
 
     def _choose(self, arguments: Sequence[Any]) -> Callable[..., Any]:
-        types = list(map(type_of, arguments))
+        types = list(map(_type, arguments))
         misfits: list[list[Parameter]] = []
         for definition in self.definitions:
             parameters = definition.taking(len(types))
@@ -148,6 +153,8 @@ class Function:
             return _null
         if not misfits:
             raise no_function(self.name, arguments, f"type help {self.name} to see its arguments")
+        if self.name == "^" and Type.TEXT in types:
+            raise no_function(self.name, arguments, "write ^= for starts with")
         wanted = next(iter(min(misfits, key=len)[0]))
         raise no_function(self.name, arguments, f"a cast may help: CAST(… AS {wanted.name})")
 

@@ -9,11 +9,12 @@ from fractions import Fraction
 from typing import Any, Final
 
 from kvql import errors
-from kvql.values import DECIMAL_DIGITS_MAX, check_decimal, interval_of, to_interval_micros
+from kvql.values import DECIMAL_DIGITS_MAX, check_decimal, interval_of
+from kvql.values.times import Months, interval_parts, scaled_interval
 from kvql_server.expressions.library.accumulators import Accumulator, not_null
 from kvql_server.expressions.library.operators import divide_decimal, no_operator
 
-_SUMMABLE: Final = frozenset((int, Decimal, float, timedelta))
+_SUMMABLE: Final = frozenset((int, Decimal, float, timedelta, Months))
 _WIDE: Final = Context(prec=DECIMAL_DIGITS_MAX * 3)
 """The precision with which decimals are added. It is high enough for exact sums, although decimals can have up to 1,000
 digits after the point."""
@@ -23,14 +24,14 @@ class Sum(Accumulator):
     """Computes the sum of values. The result is INTERVAL for INTERVAL values, FLOAT if any value is FLOAT, and
     otherwise DECIMAL."""
 
-    __slots__ = ("_count", "_decimals", "_floats", "_intervals", "_micros", "_whole")
+    __slots__ = ("_count", "_decimals", "_floats", "_intervals", "_micros", "_months", "_whole")
 
     def __init__(self, name: str) -> None:
         super().__init__(name)
         self._count = 0
         self._intervals = 0
         self._whole = 0
-        self._micros = 0
+        self._micros = self._months = 0
         self._decimals = Decimal(0)
         self._floats: _FloatSum | None = None
 
@@ -59,7 +60,9 @@ class Sum(Accumulator):
             self._floats = self._floats or _FloatSum()
             self._floats.add(values)
         else:
-            self._micros += sum(map(to_interval_micros, values))
+            for months, micros in map(interval_parts, values):
+                self._months += months
+                self._micros += micros
             self._intervals += len(values)
         self._count += len(values)
 
@@ -78,7 +81,7 @@ class Sum(Accumulator):
             raise no_operator("+", timedelta(0), 0 if self._floats is None else 0.0)
 
     def _interval(self) -> timedelta:
-        return interval_of(self._micros)
+        return interval_of(self._micros, self._months)
 
     def _float(self, floats: _FloatSum) -> float:
         return floats.total(self._exact())
@@ -98,7 +101,7 @@ class Average(Sum):
     __slots__ = ()
 
     def _interval(self) -> timedelta:
-        return interval_of(round(Fraction(self._micros, self._count)))
+        return scaled_interval(Fraction(self._micros, self._count), Fraction(self._months, self._count))
 
     def _float(self, floats: _FloatSum) -> float:
         return floats.total(self._exact(), self._count)
