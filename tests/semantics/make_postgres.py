@@ -15,7 +15,8 @@ HERE = Path(__file__).parent
 TYPES = {
     "boolean": "BOOLEAN", "integer": "INTEGER", "bigint": "INTEGER", "numeric": "DECIMAL", "double precision": "FLOAT",
     "text": "TEXT", "character varying": "TEXT", "unknown": "TEXT", "bytea": "BYTES",
-    "timestamp with time zone": "TIMESTAMP", "interval": "INTERVAL", "jsonb": "JSON",
+    "timestamp with time zone": "TIMESTAMP", "interval": "INTERVAL", "jsonb": "JSON", "json": "JSON",
+    "timestamp without time zone": "TIMESTAMP", "date": "TIMESTAMP",
 }  # fmt: skip
 
 
@@ -33,7 +34,8 @@ def ask(expression: str) -> tuple[str, str]:
     """Ask PostgreSQL for the type and text of a value. For an error, return ("ERROR", SQLSTATE)."""
     script = (
         "\\set VERBOSITY sqlstate\nSET timezone = 'UTC';\nSET bytea_output = 'hex';\nSET extra_float_digits = 1;\n"
-        f"SELECT pg_typeof(x), CASE WHEN x IS NULL THEN 'NULL' ELSE x::text END FROM (SELECT {expression} AS x) AS t;\n"
+        "SELECT pg_typeof(x), CASE WHEN x IS NULL THEN 'NULL' WHEN pg_typeof(x)::text LIKE '%[]' THEN to_jsonb(x)::text"
+        f" ELSE x::text END FROM (SELECT {expression} AS x) AS t;\n"
     )
     run = subprocess.run(
         ["psql", "-X", "-q", "-A", "-t", "-F", "\t", "-v", "ON_ERROR_STOP=1"],
@@ -45,7 +47,7 @@ def ask(expression: str) -> tuple[str, str]:
     if run.returncode:
         return "ERROR", run.stderr.split("ERROR:")[-1].split()[0]
     kind, _, text = run.stdout.rstrip("\n").partition("\t")
-    return ("NULL" if text == "NULL" else TYPES[kind]), text
+    return ("NULL" if text == "NULL" else "JSON" if kind.endswith("[]") else TYPES[kind]), text
 
 
 def main() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import random
+import statistics
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -260,3 +261,56 @@ def test_result_types() -> None:
         ("avg", Type.INTERVAL): Type.INTERVAL,
     }
     assert {case: result_type(*case) for case in known} == known
+
+
+# ── statistics and collections ────────────────────────────────────────────────────────────────────────────────────
+
+
+@given(st.lists(st.integers(-(10**15), 10**15), min_size=2, max_size=20))
+def test_statistics_agree_with_python(values: list[int]) -> None:
+    values = sorted(values)
+    for name, expected in {
+        "variance": statistics.variance, "var_pop": statistics.pvariance, "stddev": statistics.stdev,
+        "stddev_pop": statistics.pstdev, "median": statistics.median, "mode": statistics.mode,
+    }.items():  # fmt: skip
+        for kind in (int, Decimal, float):
+            assert float(aggregate(name, [None, *map(kind, values)])) == pytest.approx(expected(values))
+    assert aggregate("median", values[::-1]) == pytest.approx(statistics.median(values))
+    assert aggregate("covar_samp", [(v, -v) for v in values]) == pytest.approx(-statistics.variance(values))
+    assert aggregate("corr", [(v, -v) for v in values]) == (-1 if values[0] != values[-1] else None)
+
+
+@pytest.mark.parametrize(
+    ("name", "values", "expected"),
+    [
+        ("array_agg", ["b", None, "a", None, "b"], Json('["b", null, "a"]')),
+        ("jsonb_object_agg", [("a", 1), (2, None), ("a", "x")], Json('{"a": "x", "2": null}')),
+        ("bool_and", [True, None, False], False), ("bool_or", [False, None, True], True),
+        ("any_value", [None, 5, 6], 5), ("stddev", [1], None), ("var_pop", [1], 0),
+        ("stddev", [5, 9, 30, 60], Decimal("25.1793566240283431")),
+        ("percentile_disc", [(v, Json("[0, 0.5, null, 1]")) for v in "abcd"], Json('["a", "b", null, "d"]')),
+        ("percentile_cont", [(v, Decimal("0.25")) for v in (10, 20)], 12.5),
+        ("percentile_cont", [(timedelta(v), 0.5) for v in (1, 2)], timedelta(1.5)),
+        ("sum", [1.0, math.inf], math.inf),
+    ],
+)  # fmt: skip
+def test_a_result_can_be_taken_after_each_row(name: str, values: list[Any], expected: Any) -> None:
+    made = make(name, True)
+    for value in values:
+        made.add(value)
+        made.result()
+    assert made.result() == made.result() == expected
+
+
+@pytest.mark.parametrize(
+    ("name", "values", "code"),
+    [
+        ("bool_and", [1], errors.UNKNOWN_FUNCTION), ("stddev", ["a"], errors.UNKNOWN_FUNCTION),
+        ("median", ["a"], errors.UNKNOWN_FUNCTION), ("percentile_disc", [(1, 95)], errors.OVERFLOW),
+        ("jsonb_object_agg", [(None, 1)], errors.INVALID), ("array_agg", ["a" * 2**20] * 5, errors.LIMIT),
+    ],
+)  # fmt: skip
+def test_values_that_an_aggregate_refuses(name: str, values: list[Any], code: str) -> None:
+    with pytest.raises(errors.Error) as caught:
+        aggregate(name, values)
+    assert caught.value.sqlstate == code

@@ -6,6 +6,8 @@ import time
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from itertools import product
+from random import Random
 from typing import Any
 
 import pytest
@@ -13,13 +15,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 from kvql_server.expressions.library import operators
 from kvql_server.expressions.library.functions import FUNCTIONS, TAKE_NULL
+from kvql_server.expressions.library.readings import ANY
+from kvql_server.expressions.values import _result_types
 
 from kvql import errors
-from kvql.values import Json, Type, type_of
-from tests.semantics.values import anything, decimals, floats, texts
+from kvql.values import Json, Type, from_python, interval_of, type_of
+from tests.semantics.values import decimals, floats, texts
 
 DAY = datetime(2026, 1, 2, tzinfo=UTC)
 MIB = 1024 * 1024
+DEEP = Json("[" * 100 + "]" * 100)
 
 
 def call(name: str, *arguments: Any) -> Any:
@@ -72,9 +77,16 @@ def test_values(name: str, arguments: tuple[Any, ...], expected: Any) -> None:
         ("trim", (b"a", "b"), errors.UNKNOWN_FUNCTION, "function trim(BYTES, TEXT) does not exist"),
         ("substr", ("a", True), errors.UNKNOWN_FUNCTION, "function substr(TEXT, BOOLEAN) does not exist"),
         ("substr", ("a", 1, 1.0), errors.UNKNOWN_FUNCTION, "function substr(TEXT, INTEGER, FLOAT) does not exist"),
-        ("round", (1.5, 1), errors.UNKNOWN_FUNCTION, "function round(FLOAT, INTEGER) does not exist"),
+        ("round", (1, 1.5), errors.UNKNOWN_FUNCTION, "function round(INTEGER, FLOAT) does not exist"),
+        ("^", (1, "a"), errors.UNKNOWN_FUNCTION, "operator does not exist: INTEGER ^ TEXT"),
+        ("timezone", ("../../etc/passwd", DAY), errors.INVALID, "time zone '../../etc/passwd' not recognized"),
+        ("timezone", ("localtime", DAY), errors.INVALID, "time zone 'localtime' not recognized"),
+        ("to_char", (DAY, "Y" * 1001), errors.INVALID, "a template has at most 1,000 characters"),
+        ("power", (Decimal(9), Decimal("9" * 900)), errors.OVERFLOW, "a decimal has at most 1,000 digits"),
+        ("exp", (Decimal("9" * 900),), errors.OVERFLOW, "a decimal has at most 1,000 digits"),
+        ("jsonb_build_array", (DEEP,), errors.TOO_COMPLEX, "JSON is nested more than 100 levels deep"),
         ("abs", (timedelta(1),), errors.UNKNOWN_FUNCTION, "function abs(INTERVAL) does not exist"),
-        ("date_trunc", ("day", "2026"), errors.UNKNOWN_FUNCTION, "function date_trunc(TEXT, TEXT) does not exist"),
+        ("date_trunc", ("day", 2026), errors.UNKNOWN_FUNCTION, "function date_trunc(TEXT, INTEGER) does not exist"),
         ("json_keys", ("{}",), errors.UNKNOWN_FUNCTION, "function json_keys(TEXT) does not exist"),
         ("json_length", (1,), errors.UNKNOWN_FUNCTION, "function json_length(INTEGER) does not exist"),
         ("substr", ("a", 1, -1), errors.INVALID, "negative substring length not allowed"),
@@ -95,7 +107,7 @@ def test_refusals(name: str, arguments: tuple[Any, ...], code: str, message: str
 def test_hints_name_a_cast_that_helps() -> None:
     for name, arguments, hint in (
         ("length", (5,), "TEXT"),
-        ("round", (1.5, 1), "DECIMAL"),
+        ("round", ("1.5", 1), "DECIMAL"),
         ("json_keys", ("",), "JSON"),
     ):
         with pytest.raises(errors.Error) as caught:
@@ -103,28 +115,55 @@ def test_hints_name_a_cast_that_helps() -> None:
         assert caught.value.hint == f"a cast may help: CAST(… AS {hint})"
 
 
-_NOT_STRICT = {"concat", "coalesce", "nullif", "greatest", "least", "typeof"}
+SAMPLES = [
+    None, True, 0, 1, -1, 3, 2**63 - 1, -(2**63), Decimal("0.5"), Decimal("-2"), Decimal("9" * 400), Decimal("1E-400"),
+    0.0, -1.5, 1e308, float("inf"), float("nan"), "", "a", "é(", "day", "hex", "{a,0}", "2026-01-02", "1 month", "%s",
+    "YYYY-MM-DD HH24", "FM90.99th", "Asia/Tokyo", b"", b"\xff", DAY, datetime.min.replace(tzinfo=UTC),
+    datetime.max.replace(tzinfo=UTC), timedelta(0), timedelta(hours=-5), interval_of(5, 14), interval_of(2**63 - 1),
+    Json("[]"), Json("{}"), Json('{"a": [1, null]}'), Json('["a", 0]'), Json("[[1.5], null]"),
+]  # fmt: skip
+CODES = {
+    errors.UNKNOWN_FUNCTION, errors.INVALID, errors.OVERFLOW, errors.BAD_CAST, errors.LIMIT, errors.DIVISION_BY_ZERO,
+    errors.INVALID_REGEX,
+}  # fmt: skip
 
 
-@pytest.mark.parametrize("name", sorted(set(FUNCTIONS) - _NOT_STRICT))
-def test_a_null_argument_gives_null(name: str) -> None:
-    function = FUNCTIONS[name]
-    assert function.most is not None
-    for count in range(function.least, function.most + 1):
-        for at in range(count):
-            assert function.call(*[None if i == at else "a" for i in range(count)]) is None
+def types_of(*values: Any) -> list[frozenset[Type]]:
+    return [frozenset({type_of(value)} - {Type.NULL}) for value in values]
 
 
-@given(st.sampled_from(sorted(FUNCTIONS)), st.lists(anything, min_size=3, max_size=3), st.integers(0, 2))
-def test_a_function_returns_a_value_or_a_documented_error(name: str, arguments: list[Any], more: int) -> None:
-    function = FUNCTIONS[name]
-    count = min(function.least + more, 3 if function.most is None else function.most)
-    try:
-        result = function.call(*arguments[:count])
-    except errors.Error as e:
-        assert e.sqlstate in (errors.UNKNOWN_FUNCTION, errors.INVALID, errors.OVERFLOW)
-    else:
-        assert result is None or function.type in (None, type_of(result))
+@pytest.mark.parametrize("name", sorted(FUNCTIONS))
+def test_a_function_returns_a_value_of_its_types_or_a_documented_error(name: str) -> None:
+    """If a function can turn NULL into a value, a write that uses it on a field requires the field to exist. So
+    TAKE_NULL must contain it."""
+    function, random = FUNCTIONS[name], Random(name)
+    for definition in function.definitions * 300:
+        parameters = definition.taking(random.randint(definition.least, definition.most or 4)) or ()
+        arguments = [
+            random.choice([v for v in SAMPLES if type_of(v) in taken] if random.random() < 0.9 else SAMPLES)
+            for taken in parameters
+        ]
+        try:
+            result = function.call(*arguments)
+        except errors.Error as e:
+            assert e.sqlstate in CODES, arguments
+            continue
+        if result is not None:
+            assert type_of(result) in function.types(types_of(*arguments)) & function.types([ANY] * len(arguments))
+            assert type(result) is not Json or Json.parse(result.text) == result
+            assert from_python(result) == result or result != result
+            assert name in TAKE_NULL or None not in arguments
+
+
+@pytest.mark.parametrize("name", ["add", "subtract", "multiply", "divide", "modulo"])
+def test_an_operator_returns_a_value_of_its_types_or_a_documented_error(name: str) -> None:
+    for a, b in product(SAMPLES[1:], repeat=2):
+        try:
+            result = getattr(operators, name)(a, b)
+        except errors.Error as e:
+            assert e.sqlstate in CODES, (a, b)
+        else:
+            assert type_of(result) in _result_types(name, *types_of(a, b)), (a, b)
 
 
 @given(texts, texts, st.integers(-9, 9).filter(bool))
@@ -167,6 +206,17 @@ GROWING: list[tuple[str, Callable[[], Any]]] = [
     ("concat", lambda: call("concat", BIG, None, "b")),
     ("concat of bytes", lambda: call("concat", bytes(2 * MIB), "b")),
     ("concat of many", lambda: call("concat", *[b"a" * MIB] * 10_000)),
+    ("concat_ws", lambda: call("concat_ws", BIG, *[""] * 10_000)),
+    ("repeat", lambda: call("repeat", "é", 2**62)),
+    ("lpad", lambda: call("lpad", "", 2**62, "ab")),
+    ("format", lambda: call("format", "%1$s" * 10_000, BIG)),
+    ("format with a width", lambda: call("format", "%999999999s", "")),
+    ("translate", lambda: call("translate", BIG, "a", "é")),
+    ("encode", lambda: call("encode", BIG, "hex")),
+    ("regexp_replace", lambda: call("regexp_replace", "a" * MIB, "a+", "\\&" * 10_000)),
+    ("jsonb_build_array", lambda: call("jsonb_build_array", *[BIG] * 10_000)),
+    ("jsonb_pretty", lambda: call("jsonb_pretty", Json("[" * 99 + "1, " * 100_000 + "1" + "]" * 99))),
+    ("array_replace", lambda: call("array_replace", Json.dump([1] * 10_000), 1, BIG)),
     ("||", lambda: operators.concat(BIG, "a")),
     ("|| of bytes", lambda: operators.concat(bytes(4 * MIB), b"a")),
     ("|| of bytes and text", lambda: operators.concat(bytes(3 * MIB), "a")),
@@ -193,6 +243,10 @@ LONG: list[tuple[str, Callable[[], Any]]] = [
     ("split_part from the start", lambda: call("split_part", BIG, "a" * 1000 + "b", 1)),
     ("split_part of many", lambda: call("split_part", BIG, "aaaa", 10**6)),
     ("replace of what is nearly there", lambda: call("replace", BIG, "a" * MIB + "b", "c")),
+    ("power", lambda: call("power", Decimal("1." + "7" * 990), Decimal("2." + "3" * 990))),
+    ("translate", lambda: call("translate", BIG, "b" * MIB, "c" * MIB)),
+    ("array literal", lambda: call("cardinality", "{" + "a," * 100_000 + "a}")),
+    ("@> of many texts", lambda: call("@>", *[Json.dump(list(map(str, range(100_000))))] * 2)),
     ("upper", lambda: call("upper", "ß" * MIB)),
     ("round", lambda: call("round", Decimal("9" * 998 + ".5"), 0)),
     ("json_length", lambda: call("json_length", Json("[" + "[[]], " * 100_000 + "1]"))),
@@ -206,22 +260,12 @@ def test_time_is_linear(run: Callable[[], Any]) -> None:
     assert time.process_time() - start < 10
 
 
-def test_types_and_numbers_of_arguments() -> None:
-    assert FUNCTIONS["length"].type is Type.INTEGER and FUNCTIONS["coalesce"].type is None
-    assert all(f.least >= 1 and (f.most is None or f.most >= f.least) for f in FUNCTIONS.values())
+def test_searches_that_each_read_the_whole_text_are_stopped() -> None:
+    with pytest.raises(errors.OperationalError, match="too large for a text"):
+        call("regexp_count", "a" * MIB, "a*b|a")
 
 
-def test_which_functions_take_null() -> None:
-    """If a function can turn NULL into a value, a write that uses it on a field requires the field to exist."""
-    others = (1, "a", b"a", True, DAY, Json("[1]"))
-    found = set()
-    for name, function in FUNCTIONS.items():
-        count = function.least if function.most is None else function.most
-        for count_given in range(function.least, max(count, 2 if function.most is None else count) + 1):
-            for position in range(count_given):
-                for other in others:
-                    given = [other] * count_given
-                    given[position] = None
-                    if function.call(*given) is not None:
-                        found.add(name)
-    assert found == TAKE_NULL
+def test_containment_of_many_objects_is_stopped() -> None:
+    many = Json.dump([{"n": n} for n in range(10_000)])
+    with pytest.raises(errors.OperationalError, match="too large for @>"):
+        call("@>", many, many)

@@ -5,9 +5,12 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from datetime import timedelta
+from decimal import Decimal
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -16,7 +19,8 @@ from kvql import errors, values
 
 ANSWERS = [tuple(line.split("\t")) for line in (Path(__file__).parent / "postgres.tsv").read_text().splitlines()]
 
-BAD_TIME = ("ERROR", errors.BAD_CAST)
+DOCUMENT = """'{"a": 1, "b": [1, "two", {"k": 3}], "c": {"d": 2.5, "e": null}}'::jsonb"""
+TIME = "'2021-01-03 20:38:40.5Z'::timestamptz"
 DEVIATIONS: dict[str, tuple[str, str]] = {
     # a float prints all its digits up to 10^16, as in Python and JSON; PostgreSQL stops at 10^15
     "1e15::float": ("FLOAT", "1000000000000000"),
@@ -24,15 +28,8 @@ DEVIATIONS: dict[str, tuple[str, str]] = {
     "'a' LIKE 'a\\'": ("ERROR", errors.INVALID),
     # a scale cannot be negative
     "12345.678::numeric(10,-2)": ("ERROR", errors.SYNTAX),
-    # all texts that are not a value of the type have one error code (docs/language.md, section 9)
-    "'not a time'::timestamptz": BAD_TIME,
-    "'2026-13-01'::timestamptz": BAD_TIME,
-    "'2026-02-30'::timestamptz": BAD_TIME,
     # IS DISTINCT FROM binds less tightly than comparison, like IS NULL; PostgreSQL refuses the types here
     "1 IS DISTINCT FROM 2 = TRUE": ("BOOLEAN", "true"),
-    # all invalid arguments have one error code (docs/language.md, section 9); PostgreSQL has 22011 for substr only
-    "substr('hello', 2, -1)": ("ERROR", errors.INVALID),
-    "substr('hello', 0, -1)": ("ERROR", errors.INVALID),
     # a boolean is printed the same everywhere
     "concat(TRUE)": ("TEXT", "true"),
     # an integer stays one; PostgreSQL converts it to FLOAT
@@ -43,22 +40,65 @@ DEVIATIONS: dict[str, tuple[str, str]] = {
     "greatest(1, 1.5, 1e0)": ("DECIMAL", "1.5"),
     "greatest(3, 2.5)": ("INTEGER", "3"),
     "least(2.5, 2)": ("INTEGER", "2"),
+    # PostgreSQL has no such function
+    "round(2.5e0, 1)": ("DECIMAL", "2.5"),
+    # an interval does not keep days and hours apart
+    "extract(hour FROM interval '36 hours')": ("DECIMAL", "12"),
+    # a template needs no digit before the point
+    "to_char(0.5, '.99')": ("TEXT", " .50"),
+    # JSON's null is NULL; only a field of a pair shows the difference
+    "jsonb_typeof('null')": ("NULL", "NULL"),
+    f"jsonb_typeof({DOCUMENT} -> 'c' -> 'e')": ("NULL", "NULL"),
+    f"jsonb_set({DOCUMENT}, '{{a}}', NULL)": (
+        "JSON",
+        '{"a": null, "b": [1, "two", {"k": 3}], "c": {"d": 2.5, "e": null}}',
+    ),
+    # both fail, with different codes
+    f"{DOCUMENT} - 0": ("ERROR", errors.UNKNOWN_FUNCTION),
+    "to_timestamp('NaN'::float)": ("ERROR", errors.OVERFLOW),
+    **dict.fromkeys(
+        (
+            "chr(0)",
+            "chr(55296)",
+            "extract(dow FROM interval '1 day')",
+            "make_date(2013, 2, 30)",
+            "make_date(0, 1, 1)",
+            "make_timestamp(2013, 7, 15, 25, 0, 0)",
+            f"date_bin('1 month', {TIME}, {TIME})",
+            f"date_bin('0 seconds', {TIME}, {TIME})",
+            "to_char(interval '1 day', 'Day')",
+            "to_char(1, '9.9.9')",
+        ),
+        ("ERROR", errors.INVALID),
+    ),
 }
-NOT_YET = {("ERROR", errors.NOT_SUPPORTED), ("ERROR", errors.UNKNOWN_FUNCTION)}
-NOT_YET_MAX = 0
-"""The number of expressions that may be unsupported. It must not grow."""
+CODES = {
+    **dict.fromkeys(("22004", "22011", "2201E", "2201F", "2201G"), errors.INVALID),
+    **dict.fromkeys(("22007", "22008"), errors.BAD_CAST),
+}
+"""PostgreSQL's special codes. KVQL has one for invalid arguments, and one for texts that are not a value of the type
+(docs/language.md, section 9)."""
 
 
-def in_our_form(kind: str, text: str) -> str:
-    """Rewrite PostgreSQL's timestamps, intervals and bytes as KVQL prints them."""
+def shown(value: Any) -> tuple[str, str]:
+    """Return the type and the text of a value. The members of JSON objects are sorted."""
+    value = values.from_python(value)
+    if type(value) is values.Json:
+        return "JSON", json.dumps(value.to_python(), sort_keys=True)
+    return values.type_of(value).name, values.display(value)
+
+
+def in_our_form(kind: str, text: str) -> tuple[str, str]:
+    """Rewrite an answer of PostgreSQL as KVQL gives it."""
     if kind == "TIMESTAMP":
-        return values.timestamp_text(values.parse_timestamp(text))
+        return shown(values.parse_timestamp(text))
     if kind == "BYTES":
-        return values.display(bytes.fromhex(text.removeprefix("\\x")))
+        return shown(bytes.fromhex(text.removeprefix("\\x")))
     if kind == "INTERVAL":
-        hours, minutes, seconds = text.split(":")
-        return values.interval_text(timedelta(hours=int(hours), minutes=int(minutes), seconds=float(seconds)))
-    return text
+        return kind, values.interval_text(values.parse_interval(text, with_months=True))
+    if kind == "JSON":
+        return shown(json.loads(text, parse_float=float if text[0] in "{[" else Decimal))
+    return kind, CODES.get(text, text) if kind == "ERROR" else text
 
 
 @pytest.fixture(scope="module")
@@ -73,19 +113,11 @@ def answer(connection: kvql.Connection, expression: str) -> tuple[str, str]:
         [[value]] = connection.execute(f"SELECT {expression}").fetchall()
     except errors.Error as e:
         return "ERROR", e.sqlstate
-    shown = values.from_python(value)  # JSON is returned as a list
-    return values.type_of(shown).name, values.display(shown)
+    if isinstance(value, timedelta):  # only its text shows the months
+        return "INTERVAL", answer(connection, f"({expression})::text")[1]
+    return shown(value)
 
 
 @pytest.mark.parametrize(("expression", "kind", "text"), ANSWERS, ids=[a[0] for a in ANSWERS])
 def test_same_result_as_postgresql(connection: kvql.Connection, expression: str, kind: str, text: str) -> None:
-    ours = answer(connection, expression)
-    if expression in DEVIATIONS:
-        assert ours == DEVIATIONS[expression]
-    elif ours not in NOT_YET:
-        assert ours == (kind, in_our_form(kind, text))
-
-
-def test_the_number_of_unsupported_expressions(connection: kvql.Connection) -> None:
-    missing = [a[0] for a in ANSWERS if answer(connection, a[0]) in NOT_YET and ("ERROR", a[2]) not in NOT_YET]
-    assert len(missing) <= NOT_YET_MAX, missing
+    assert answer(connection, expression) == DEVIATIONS.get(expression, in_our_form(kind, text))
