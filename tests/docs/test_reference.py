@@ -65,9 +65,14 @@ def test_every_box_of_a_diagram_is_told() -> None:
 def test_every_function_is_told() -> None:
     from kvql_server.expressions.library.aggregates import AGGREGATES
     from kvql_server.expressions.library.functions import FUNCTIONS
+    from kvql_server.expressions.library.row_functions import ROW_FUNCTIONS
 
-    assert named("functions.toml", "function") == sorted({*FUNCTIONS, "now"})
-    assert sorted(named("functions.toml", "aggregate")) == sorted(AGGREGATES)
+    entries = statements.read_toml("functions.toml")
+    scalars = [*filter(str.isidentifier, FUNCTIONS), "now"]
+    for kind, names in (("function", scalars), ("rows", ROW_FUNCTIONS), ("aggregate", AGGREGATES)):
+        assert sorted(name for e in entries[kind] for name in (e["name"], *e.get("also", ()))) == sorted(names)
+    signs = {sign for entry in entries["operator"] for sign in entry["signs"].split()}
+    assert FUNCTIONS.keys() - scalars <= signs
 
 
 def test_every_example_of_a_function_gives_a_value() -> None:

@@ -9,12 +9,14 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.values import Json, display, type_of
+from kvql.values import Json, display, from_python, type_of
 from tools.reference import examples
 from tools.reference.pages import HEAD, anchor, contents, paragraph, section
 from tools.reference.statements import read_toml
 
 _NOT_YET: Final = "not carried out yet"
+ROWS: Final = "rows"
+"""Stands for the source of an example if the example is itself a source."""
 
 
 def _code(text: str) -> str:
@@ -42,8 +44,15 @@ def _result(connection: Any, select: str) -> str:
     return _code(display(value)) + ("" if value is None else f" {kind}")
 
 
+def _rows(connection: Any, call: str) -> str:
+    rows = connection.execute(f"SELECT * FROM {call}").fetchall()
+    return "; ".join(", ".join(_code(display(from_python(value))) for value in row) for row in rows)
+
+
 def results(connection: Any, entries: list[str], source: str = "") -> list[str]:
     """Run the examples of a function. Return each with its result."""
+    if source == ROWS:
+        return [f"{_code(f'* FROM {e}')} → {_rows(connection, e)}" for e in entries]
     return [f"{_code(e)} → {_result(connection, f'SELECT {e} AS x{source}')}" for e in entries]
 
 
@@ -61,7 +70,12 @@ def functions() -> str:
             ["operator", "what it does", "examples"],
             *([_code(o["signs"]), o["text"], _examples(connection, o["examples"])] for o in entries["operator"]),
         )
-        scalars = _functions(connection, entries["function"])
+        scalars = [
+            f"### {subject[0].upper()}{subject[1:]}\n\n{paragraph(text)}\n"
+            + _functions(connection, [e for e in entries["function"] if e["subject"] == subject])
+            for subject, text in entries["subjects"].items()
+        ]
+        rows = _functions(connection, entries["rows"], ROWS)
         connection.execute(f"USE {entries['namespace']}")
         connection.execute(f"PUT {entries['pairs']}")
         aggregates = _functions(connection, entries["aggregate"], f" FROM {entries['namespace']}")
@@ -73,11 +87,25 @@ def functions() -> str:
             "Behind an arrow stands what the example gives, and its [type](types.md)."
         )
         + "\n"
-        + contents([("Operators", "operators"), ("Functions", "functions"), ("Aggregates", "aggregates")])
+        + contents(
+            [
+                ("Operators", "operators"),
+                ("Functions", "functions"),
+                ("Functions that return rows", "rows"),
+                ("Aggregates", "aggregates"),
+            ]
+        )
         + "\n"
         + section("operators", "Operators", "The loosest first: those further down bind more tightly.\n", operators)
         + "\n"
-        + section("functions", "Functions", scalars)
+        + section("functions", "Functions", *scalars)
+        + "\n"
+        + section(
+            "rows",
+            "Functions that return rows",
+            paragraph("They are sources in FROM: `FROM orders, unnest(items) AS item`. NULL gives no rows."),
+            rows,
+        )
         + "\n"
         + section(
             "aggregates",
@@ -92,13 +120,19 @@ def functions() -> str:
     )
 
 
+def description(entry: dict[str, Any]) -> str:
+    """Return the text of a function, with its other names."""
+    others = " and ".join(map(_code, entry.get("also", ())))
+    return f"{entry['text']} Also called {others}." if others else str(entry["text"])
+
+
 def _functions(connection: Any, entries: list[dict[str, Any]], source: str = "") -> str:
     return _table(
         ["function", "what it does", "examples"],
         *(
             [
                 f'<a id="{anchor(e["name"])}"></a>{_code(e["signature"])}',
-                e["text"],
+                description(e),
                 _examples(connection, e["examples"], source),
             ]
             for e in entries

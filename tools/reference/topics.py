@@ -12,7 +12,7 @@ from typing import Any, Final
 from kvql import errors
 from tools.reference import examples
 from tools.reference.statements import ROOT, read_toml
-from tools.reference.tables import results, sqlstates
+from tools.reference.tables import ROWS, description, results, sqlstates
 
 OUT: Final = ROOT / "kvql" / "_gen" / "topics.py"
 _LINK: Final = re.compile(r"\[([^]]*)\]\([^)]*\)")
@@ -20,6 +20,7 @@ _HEAD: Final = '''"""Made by tools/make_reference.py from the texts of docs/refe
 # (kind, names, heading, what it does, examples)
 TOPICS: tuple[tuple[str, tuple[str, ...], str, str, tuple[str, ...]], ...] = (
 '''
+Topic = tuple[str, tuple[str, ...], str, str, tuple[str, ...]]
 
 
 def source() -> str:
@@ -27,11 +28,13 @@ def source() -> str:
     return _HEAD + "".join(f"    {topic!r},\n" for topic in _topics()) + ")\n"
 
 
-def _topics() -> Iterator[tuple[str, tuple[str, ...], str, str, tuple[str, ...]]]:
+def _topics() -> Iterator[Topic]:
     functions, types, codes = read_toml("functions.toml"), read_toml("types.toml"), read_toml("errors.toml")
     with examples.connect() as connection:
         for entry in functions["function"]:
-            yield "function", (entry["name"],), *_described(connection, entry, entry["signature"])
+            yield from _by_name("function", entry, *_described(connection, entry, entry["signature"]))
+        for entry in functions["rows"]:
+            yield from _by_name("function", entry, *_described(connection, entry, entry["signature"], ROWS))
         for entry in types["type"]:
             names = (entry["name"].lower(), *entry["aliases"])
             entry["text"] = f"{entry['range'][0].upper()}{entry['range'][1:]}. {entry['text']}"
@@ -43,7 +46,7 @@ def _topics() -> Iterator[tuple[str, tuple[str, ...], str, str, tuple[str, ...]]
         connection.execute(f"PUT {functions['pairs']}")
         for entry in functions["aggregate"]:
             heading, text, shown = _described(connection, entry, entry["signature"], f" FROM {functions['namespace']}")
-            yield "aggregate", (entry["name"],), heading, text, (f"PUT {functions['pairs']}", *shown)
+            yield from _by_name("aggregate", entry, heading, text, (f"PUT {functions['pairs']}", *shown))
     for entry in types["column"]:
         names = (entry["name"], entry["name"].removeprefix("key."))
         yield "column", tuple(dict.fromkeys(names)), entry["name"], _plain(entry["text"]), ()
@@ -53,11 +56,18 @@ def _topics() -> Iterator[tuple[str, tuple[str, ...], str, str, tuple[str, ...]]
         yield "error", (code.lower(),), f"{code} ({type(errors.error(code, '')).__name__})", _plain(text), example
 
 
+def _by_name(kind: str, entry: dict[str, Any], heading: str, text: str, shown: tuple[str, ...]) -> Iterator[Topic]:
+    """Yield a topic for each name of a function."""
+    yield kind, (entry["name"],), heading, text, shown
+    for name in entry.get("also", ()):
+        yield kind, (name,), heading.replace(entry["name"], name), f"Another name for {entry['name']}.", shown
+
+
 def _described(
     connection: Any, entry: dict[str, Any], heading: str, source: str = ""
 ) -> tuple[str, str, tuple[str, ...]]:
     shown = results(connection, entry["examples"], source)
-    return heading, _plain(entry["text"]), tuple(f"SELECT {_plain(example)}" for example in shown)
+    return heading, _plain(description(entry)), tuple(f"SELECT {_plain(example)}" for example in shown)
 
 
 def _plain(markdown: str) -> str:
