@@ -13,6 +13,7 @@ from bench import (
     columns,
     edge,
     etcd,
+    families,
     foreign,
     history,
     imports,
@@ -67,6 +68,7 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
         "CPU time of the asking thread, for indexes and integers of the whole process; on a server: time until the "
         "answer, over TLS. DuckDB has one thread.",
     ),
+    "families": (families.measure, families.METHOD),
     "indexes": (indexes.measure, "CPU time, all in one process; SQLite has indexes on the same fields."),
     "prefix": (queries.prefix, "SELECT … WHERE key LIKE over TLS; ratio: how much longer it takes among a million."),
     "where": (queries.where, "ratio of the first: time for a fifth of the terms, so 0.2 is linear."),
@@ -87,6 +89,9 @@ GOALS = {
     "shape": "3 µs for PUT, and 13 µs for SELECT.",
     "reopen": "at most 1.5 times the time of Redis (0.67×).",
     "memory": "at most 3 times the memory of Redis for integers (0.33×), and twice for texts (0.5×).",
+    "families": "3× against SQLite for each repeated query, and at most twice the time of DuckDB (0.5×) in the mean. A "
+    "first query takes at most 1.5 times the time of SQLite (0.67×). An odd document, an own write or many different "
+    "values cost at most 3 times the time, and ten times the data 12 times. Columns need at most the memory of pairs.",
     "count": "0.5× against sqlite3, and 20× against Redis.",
 }
 
