@@ -310,7 +310,7 @@ class Expand(Join):
         rows = function.call(*arguments)
         if rows is None:
             builder = self.context.builder
-            builder.compared.add(sql.text(flat(function.node.children[0])) if not builder.skipped.types else "value")
+            builder.compared.add(sql.text(flat(function.node.children[0])))
             builder.skipped.note(arguments[0], object())
             return ()
         return zip(rows) if len(function.added) == 1 else rows
