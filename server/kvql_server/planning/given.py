@@ -12,11 +12,13 @@ from typing import NamedTuple
 from kvql import errors
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.expressions.access_path import FULL, Path
 from kvql_server.expressions.items import names_of
 from kvql_server.expressions.steps import QUERIES
 from kvql_server.expressions.trees import AGGREGATE, ROWS, WINDOW, Node, Slot, blamed
 from kvql_server.operators.base import Operator
 from kvql_server.operators.rows import Distinct
+from kvql_server.operators.sources import Scan
 from kvql_server.planning.binding import Bound, refuse
 from kvql_server.planning.joining import Group, Joiner
 from kvql_server.planning.names import Names, Pairs
@@ -41,6 +43,8 @@ class Operands(NamedTuple):
     last: Operator
     slots: dict[Hashable, Slot]
     target: Pairs | None
+    path: Path
+    """The keys of ``target`` that the condition allows."""
 
 
 def operands(planner: Planner, clauses: Iterable[Clause], where: Clause | None = None) -> Operands:
@@ -64,7 +68,8 @@ def operands(planner: Planner, clauses: Iterable[Clause], where: Clause | None =
         flow.lowered(node)
     slots = {name: node.plain or flow.known[node.identity] for name, node in nodes.items()}
     flow.last.need(frozenset([*slots.values(), *(target.slots if target else ())]))
-    return Operands(flow.last, slots, target)
+    scan = group.units[0].source if target else None
+    return Operands(flow.last, slots, target, scan.path if isinstance(scan, Scan) else FULL)
 
 
 def _operands_in(planner: Planner, clause: Clause, names: Names, target: Pairs | None) -> dict[Hashable, Node]:

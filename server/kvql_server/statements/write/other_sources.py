@@ -2,37 +2,41 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import ExitStack
 from itertools import accumulate
 from typing import Any
 
 from kvql import errors
+from kvql.names import METADATA
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import Page
 from kvql_server.expressions import Builder
+from kvql_server.expressions.access_path import FULL
 from kvql_server.expressions.misspelt_names import ANY, TRUE, mentions
 from kvql_server.expressions.scope import is_meant, source_of
-from kvql_server.expressions.trees import of_slot
+from kvql_server.expressions.trees import Reference, of_slot
 from kvql_server.planning.given import Clause, Operands, operands
 from kvql_server.planning.queries import Planner
 from kvql_server.request.context import Call
 from kvql_server.statements.read.planned import planned
 from kvql_server.statements.write import targets
 from kvql_server.statements.write.batches import Command
-from kvql_server.statements.write.wrong_names import Suspect, WrongNames
+from kvql_server.statements.write.wrong_names import Suspect, WrongNames, check_item
 from kvql_server.transaction import Transaction
 
 
 class OtherSources:
     """The plan that finds the pairs, and for each the operands that the statement reads from other sources."""
 
-    def __init__(self, transaction: Transaction, call: Call, planner: Planner, plan: Operands, where_base: int) -> None:
+    def __init__(
+        self, transaction: Transaction, call: Call, planner: Planner, plan: Operands, where: pb.Expression
+    ) -> None:
         self.planner, self.plan = planner, plan
-        self._where_base = where_base
+        self._where = where
         self._values: dict[str, tuple[Any, ...]] = {}
         builder = planner.context.builder
-        tables = {one.table.namespace for one in planner.pairs if one.table.is_current}
+        tables = {one.table.namespace for one in planner.pairs}
         self._names = {namespace: WrongNames(transaction, call, namespace, builder) for namespace in tables}
 
     @classmethod
@@ -69,7 +73,7 @@ class OtherSources:
             return operands(planner, clauses, condition)
 
         planner, found = await planned(transaction, call, query, steps, closing, plan)
-        return cls(transaction, call, planner, found, where.base)
+        return cls(transaction, call, planner, found, where.expression)
 
     def give(self, builder: Builder) -> None:
         """Let a builder read the operands. Its code must have the key of a pair in ``k``."""
@@ -79,7 +83,7 @@ class OtherSources:
 
     async def pages(self) -> AsyncIterator[Page]:
         """Yield the pairs. All are found before the first is changed."""
-        last, slots, target = self.plan
+        last, slots, target, _ = self.plan
         assert target is not None
         found = await last.gathered(last, [*target.slots, *slots.values()])
         async for batch in found.pieces((), last.work):
@@ -89,24 +93,30 @@ class OtherSources:
 
     async def check_names(self) -> None:
         """Raise 42703 if the choice of the pairs depends on a field that no pair of its namespace has."""
-        for namespace, suspect in self._suspects():
-            await self._names[namespace].refuse(suspect)
+        for reference, parts, suspect in self._suspects():
+            if reference.columns is None:
+                check_item(suspect, parts[: len(parts) - len(reference.found.path)])
+                continue
+            source = next(one for one in self.planner.pairs if reference.slot in one.slots)
+            table, is_metadata = source.table, reference.found.path[0].lower() in METADATA
+            if source is self.plan.target and self.plan.path.keys is not None and not is_metadata:
+                continue  # a statement that names its keys can use new fields
+            await self._names[table.namespace].refuse(suspect, None if table.is_current else table.read(FULL, "key"))
 
-    def _suspects(self) -> Iterator[tuple[str, Suspect]]:
+    def _suspects(self) -> Iterator[tuple[Reference, Sequence[str], Suspect]]:
+        """Yield the fields that no row had, each with its meaning and with its name as it is written."""
         paths = self.planner.context.builder.paths
         if all(path.found or not path.asked for path in paths.values()):
             return
         for expression, base, names in [one for one in self.planner.binder.bound if one.names]:
-            for mention in mentions(expression, TRUE if base == self._where_base else ANY):
+            for mention in mentions(expression, TRUE if expression is self._where else ANY):
                 reference = names[mention.at].reference if mention.at in names else None
-                while reference is not None and reference.slot.origin is not None:
+                while reference is not None and reference.slot.origin is not None and not reference.found.path:
                     reference = reference.slot.origin
-                if reference is None or reference.columns is None or not mention.decides:
+                if reference is None or not mention.decides or not reference.found.path:
                     continue
-                found, code = reference.found, source_of(reference.columns, reference.found)[0]
+                slot, found, columns, _ = reference
+                code = slot.code if columns is None else source_of(columns, found)[0]
                 field = paths.get((code, (*found.path, *mention.inside)))
-                table = next(one.table for one in self.planner.pairs if reference.slot in one.slots)
-                if field is None or field.found or not field.asked or not found.path or not table.is_current:
-                    continue
-                if not is_meant(mention.parts, found.path):
-                    yield table.namespace, Suspect.of(field, base + mention.at + 1)
+                if field is not None and field.asked and not field.found and not is_meant(mention.parts, found.path):
+                    yield reference, mention.parts, Suspect.of(field, base + mention.at + 1)

@@ -101,7 +101,7 @@ class _Search:
 
     def where(self, command: pb.UpdateRowsCommand | pb.DeleteRowsCommand, base: int) -> None:
         if self.others is not None:
-            self.stages = self.others.plan.last.stages()
+            self.path, self.stages = self.others.plan.path, self.others.plan.last.stages()
             return
         if command.HasField("where"):
             self.path, self.condition = expressions.condition_of(self.builder, command.where, base)

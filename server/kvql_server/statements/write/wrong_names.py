@@ -8,14 +8,14 @@ searches the whole namespace until one pair has it. This search never makes the 
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Sequence
 from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.names import METADATA, short
+from kvql.names import METADATA, is_slip, short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Value
 from kvql_server.engines.base import Page, Put
@@ -74,10 +74,7 @@ class WrongNames:
         suspects = await time_slices.aside(
             self._work, self._builder.steps, lambda: _suspects(self._builder, programs, bool(changed), keyed)
         )
-        missing = suspects
-        for pages in (self._written(), self._as_before(), earlier):
-            if missing and pages is not None:
-                missing = await self._search(missing, pages)
+        missing = await self._nowhere(suspects, earlier)
         for suspect in suspects:
             suspect.field.found = suspect not in missing
             # if the statement has changed no pair, the user gets a notice about the missing field instead of an error
@@ -85,12 +82,18 @@ class WrongNames:
         if missing and changed:
             raise _refusal(self._builder, missing[0], f"no pair of {self._namespace} has it")
 
-    async def refuse(self, suspect: Suspect) -> None:
-        """Raise 42703 unless a pair had the field before the statement."""
-        if await self._search([suspect], self._as_before()):
+    async def refuse(self, suspect: Suspect, earlier: AsyncIterator[Page] | None) -> None:
+        """Raise 42703 unless a pair had the field before the statement, has got it now, or is among ``earlier``."""
+        if await self._nowhere([suspect], earlier):
             raise _refusal(self._builder, suspect, f"no pair of {self._namespace} has it")
 
     # ── the search ────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def _nowhere(self, missing: list[Suspect], earlier: AsyncIterator[Page] | None) -> list[Suspect]:
+        for pages in (self._written(), self._as_before(), earlier):
+            if missing and pages is not None:
+                missing = await self._search(missing, pages)
+        return missing
 
     async def _written(self) -> AsyncIterator[Page]:
         """Yield the pairs that the transaction has written. They must be searched too, because the statement itself may
@@ -134,6 +137,23 @@ def check_pair(builder: Builder, expression: pb.Expression, key: str, value: Val
     for suspect in _suspects(builder, [Program(expression, 0, ANY)]):
         if suspect.field.asked and not (type(value) is Json and suspect.field.is_name_in(value)):
             raise _refusal(builder, suspect, f"key {key} has no such field")
+
+
+def check_item(suspect: Suspect, source: Sequence[str]) -> None:
+    """Raise 42703 if a field that no row of a function or subquery has differs by one typing error from a field that
+    they have. Such rows cannot be searched as a namespace can. ``source`` is the name before that of the field."""
+    steps = suspect.field.steps
+    for depth, step in enumerate(steps):
+        near = next((one for one in suspect.field.names.get(depth, ()) if is_slip(str(step), one)), None)
+        if near is not None:
+            field = short((".".join(source) or "value") + "".join([f"[{one!r}]" for one in steps]))
+            raise errors.error(
+                errors.UNKNOWN_COLUMN,
+                f"column {short(shown(steps))} does not exist: no row has it",
+                hint=f"did you mean {short(near)}? if not, write {field}",
+                item=suspect.step,
+                part=pb.PART_STEP,
+            )
 
 
 def _suspects(
