@@ -117,7 +117,8 @@ def test_assertions() -> None:
     assert [s.from_session for s in command.subqueries] == [False, True]
     assert decode_values(command.subqueries[0].projections[0].expression.constants) == [1]
     nested = ast.Select((ast.Item(ast.Subquery(one)),))
-    assert refusal(ast.Assert(ast.Subquery(nested))).sqlstate == "0A000"
+    request = compile_statement(ast.Assert(ast.Subquery(nested)), {"a": 1})
+    assert (request.language, len(request.queries), len(request.assertion.subqueries)) == (2, 2, 0)
 
 
 def test_positions_in_assertions_count_the_condition_first() -> None:

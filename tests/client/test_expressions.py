@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvql import ast, errors
+from kvql import ast
 from kvql.codec import decode_values
 from kvql.compiler import Parameters
 from kvql.compiler.expressions import STEPS_AT_ONCE, compile_expression
@@ -104,6 +104,6 @@ def test_many_steps_are_copied_in_portions() -> None:
     assert message.steps.largest == STEPS_AT_ONCE
 
 
-def test_a_subquery_is_refused() -> None:
-    with pytest.raises(errors.NotSupportedError):
-        compile_expression(ast.Subquery(ast.Select((ast.Item(L(1)),))), Parameters())
+def test_a_subquery_is_a_step_with_its_number() -> None:
+    [step] = compile_expression(ast.Subquery(ast.Select((ast.Item(L(1)),))), Parameters()).steps
+    assert (step.op, step.argument) == (pb.OP_SUBQUERY, 0)

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 import pytest
-from kvql_server.query import joins
+from kvql_server.operators import tables
 
 from tests.rights.people import add_user
 from tests.server.timed import ENGINES, Session, TimedStore
@@ -117,7 +117,7 @@ def test_the_same_rows_as_in_sqlite(tmp_path: Path, engine: str, whole: bool, se
 
 @pytest.mark.parametrize("seed", range(3))
 def test_a_transaction_joins_its_own_writes(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(joins, "GUARDED_MAX", 5)
+    monkeypatch.setattr(tables, "GUARDED_MAX", 5)
     chance = random.Random(seed)
     twins = Twins("memory", tmp_path, chance, whole=True)
     twins.session("BEGIN")

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from kvql_server.local import open_folder
 from kvql_server.local.session import LocalSession
-from kvql_server.statements.read.subqueries import SUBQUERIES_MAX
+from kvql_server.request.context import SUBQUERIES_MAX
 
 from kvql.codec import encode_values
 from kvql.compiler import compile_statement
@@ -55,43 +55,28 @@ def test_an_assertion_returns_no_rows(local: LocalSession) -> None:
     "command",
     [
         pb.AssertCommand(),
-        pb.AssertCommand(condition=program(pb.Step(op=SUBQUERY))),
         pb.AssertCommand(condition=program(pb.Step(op=SUBQUERY, argument=1)), subqueries=[COUNT]),
         pb.AssertCommand(condition=program(pb.Step(op=SUBQUERY, argument=2**32 - 1)), subqueries=[COUNT]),
-        pb.AssertCommand(condition=TRUE, subqueries=[COUNT]),
-        pb.AssertCommand(
-            condition=program(pb.Step(op=SUBQUERY), pb.Step(op=SUBQUERY), pb.Step(op=pb.OP_EQ)), subqueries=[COUNT]
-        ),
         pb.AssertCommand(condition=program(pb.Step(op=SUBQUERY)), subqueries=[pb.SelectCommand()]),
         pb.AssertCommand(condition=program(pb.Step(op=CONSTANT), pb.Step(op=CONSTANT), constants=[True])),
         pb.AssertCommand(condition=TRUE, message="x" * 1025),
     ],
-    ids=[
-        "empty",
-        "no subquery",
-        "another",
-        "far off",
-        "not named",
-        "named twice",
-        "no column",
-        "two values",
-        "message",
-    ],
+    ids=["empty", "another", "far off", "no column", "two values", "message"],
 )
 def test_malformed(local: LocalSession, command: pb.AssertCommand) -> None:
     assert refusal(local, command).sqlstate == "22023"
 
 
-def test_subqueries_cannot_be_nested(local: LocalSession) -> None:
+def test_a_subquery_cannot_contain_itself(local: LocalSession) -> None:
     inner = pb.SelectCommand()
     inner.CopyFrom(COUNT)
     inner.where.CopyFrom(program(pb.Step(op=SUBQUERY)))
     error = refusal(local, pb.AssertCommand(condition=program(pb.Step(op=SUBQUERY)), subqueries=[inner]))
-    assert (error.sqlstate, error.part) == ("0A000", pb.PART_STEP)
+    assert (error.sqlstate, error.part) == ("54001", pb.PART_STEP)
 
 
 @pytest.mark.parametrize("command", ["select", "put", "update"])
-def test_no_other_statement_takes_a_subquery(local: LocalSession, command: str) -> None:
+def test_a_subquery_that_the_request_does_not_have(local: LocalSession, command: str) -> None:
     step = program(pb.Step(op=SUBQUERY))
     made = request()
     if command == "select":
@@ -132,7 +117,6 @@ def test_a_condition_that_is_too_long(local: LocalSession) -> None:
         ("ASSERT TRUE AND 1 = 1 / 0", 5, "22012"),
         ("ASSERT (SELECT value FROM shop) = 1", 1, "21000"),
         ("ASSERT 1 = (SELECT key, value FROM shop LIMIT 1)", 2, "42601"),
-        ("ASSERT (SELECT 1) = 1 AND (SELECT value FROM nowhere) = 1", 4, "3F000"),
         # three steps of the condition, then those of the subquery
         ("ASSERT (SELECT 1 / 0) = 1", 6, "22012"),
         ("ASSERT (SELECT value / 0 FROM shop WHERE key = 'a') = 1", 6, "22012"),

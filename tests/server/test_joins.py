@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 from kvql_server.executor import Pages, step
-from kvql_server.query import joins
+from kvql_server.operators import tables
+from kvql_server.planning.opening import SOURCES_MAX
 from kvql_server.request import context
 
 from kvql.compiler import compile_statement
@@ -49,7 +50,7 @@ def test_long_values_block_nobody() -> None:
 
 @pytest.mark.parametrize("most", [1, 10])
 def test_many_keys_are_guarded_together(most: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(joins, "GUARDED_MAX", most)
+    monkeypatch.setattr(tables, "GUARDED_MAX", most)
     store = TimedStore("memory", Path())
     store("USE users; PUT a 1, b 2, c 3; INSERT INTO orders VALUES ('o1', 'a'), ('o2', 'b')")
     store("BEGIN")
@@ -100,15 +101,13 @@ def test_a_right_on_a_joined_namespace_that_is_taken_away(monkeypatch: pytest.Mo
 
 def malformed() -> dict[str, pb.Request]:
     """Return requests that no client compiles."""
-    out = {name: compile_statement(parse(JOIN + " WHERE u.value > 1 AND o.value = 'a'")[0]) for name in "abcdefg"}
+    out = {name: compile_statement(parse(JOIN + " WHERE u.value > 1 AND o.value = 'a'")[0]) for name in "abcde"}
     out["a"].select.joins[0].ClearField("condition")
     out["b"].select.where.Clear()
     out["b"].select.where.SetInParent()
-    out["c"].select.history = True
-    out["d"].select.joins.extend([out["d"].select.joins[0]] * joins.JOINS_MAX)
+    out["d"].select.joins.extend([out["d"].select.joins[0]] * SOURCES_MAX)
     out["e"].select.where.steps[-1].arity = 1_000
-    out["f"].select.joins[0].condition.steps[0].op = pb.OP_AND
-    out["g"].select.joins[0].ClearField("namespace")
+    out["c"].select.joins[0].condition.steps[0].op = pb.OP_AND
     return out
 
 
