@@ -6,6 +6,7 @@ from __future__ import annotations
 import logging
 import os
 import sys
+from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final
@@ -79,6 +80,9 @@ def start(file: str | None, print_port: bool, **flags: Any) -> None:
     audit.start_logging(settings.log_format, settings.log_level)
     from kvql_server.engines import opening
     from kvql_server.service import serving
+
+    # statements import the planner when they first need it, which would block all requests of a server
+    import_module("kvql_server.statements.write.other_sources")
 
     sys.setswitchinterval(SWITCH_S)
     # otherwise numpy starts a busy thread for each core, for nothing

@@ -323,7 +323,7 @@ class Builder:
                 self.constants.given.append((known, self.constants.before + step.argument))
         elif op in QUERIES:
             if (op, step.argument) not in self.given:
-                hint = "a subquery can stand in SELECT, INSERT, UPDATE, DELETE and ASSERT"
+                hint = "compute its value with a statement of its own"
                 raise errors.error(errors.NOT_SUPPORTED, f"a subquery is not supported in {self.clause}", hint=hint)
             item = copy(self.given[op, step.argument])
         elif any(child.rows for child in (children[:-1] if op == pb.OP_ANY else children)):

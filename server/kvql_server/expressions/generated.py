@@ -219,6 +219,8 @@ def absent(path: FieldPath, scope: Scope) -> Notice:
             if near is not None and near in known:
                 near = shown((*path.steps[:depth], near, *path.steps[depth + 1 :]))
     hints = [f"did you mean {near}?"] if near else []
-    if path.may_be_text and not (near and near.startswith("key.")):
+    if not near and (other := scope.elsewhere.get(str(path.steps[0]))) is not None:
+        hints.append(f"if it belongs to another source, write {other}")
+    elif path.may_be_text and not (near and near.startswith("key.")):
         hints.append(f"text needs single quotes: {shorten('.'.join(map(str, path.steps)))}")
     return Notice(ABSENT_FIELD + short(shown(path.steps)), " ".join(hints) or None)

@@ -73,8 +73,9 @@ def _membership(builder: Builder, values: list[Item], among: Item, every: bool) 
     if len(met) > 1:
         code = f"{among.code}.has_row(({builder.spread([value.code for value in met])}))"
     else:
-        method = "has_key" if met[0].names_key else "has"
-        code = f"{among.code}.{method}({met[0].code}, skipped, {meetings.row_of(builder, met[0])})"
+        given = f"{met[0].code}, skipped, {meetings.row_of(builder, met[0])}"
+        method = f"has_key({given}, {builder.bind(builder.notes)})" if met[0].names_key else f"has({given})"
+        code = f"{among.code}.{method}"
     if every:
         conditions.refuse(builder, never)
         return Item(f"negation({code})", deepest(met, 4), Type.BOOLEAN)

@@ -140,6 +140,8 @@ class Scope:
     """The namespaces that have another name in the statement (``FROM orders AS o``), each with this name."""
     has_clocks: bool = True
     """Whether names such as ``current_date`` can mean the current time."""
+    elsewhere: dict[str, str] = field(default_factory=dict)
+    """For a name that was read as a field of a pair, but may have been meant for another source: how to write that."""
     _folded: tuple[object, dict[str, pb.Expression]] = (None, {})
     _fields: dict[str, Field] = field(init=False)
 

@@ -7,8 +7,9 @@ from datetime import datetime
 from typing import Any, NamedTuple
 
 from kvql import errors
+from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Json
+from kvql.values import Json, type_of
 from kvql_server.expressions.library.arrays import items_of
 from kvql_server.expressions.library.operators import Skipped, equal
 from kvql_server.expressions.library.ordering import group_key, order_key
@@ -45,7 +46,7 @@ def array_items(value: Any, skipped: Skipped, row: object) -> list[Any] | None:
 class Members:
     """The different rows of a subquery after IN, ANY or ALL."""
 
-    __slots__ = ("_ends", "_incomplete", "_keys", "_times", "values")
+    __slots__ = ("_ends", "_incomplete", "_keys", "_notice", "_times", "values")
 
     def __init__(self) -> None:
         self.values: list[Any] = []
@@ -56,6 +57,7 @@ class Members:
         self._incomplete: list[Sequence[Any]] = []
         """The rows with a NULL."""
         self._times: set[datetime] | None = None
+        self._notice: Notice | None = None
 
     def add(self, value: Any) -> None:
         key = group_key(value)
@@ -105,14 +107,17 @@ class Members:
             self._times = {time for one in self.values if type(one) is str and (time := time_in(one)) is not None}
         return value in self._times
 
-    def has_key(self, key: str | None, skipped: Skipped, row: object) -> bool | None:
+    def has_key(self, key: str | None, skipped: Skipped, row: object, notices: list[Notice]) -> bool | None:
         """Compute ``key IN (…)``. If a member is a number, a missing key gives NULL and a notice: the number 7 may mean
         the key '7', and NOT IN must not choose this pair."""
         found = self.has(key, skipped, row)
         if found is False:
             for ends in self._ends.values():
-                if type(ends[1]) is not str and type(ends[1]) is not datetime:
-                    skipped.note(ends[1], row)
+                if type(ends[1]) not in (str, datetime):
+                    if self._notice is None:
+                        message = f"keys are TEXT, but the subquery after IN returns {type_of(ends[1]).name}"
+                        self._notice = Notice(message, "cast its values: key IN (SELECT id::text …)")
+                        notices += [self._notice] * (self._notice not in notices)
                     return None
         return found
 

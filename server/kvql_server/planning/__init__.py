@@ -3,7 +3,8 @@
 1. ``opening`` checks the rights on all namespaces of the statement, and opens them. Nothing after it reads the store,
    so a thread can plan a long statement.
 2. ``selects`` and ``sources`` go through the clauses. ``binding`` turns each expression into a tree, for which
-``names`` finds the sources of the columns. A subquery is planned when its expression is bound. 3. ``joining`` applies
-the passes that make a plan fast: it pushes filters down, orders the joins by size, and lets ``access`` choose keys or
-an index. 4. ``flow`` adds operators one after the other, and turns subqueries into joins.
+   ``names`` finds the sources of the columns. A subquery is planned when its expression is bound.
+3. ``joining`` applies the passes that make a plan fast: it pushes filters down, orders the joins by size, and lets
+   ``access`` choose keys or an index.
+4. ``flow`` adds operators one after the other, and turns subqueries into joins.
 """

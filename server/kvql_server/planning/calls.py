@@ -47,7 +47,7 @@ def group(flow: Flow, keys: Sequence[Node] | None, later: Sequence[Node], names:
             raise blamed(errors.error(errors.GROUPING, "aggregate function calls cannot be nested"), node)
         refuse(node.children, WINDOW | ROWS, "aggregates")
         if node.slots and node.slots <= frozenset(nest.slots):
-            hint = "compute it in the outer query, in a subquery after FROM"
+            hint = "give the subquery a source of its own: (SELECT max(x.total) FROM orders AS x)"
             message = "an aggregate in a subquery cannot have only columns of the outer query"
             raise blamed(errors.error(errors.NOT_SUPPORTED, message, hint=hint), node)
     flow.expand(keys or ())

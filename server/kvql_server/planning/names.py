@@ -1,5 +1,7 @@
-"""Find the source to which a name in a query belongs (``docs/language.md``, "Names in queries with several
-sources")."""
+"""Find the source to which a name in a query belongs.
+
+The rules are in ``docs/language.md``, "Names in queries with several sources".
+"""
 
 from __future__ import annotations
 
@@ -10,6 +12,7 @@ from dataclasses import dataclass
 from kvql import errors, names
 from kvql.errors import Error
 from kvql.names import CLOCKS, RESERVED, exact, listed, nearest, short
+from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.expressions.scope import COLUMNS, Found, Scope
 from kvql_server.expressions.trees import Node, Reference, Slot
@@ -34,6 +37,9 @@ class Member(ABC):
 
     @abstractmethod
     def declares(self, part: str) -> bool: ...
+
+    def may_have(self, part: str) -> bool:
+        return self.has_documents or self.declares(part)
 
     @abstractmethod
     def column(self, parts: Sequence[str], written: Sequence[str]) -> Node:
@@ -86,6 +92,14 @@ class Rows(Member):
 
     def declares(self, part: str) -> bool:
         return bool(self._slots(part))
+
+    def may_have(self, part: str) -> bool:
+        return self.declares(part) or (self.item is not None and Type.JSON in self.item.types)
+
+    def whole(self) -> Node:
+        """Return the row as a JSON object."""
+        operands = [one for name, node in self.star() for one in (self.nodes.constant(name), node)]
+        return self.nodes.operator(pb.OP_JSON_OBJECT, operands, arity=len(self.columns))
 
     def column(self, parts: Sequence[str], written: Sequence[str]) -> Node:
         shown = short(".".join(written))
@@ -195,6 +209,7 @@ class Names:
                     if (node := outer._by_source(parts)) is not None:
                         return self.nest.imported(outer.nest, node)
                 self._check_source(parts)
+                self._note_others(parts, level)
                 return self.nest.imported(level.nest, level._of_documents(parts))
         self._check_source(parts)
         for level in levels:
@@ -219,8 +234,25 @@ class Names:
             return None
         if len(parts) > 1:
             return member.column(parts[1:], parts)
-        is_item = isinstance(member, Rows) and member.columns[0] == member.name and member.item is not None
-        return self._declared(parts) if is_item else None
+        if not isinstance(member, Rows):
+            return None
+        if member.columns[0] == member.name and member.item is not None:
+            return self._declared(parts)
+        if any(one.declares(parts[0]) or (one.has_documents and one is not member) for one in self.members):
+            return None
+        return None if member.has_documents else member.whole()
+
+    def _note_others(self, parts: Sequence[str], level: Names) -> None:
+        """Prepare a hint for the case that no document of ``level`` has this field."""
+        own, shown = {one.name for one in level.members if one.has_documents}, short(".".join(parts))
+        others = [
+            f"{member.name}.{shown}"
+            for one in self._levels()
+            for member in one.members
+            if member.name and member.name not in own and member.may_have(parts[0])
+        ]
+        if others:
+            self.nest.outer.context.builder.scope.elsewhere[exact(parts[0])] = " or ".join(others[:3])
 
     def _declared(self, parts: Sequence[str]) -> Node | None:
         first = parts[0]
@@ -273,4 +305,6 @@ class Names:
 def _ambiguous(parts: Sequence[str], owners: Sequence[Member]) -> Error:
     shown = short(".".join(parts))
     hint = "write " + " or ".join([f"{member.name}.{shown}" for member in owners if member.name])
+    if any(member.name == shown for member in owners):
+        hint = f"for the whole document, write {shown}.value"
     return errors.error(errors.AMBIGUOUS_COLUMN, f'column reference "{shown}" is ambiguous', hint=hint)

@@ -109,10 +109,17 @@ async def opened(
             except Error as e:
                 if e.part == pb.PART_NAMESPACE:
                     e.item = item if index == STATEMENT else 0
+                if e.sqlstate == errors.NO_SUCH_NAMESPACE and _is_named(source.name, [command, *queries]):
+                    e.hint = "a query of WITH can use only those before it; to let it use itself, write WITH RECURSIVE"
                 if source.name or e.sqlstate != errors.NO_SUCH_NAMESPACE:
                     raise
                 query.tables[at] = e
     return out
+
+
+def _is_named(name: str, queries: Sequence[pb.SelectCommand]) -> bool:
+    """Return whether any query of the statement reads a query of WITH by this name."""
+    return any(one.kind == one.NAMED and one.name.lower() == name.lower() for query in queries for one in query.sources)
 
 
 async def _table(transaction: Transaction, call: Call, query: Query, source: pb.Source, closing: ExitStack) -> Table:

@@ -113,7 +113,7 @@ def _reads(call: Call, request: pb.Request, command: pb.SelectCommand) -> list[N
         # without FROM, a subquery of a query with sources reads their rows
         read += [call.namespace(name) for name in named if name or not has_sources]
         has_sources = has_sources or (query is command and bool(sources_of(query)))
-    return [Needs(READ, namespace, (), creates=False) for namespace in read[:SUBQUERIES_MAX]]
+    return [Needs(READ, namespace, (), creates=False) for namespace in [*dict.fromkeys(read)][:SUBQUERIES_MAX]]
 
 
 def decide(subject: Subject, needs: Needs, record: Namespace | None, *, creates: bool) -> tuple[bool, str]:
