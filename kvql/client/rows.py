@@ -10,20 +10,18 @@ from kvql.client.lane import Lane, located
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.transport import Exchange
-from kvql.values import Json, to_python
-from kvql.values.times import Months
+from kvql.values import Json
 
 Row = tuple[Any, ...]
 CHUNK_ROWS: Final = 1000
-_CONVERTED: Final = frozenset({Json, Months})
 
 
 def as_python(rows: list[Row]) -> list[Row]:
-    """Convert the JSON values in ``rows`` to Python's dict and list, and intervals with months to ``timedelta``."""
+    """Convert the JSON values in ``rows`` to Python's dict and list."""
     for row in rows:
         for value in row:
-            if type(value) in _CONVERTED:
-                return [tuple([to_python(v) if type(v) in _CONVERTED else v for v in r]) for r in rows]
+            if type(value) is Json:
+                return [tuple([v.to_python() if type(v) is Json else v for v in r]) for r in rows]
     return rows
 
 

@@ -6,7 +6,8 @@ import re
 from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
-from typing import TYPE_CHECKING, Final
+from itertools import chain
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.errors import Error
@@ -86,6 +87,13 @@ def interval_parts(value: timedelta) -> tuple[int, int]:
     """Return the months of an interval, and the microseconds that it has besides them."""
     months = value.months if type(value) is Months else 0
     return months, value // MICROSECOND - months * _MONTH
+
+
+def without_months(rows: list[Any]) -> list[Any]:
+    """Return rows as they arrive over a network: each interval is a plain ``timedelta``."""
+    if Months not in map(type, chain.from_iterable(rows)):
+        return rows
+    return [tuple([interval_of(v // MICROSECOND) if type(v) is Months else v for v in row]) for row in rows]
 
 
 def scaled_interval(micros: Fraction, months: Fraction) -> timedelta:

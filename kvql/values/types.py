@@ -125,10 +125,7 @@ def _from_other(value: Any) -> Value | timedelta:
 
 
 def to_python(value: Any) -> Any:
-    """Convert a KVQL value into the Python object that users of the API get: JSON becomes a dict or a list, and
-    an interval with months a plain ``timedelta``."""
-    if type(value) is Months:
-        return interval_of(to_interval_micros(value))
+    """Convert a KVQL value into the Python object that users of the API get: JSON becomes a dict or a list."""
     return value.to_python() if type(value) is Json else value
 
 

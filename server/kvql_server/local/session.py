@@ -15,6 +15,7 @@ from kvql import errors
 from kvql.commands import COMMANDS
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values.times import without_months
 from kvql_server.access.auth import LOCAL
 from kvql_server.executor import Lane, Pages, Watching, Work, step
 from kvql_server.local import START_NAMESPACE, Shared
@@ -122,6 +123,8 @@ class LocalSession:
                 pages = self._pages(result.rows, work)
                 rows: Any = pages if self._in_pages else chain.from_iterable(pages)
                 result.rows = rows
+            elif result.rows and isinstance(result.rows, list):
+                result.rows = without_months(result.rows)
         return results
 
     def _pages(self, pages: Pages, work: Work) -> Iterator[list[tuple[Any, ...]]]:
@@ -136,7 +139,7 @@ class LocalSession:
                     self._shared.lock.release()
                 if page is None:
                     return
-                yield page
+                yield without_months(page)
         finally:
             with self._shared.lock:
                 pages.close()
