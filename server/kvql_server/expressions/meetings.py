@@ -16,7 +16,7 @@ from kvql.values import Type
 from kvql_server.expressions.fields import shown
 from kvql_server.expressions.items import Item, types_of
 from kvql_server.expressions.library import arrays, casts, readings
-from kvql_server.expressions.library.readings import NUMBERS, Quoted, Types
+from kvql_server.expressions.library.readings import NUMBERS, AsJson, Quoted, Types
 
 if TYPE_CHECKING:
     from kvql_server.expressions.builder import Builder
@@ -28,6 +28,8 @@ _NOTES_MAX: Final = 20
 def meet(builder: Builder, operands: Sequence[Item], *, is_ordered: bool = False) -> list[Item]:
     """Convert the constants of an operator that compares its first operand with each of the others. ``is_ordered`` is
     true for ``<``, ``>`` and BETWEEN."""
+    if any(type(item.may_be) is AsJson for item in operands):
+        return [as_json(builder, item) for item in operands]
     subject, *others = _beside_times(builder, operands)
     as_key = partial(readings.as_key, is_ordered=is_ordered)
     if subject.names_key:

@@ -18,7 +18,7 @@ from kvql_server.expressions import meetings
 from kvql_server.expressions.items import HAS_ELSE, HAS_OPERAND, PIECE, WIDE, Item, deepest, malformed, only, types_of
 from kvql_server.expressions.library import arrays, casts
 from kvql_server.expressions.library.functions import FUNCTIONS, date_trunc
-from kvql_server.expressions.library.readings import ANY, NUMBERS, OF_FIELD, Types
+from kvql_server.expressions.library.readings import ANY, NUMBERS, OF_FIELD, AsJson, Types
 
 if TYPE_CHECKING:
     from kvql_server.expressions.builder import Builder
@@ -29,16 +29,12 @@ ARITHMETIC: Final[dict[int, str]] = {
 }  # fmt: skip
 
 
-class _AsJson(frozenset[Type]):
-    """The types of an operand that was converted to JSON explicitly. Its value can be a number or a text."""
-
-
 def _listed(builder: Builder, item: Item, beside: Item) -> Item:
     """Let ``||`` append a number or a text that was converted to JSON, as in ``tags || to_jsonb(name)``."""
-    if type(item.may_be) is not _AsJson:
+    if type(item.may_be) is not AsJson:
         return item
     array = Item(f"{builder.bind(arrays.listed)}({item.code})", item.depth + 1, Type.JSON)
-    is_json = Type.JSON in beside.types or type(beside.may_be) is _AsJson
+    is_json = Type.JSON in beside.types or type(beside.may_be) is AsJson
     return array if is_json or meetings.is_quoted_json(builder, beside, array) else item
 
 
@@ -115,9 +111,9 @@ def cast(builder: Builder, name: str, operands: list[Item]) -> Item:
         item = Item(f"{builder.bind(convert)}({operand.code})", operand.depth + 1, target)
     if casts.ALIASES.get(name.lower()) is Type.JSON:
         if item.is_constant and item.type is not Type.JSON:
-            item.may_be = _AsJson(item.types)
+            item.may_be = AsJson(item.types)
         elif not item.is_constant and operand.type is not Type.JSON:
-            item.type, item.may_be = None, _AsJson(OF_FIELD)
+            item.type, item.may_be = None, AsJson(OF_FIELD)
     return item
 
 
@@ -175,7 +171,7 @@ def call(builder: Builder, name: str, operands: list[Item]) -> Item:
         of_field = f"{builder.bind(function.call)}(present({field_value}))"
         code = f"('null' if ({field_value} := {operands[0].raw}) is None else {of_field})"
     types = function.types([operand.types for operand in operands])
-    return Item(code, deepest(operands, 3), only(types), may_be=_AsJson(types) if name.startswith("to_json") else types)
+    return Item(code, deepest(operands, 3), only(types), may_be=AsJson(types) if name.startswith("to_json") else types)
 
 
 def _today(now: int) -> datetime:

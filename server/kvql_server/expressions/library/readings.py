@@ -33,6 +33,10 @@ _CASTS: Final = {kind: casts.caster(kind.name, ()) for kind in ANY}
 _TIME_LENGTH_MAX: Final = 64
 
 
+class AsJson(frozenset[Type]):
+    """The types of an operand that was converted to JSON explicitly. Its value can be a number or a text."""
+
+
 class Quoted(str):
     """A text constant that is also a JSON object, an array or a time. ``other`` is this second meaning. It is never the
     result of an expression: the operator that gets it chooses a meaning."""

@@ -128,6 +128,26 @@ def date_trunc(unit: str, time: datetime, zone: str | None = None) -> datetime:
     return truncated(time) if zone is None else utc(truncated(_local(time, zone)))
 
 
+_LENGTHS: Final = {
+    "microsecond": 1,
+    "millisecond": 1_000,
+    "second": _SECOND,
+    "minute": _MINUTE,
+    "hour": _HOUR,
+    "day": _DAY,
+}
+_MONTHS: Final = {"month": 1, "quarter": 3, "year": 12}
+
+
+@define("date_trunc", Type.INTERVAL, TEXT, {Type.INTERVAL: None})
+def truncated_interval(unit: str, interval: timedelta) -> timedelta:
+    months, micros = interval_parts(interval)
+    size = _unit(_LENGTHS | _MONTHS, unit, "interval")
+    if unit.lower().removesuffix("s") in _MONTHS:
+        return interval_of(0, months - _divided(months, size)[1])
+    return interval_of(micros - _divided(micros, size)[1], months)
+
+
 @define("date_bin", Type.TIMESTAMP, INTERVAL, TIME, TIME)
 def date_bin(stride: timedelta, time: datetime, origin: datetime) -> datetime:
     months, micros = interval_parts(stride)
