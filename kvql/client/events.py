@@ -156,7 +156,7 @@ def as_watch(statement: ast.Statement, source: str | None) -> ast.Watch:
     if isinstance(statement, ast.Watch):
         return statement
     if isinstance(statement, ast.Select) and _is_plain(statement):
-        named = None if statement.source is None else statement.source.namespace
+        named = statement.source.namespace if isinstance(statement.source, ast.Source) else None
         return ast.Watch(named, statement.where, span=statement.span)
     raise errors.error(
         errors.NOT_SUPPORTED,
@@ -171,5 +171,8 @@ def _is_plain(select: ast.Select) -> bool:
     """Return whether a SELECT has only the parts ``SELECT * [FROM ns] [WHERE e]``, so that it can be watched."""
     if select.items != (ast.Item(ast.Star()),):
         return False
-    plain = ast.Select(select.items, source=select.source, where=select.where)
-    return select == plain and (select.source is None or select.source == ast.Source(select.source.namespace))
+    from kvql.parser.checks import walk
+
+    source = ast.Source(select.source.namespace) if isinstance(select.source, ast.Source) else None
+    has_subquery = any(isinstance(node, ast.Select) for node, _ in walk(select.where))
+    return select == ast.Select(select.items, source=source, where=select.where) and not has_subquery

@@ -171,5 +171,5 @@ def located(error: Error, source: str | None) -> Error:
             with contextlib.suppress(Error):
                 error.span = span_of(parse(source)[0], error.item, error.part)
         else:
-            error.span = locate(source, error.item, error.part)
+            error.span = locate(source, error.item, error.part, message=error.message)
     return error

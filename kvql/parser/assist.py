@@ -34,7 +34,8 @@ _KINDS: Final = {
     "CAST_OP": "operator", "CMP": "operator", "ADD_OP": "operator", "MUL_OP": "operator", "CONCAT": "operator",
     "MATCH_OP": "operator", "EQUAL": "operator", "STAR": "operator", "TRUE": "constant", "FALSE": "constant",
     "NULL": "constant", "NAME": "name", "ALIAS": "name", "QNAME": "name", "WORD": "name", "BAREWORD": "key",
-    "READ": "keyword", "LABEL": "name", "TARGET_ALIAS": "name", "POWER": "operator",
+    **dict.fromkeys(("_EXTRACT", "_OVERLAY", "_POSITION", "_SUBSTRING", "_TRIM"), "function"),
+    "TYPED_STRING": "text", "READ": "keyword", "LABEL": "name", "TARGET_ALIAS": "name", "POWER": "operator",
 }  # fmt: skip
 _WORDS: Final = {
     "bare_value": "text",
@@ -130,10 +131,11 @@ def _by_rule(text: str, token: Seen, kind: str) -> str:
             return _WORDS.get(SYMBOLS[symbol], "key")
         if SYMBOLS[symbol] in ("key", "pair_key", "ttl_key") and kind == "text":
             return "key"
-        if SYMBOLS[symbol] == "type" and kind in ("name", "keyword"):
+        if SYMBOLS[symbol] == "item_type" and kind in ("name", "keyword"):
             return "type"
         if what in ("column", "name"):
-            return "function" if text[token.end : token.end + 1] == "(" and what == "column" else "name"
+            can_call = what == "column" or SYMBOLS[symbol] == "from_name"
+            return "function" if can_call and text[token.end : token.end + 1] == "(" else "name"
     return kind
 
 
@@ -181,9 +183,7 @@ class Expected(NamedTuple):
     If the cursor is between two words, this is the cursor's own position."""
 
 
-_GROWS: Final = frozenset(
-    {"NAME", "ALIAS", "WORD", "BAREWORD", "READ", "WRITE", "ADMIN", "HISTORY", "TIMESTAMP", "INTERVAL", "SAVEPOINT"}
-)
+_GROWS: Final = frozenset({"NAME", "ALIAS", "LABEL", "WORD", "BAREWORD"})
 
 
 def expected(text: str, cursor: int) -> Expected:
@@ -266,33 +266,34 @@ KEY, VALUE, NAMESPACE, PATTERN, TTL = 1, 2, 3, 4, 5
 pattern or a time to live. They are those of ``Part`` in ``kvql.proto``."""
 
 
-def locate(text: str, item: int, part: int, statement: int = 0) -> Span | None:
+def locate(text: str, item: int, part: int, statement: int = 0, message: str = "") -> Span | None:
     """Return the position of the key, value or name in ``text`` that a server's error is about. None if it is unknown.
 
     The server does not have the text, so it sends numbers. ``part`` says what is wrong, such as a key or a value.
     ``item`` says which key or value it is, counted from 1. ``statement`` is the index of the statement in ``text``.
+    A namespace inside a subquery has no number, and is found by its name in the error's ``message``.
     """
     try:
         parsed = parse(text)
     except errors.Error:
         return None
-    return locate_in(parsed[statement], item, part) if statement < len(parsed) else None
+    return locate_in(parsed[statement], item, part, message) if statement < len(parsed) else None
 
 
-def locate_in(node: ast.Statement, item: int, part: int) -> Span | None:
+def locate_in(node: ast.Statement, item: int, part: int, message: str = "") -> Span | None:
     """Return the position of the key, value or name in a parsed statement that a server's error is about."""
     operand: object = None
     match part:
         case 1 | 2:
             operand = _operand(node, max(item, 1) - 1, part)
         case 3 if isinstance(node, ast.Explain | ast.DryRun | ast.CheckAccess):
-            return locate_in(node.statement, item, part)
+            return locate_in(node.statement, item, part, message)
         case 3:
             named = _namespaces(node)
             if item > 0:
                 operand = named[min(item, len(named)) - 1] if named else None
             else:
-                operand = _only_namespace(node)
+                operand = _named_in(message, node)
         case 4:
             operand = getattr(node, "pattern", None) or getattr(node, "key_like", None)
         case 5:
@@ -322,13 +323,14 @@ def _namespaces(node: object) -> list[ast.Name | None]:
     return [getattr(node, "namespace", None)]
 
 
-def _only_namespace(node: ast.Statement) -> ast.Name | None:
-    """Return the namespace that an error without a number is about, if only one is possible."""
+def _named_in(message: str, node: ast.Statement) -> ast.Name | None:
+    """Return the namespace that an error without a number is about."""
     own = _namespaces(node)
     nested = [n.namespace for n, _ in walk(node) if isinstance(n, ast.Source | ast.Join) and n.namespace not in own]
     if not nested:
         return own[0] if own else None
-    return nested[-1] if len(set(nested)) == 1 and not any(own) else None
+    words = re.findall(r"namespace (\w+)", message)
+    return next((name for name in (*own, *reversed(nested)) if name and name.text in words), None)
 
 
 def _operand(node: ast.Statement, index: int, part: int) -> object:

@@ -99,12 +99,13 @@ def subqueries(node: Any) -> None:
         if type(place) in _PLACES:
             for item, _ in walk(place):
                 if type(item) is ast.Select:
-                    raise errors.error(
-                        errors.NOT_SUPPORTED,
-                        f"a subquery is not supported in {_PLACES[type(place)]}",
-                        hint=_INSTEAD.get(type(place), _PARAMETER),
-                        span=item.span,
-                    )
+                    message, hint = no_subquery(type(place))
+                    raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=item.span)
+
+
+def no_subquery(place: type) -> tuple[str, str]:
+    """Return the message and the hint for a subquery in a statement or clause of this class."""
+    return f"a subquery is not supported in {_PLACES[place]}", _INSTEAD.get(place, _PARAMETER)
 
 
 def places(node: Any, before: int) -> int:

@@ -6,12 +6,11 @@ import re
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
-from kvql.parser.tables import KEYWORDS
-
 if TYPE_CHECKING:
     from kvql.parser.hints import Mistake
 
-_CLAUSES: Final = ("FROM", "JOIN", "WHERE", "GROUP", "HAVING", "ORDER", "LIMIT", "OFFSET")
+_CLAUSES: Final = ("FROM", "JOIN", "WHERE", "GROUP", "HAVING", "WINDOW", "ORDER", "LIMIT", "OFFSET")
+JOIN_WORDS: Final = ("JOIN", "INNER", "LEFT", "RIGHT", "FULL", "CROSS", "NATURAL", "USING")
 
 
 def moment(m: Mistake) -> str | None:
@@ -26,19 +25,16 @@ def order_of_clauses(m: Mistake) -> str | None:
     if m.word == "WHERE" and m.first() in ("SHOW", "EXPORT") and {"LIMIT", "FORMAT"} & set(m.can.keywords):
         return "WHERE comes before TO" if m.first() == "EXPORT" else "to filter, write SELECT * FROM … WHERE …"
     if m.word == "AS" and re.match(r"AS\s+OF\b", m.text[m.start :], re.IGNORECASE):
-        if any(KEYWORDS.get(token.term) == "HISTORY" for token in m.seen.tokens):
-            return None
-        return _earlier_state(m)
-    if m.word not in _CLAUSES or m.first() not in ("SELECT", "UPDATE", "DELETE"):
+        return None if "HISTORY" in m.own_keywords() else _earlier_state(m)
+    if m.word not in _CLAUSES or m.verb() not in ("SELECT", "UPDATE", "DELETE"):
         return None
-    later = _CLAUSES[_CLAUSES.index(m.word) + 1 :]
-    for token in m.seen.tokens:
-        name = KEYWORDS.get(token.term)
+    later, seen = _CLAUSES[_CLAUSES.index(m.word) + 1 :], m.own_keywords()
+    for name in seen:
         if name in later:
             return f"{m.word} comes before {name}"
-        if name == "REVISION" or (name == "TIMESTAMP" and m.word == "JOIN"):
+        if m.word == "JOIN" and name in ("REVISION", "TIMESTAMP"):
             return "AS OF comes after the last JOIN"
-    return f"there is a {m.word} already" if any(KEYWORDS.get(t.term) == m.word for t in m.seen.tokens) else None
+    return f"there is a {m.word} already" if m.word in seen and m.word != "JOIN" else None
 
 
 _AS_OF: Final = re.compile(
@@ -48,7 +44,7 @@ _AS_OF: Final = re.compile(
 
 def _earlier_state(m: Mistake) -> str:
     """Explain how to read an earlier state, after an AS OF in the wrong place or in a statement without that clause."""
-    first, keywords = m.first(), {KEYWORDS.get(token.term) for token in m.seen.tokens}
+    first, keywords = m.first(), m.own_keywords()
     if "SELECT" in keywords:
         return "AS OF comes after the namespace, before WHERE" if "FROM" in keywords else "write FROM ns before AS OF"
     if first not in ("GET", "HAS", "COUNT", "SHOW"):
@@ -65,10 +61,45 @@ def _earlier_state(m: Mistake) -> str:
     return f"write SELECT * FROM ns {as_of} WHERE {where}"
 
 
-def several_namespaces(m: Mistake) -> str | None:
-    """Explain what to write instead of ``FROM a, b``."""
-    if m.piece == "," and m.last()[0] in ("WORD", "ALIAS") and m.first() != "WATCH":
-        return "to read two namespaces write JOIN … ON"
+def unread_select(m: Mistake) -> bool:
+    """Return whether a SELECT shortly before the error was read as a field, because no query can begin there."""
+    return any(kind == "NAME" and word.upper() == "SELECT" for kind, word in map(m.last, range(1, 5)))
+
+
+def subquery_without_brackets(m: Mistake) -> str | None:
+    """Explain ``a = SELECT …`` and ``f(SELECT …)``."""
+    return "put a subquery in brackets of its own: (SELECT …)" if unread_select(m) else None
+
+
+def nested_query(m: Mistake) -> str | None:
+    """Explain a write inside WITH, and ORDER BY or LIMIT before UNION."""
+    if m.word in ("INSERT", "UPDATE", "DELETE") and m.last()[1] == "(" and "SELECT" in m.can.keywords:
+        return "only a query can stand in brackets; to combine writes, put them between BEGIN and COMMIT"
+    if m.word in ("UNION", "INTERSECT", "EXCEPT") and {"ORDER", "LIMIT", "OFFSET"} & set(m.own_keywords()):
+        return f"put the query with its ORDER BY and LIMIT in brackets: (SELECT …) {m.word} …"
+    return None
+
+
+def join_in_write(m: Mistake) -> str | None:
+    """Explain how UPDATE and DELETE read another namespace."""
+    if m.word not in JOIN_WORDS and not (m.piece == "," and m.last()[0] == "WORD"):
+        return None
+    if m.verb() == "DELETE" and "FROM" in m.own_keywords():
+        return "to read another namespace, write DELETE FROM a USING b WHERE …"
+    return "to read another namespace, write UPDATE a SET … FROM b WHERE …" if m.verb() == "UPDATE" else None
+
+
+def alias_of_write(m: Mistake) -> str | None:
+    """Explain that ``DELETE FROM orders o1`` and ``UPDATE people ann SET age = 1`` lack a WHERE."""
+    if m.can.end or "WHERE" not in m.can.keywords or m.word not in ("", "RETURNING", "BATCHES", "COMMENT"):
+        return None
+    for (_, namespace), (kind, alias) in pairwise(map(m.last, range(len(m.seen.tokens), 0, -1))):
+        if kind == "TARGET_ALIAS" and m.verb() == "UPDATE":
+            found = _FIELD_OF_KEY.match(m.text, m.seen.tokens[0].start)
+            change = f"{found[4]} = …" if found else "…"
+            return f"to change a field of one pair, write UPDATE {namespace} SET {change} WHERE key = '{alias}'"
+        if kind == "ALIAS" and m.verb() == "DELETE":
+            return f"to delete one pair, write DELETE FROM {namespace} WHERE key = '{alias}'"
     return None
 
 
@@ -109,7 +140,7 @@ def field_of_key(m: Mistake) -> str | None:
     return f"to change a field of one pair, write UPDATE {namespace or 'ns'} SET {field} = … WHERE key = {key}"
 
 
-_KEYS_FIRST: Final = "find the keys with SELECT first, then write WHERE key IN (…)"
+_KEYS_FIRST: Final = "write WHERE key IN (SELECT key FROM … ORDER BY … LIMIT …)"
 _OTHER_SYSTEMS: Final = {
     ("UPDATE", "ORDER"): _KEYS_FIRST,
     ("UPDATE", "LIMIT"): _KEYS_FIRST,
@@ -118,10 +149,7 @@ _OTHER_SYSTEMS: Final = {
     ("SELECT", "FOR"): "SELECT locks nothing: if others change the pairs that a transaction has read, COMMIT fails",
     ("CREATE", "PRIMARY"): "each pair has a key already, so leave PRIMARY KEY out",
     ("CREATE", "UNIQUE"): "write CREATE UNIQUE INDEX ON ns (field) after this statement",
-    ("CREATE", "DEFAULT"): "fields have no defaults; write the value in each INSERT",
     ("SHOW", "INDEXES"): "DESCRIBE ns lists the indexes",
-    ("SELECT", "OVER"): "there are no window functions; GROUP BY computes aggregates for groups",
-    ("", "WITH"): "there is no WITH; run one SELECT after the other",
 }
 """Hints for clauses that other SQL systems have, by the first word of the statement and the word that is refused."""
 
@@ -129,8 +157,6 @@ _OTHER_SYSTEMS: Final = {
 def other_systems(m: Mistake) -> str | None:
     """Explain what to write instead of a clause that only other SQL systems have, or of ``now() - 5 minutes``."""
     number = m.last()[1]
-    if number.isdigit() and re.fullmatch(r"(MILLISECOND|SECOND|MINUTE|HOUR|DAY|WEEK)S?", m.word):
+    if number.isdigit() and re.fullmatch(r"(MILLISECOND|SECOND|MINUTE|HOUR|DAY|WEEK|MONTH|YEAR)S?", m.word):
         return f"write INTERVAL '{number} {m.piece}'"
-    if m.word == "FROM" and m.last(3)[1].upper() == "EXTRACT":
-        return f"date_trunc('{m.last()[1].lower()}', …) returns the start of the {m.last()[1].lower()}"
-    return _OTHER_SYSTEMS.get((m.first(), m.word))
+    return _OTHER_SYSTEMS.get((m.verb(), m.word))

@@ -10,10 +10,12 @@ from collections.abc import Callable
 from functools import cache
 from typing import Final, NamedTuple
 
+from kvql import ast
 from kvql.parser import clause_hints as clauses
+from kvql.parser.checks import no_subquery
 from kvql.parser.spelling import close
 from kvql.parser.tables import KEYWORDS, NAMES, START_STATE, TERMINALS
-from kvql.parser.trace import Possible, Trace, feed, possible
+from kvql.parser.trace import Possible, Trace, acceptable, feed, possible
 
 
 class Mistake(NamedTuple):
@@ -49,6 +51,26 @@ class Mistake(NamedTuple):
         """The first word of the statement, in upper case."""
         return self.text[self.seen.tokens[0].start : self.seen.tokens[0].end].upper() if self.seen.tokens else ""
 
+    def own_keywords(self) -> list[str]:
+        """Return the keywords of the query or bracket in which the error is, without those of other queries."""
+        levels: list[list[str]] = [[]]
+        for token in self.seen.tokens:
+            name = NAMES[token.term]
+            if name == "LPAR":
+                levels.append([])
+            elif name == "RPAR":
+                levels.pop()
+            elif name in ("_UNION", "_INTERSECT", "_EXCEPT"):
+                levels[-1] = []
+            elif token.term in KEYWORDS:
+                levels[-1].append(KEYWORDS[token.term])
+        return levels[-1]
+
+    def verb(self) -> str:
+        """Return the first keyword of the query or write that contains the error, or else of the statement."""
+        verbs = [word for word in self.own_keywords() if word in ("SELECT", "UPDATE", "DELETE")]
+        return verbs[-1] if verbs else self.first()
+
 
 _PLAIN_WORD: Final = re.compile(r"[A-Za-z_]\w*")
 
@@ -73,7 +95,7 @@ _NEIGHBOURS: Final[dict[str, tuple[str, ...]]] = {
     "EXEC": ("COMMIT",), "DISCARD": ("ROLLBACK",), "ABORT": ("ROLLBACK",), "DESC": ("DESCRIBE",),
     "SUBSCRIBE": ("WATCH",), "GROUP": ("ROLE",), "PRIVILEGES": ("GRANTS",), "PERMISSIONS": ("GRANTS",),
     "RIGHTS": ("GRANTS",), "GROUPS": ("ROLES",), "PROCESSLIST": ("SESSIONS",), "CONNECTIONS": ("SESSIONS",),
-    "KILL": ("CANCEL",),
+    "KILL": ("CANCEL",), "MINUS": ("EXCEPT",),
     "CONNECT": ("USE",), "FLUSHDB": ("TRUNCATE",), "TOP": ("LIMIT",),
     "FIND": ("GET", "SELECT"), "LOAD": ("IMPORT",), "SAVE": ("EXPORT",),
 }  # fmt: skip
@@ -81,35 +103,21 @@ _NEIGHBOURS: Final[dict[str, tuple[str, ...]]] = {
 _OPERATORS: Final = {
     "&&": "write AND", "<=>": "write IS NOT DISTINCT FROM", "!": "write NOT", "&": "write AND",
     "`": 'quote a name as "name"',
-    "\\": "a backslash means something in e'…' only", "^": "write ^= for starts with",
+    "\\": "a backslash means something in e'…' only",
     # word processors and web pages make these from straight quotes
     **dict.fromkeys("‘’“”„", "write straight quotes: 'a' for a text, \"a\" for a name"),
 }  # fmt: skip
 
-_SETS: Final = {"UNION": "UNION", "INTERSECT": "INTERSECT", "EXCEPT": "EXCEPT", "MINUS": "EXCEPT"}
-_JOINS: Final = ("RIGHT", "FULL", "CROSS", "NATURAL")
-
 
 def refused_by_name(mistake: Mistake) -> tuple[str, str | None] | None:
-    """Return the message and hint of error 0A000 for a word of SQL that KVQL does not support, such as UNION."""
-    word, first = mistake.word, mistake.first()
-    seen = {NAMES[token.term] for token in mistake.seen.tokens}
-    if first in ("UPDATE", "DELETE", "WATCH"):
-        joins = word in ("JOIN", "INNER", "LEFT", "USING", *_JOINS) or (word == "FROM" and "_SET" in seen)
-        if joins and (first == "WATCH" or not seen.isdisjoint(("_SET", "_FROM"))):
-            return f"{first} with several namespaces is not supported", "SELECT … JOIN can find the keys first"
-        return None
-    if first not in ("SELECT", "INSERT", "EXPLAIN", "CHECK", "ASSERT", "LET"):
-        return None
-    if word in _JOINS and "_FROM" in seen:
-        return f"{word} JOIN is not supported", "write JOIN or LEFT JOIN, with ON and the key of the second namespace"
-    followed = re.match(r"\s+(ALL\s+)?SELECT\b", mistake.text[mistake.end :], re.IGNORECASE)
-    if word in _SETS and (followed or "_FROM" in seen):
-        return f"{_SETS[word]} is not supported", "run one SELECT after the other"
-    if mistake.last()[1].upper() == "SELECT" and mistake.last(2)[1] == "(":
-        if mistake.first() == "INSERT" and not any(NAMES[t.term] == "_VALUES" for t in mistake.seen.tokens):
-            return "INSERT does not support a SELECT in parentheses", "write the SELECT without them"
-        return "a subquery is supported in ASSERT only", "run the inner SELECT first, and pass its value as a parameter"
+    """Return the message and hint of error 0A000 for SQL that a statement does not support, such as JOIN in WATCH."""
+    first = mistake.first()
+    if first == "WATCH" and mistake.word in clauses.JOIN_WORDS:
+        return "WATCH with several namespaces is not supported", "start one WATCH for each namespace"
+    if clauses.unread_select(mistake):
+        kind = {"PUT": ast.Put, "UPSERT": ast.Upsert, "UPDATE": ast.UpdateKey}.get(first)
+        if kind is not None and "_SET" not in [NAMES[token.term] for token in mistake.seen.tokens]:
+            return no_subquery(kind)
     return None
 
 
@@ -117,20 +125,30 @@ def refused_by_name(mistake: Mistake) -> tuple[str, str | None] | None:
 
 
 def misread(text: str, seen: Trace) -> Trace:
-    """Return the trace up to a word that was read as the short name of a namespace, but probably was not meant as one.
+    """Return the trace up to a word that was read as an alias without AS, but probably was not meant as one.
 
     In ``FROM shop WHRE a = 1``, the parser refuses only the word after WHRE. In ``FROM WHERE a = 1``, it refuses the =.
     """
-    if seen.complete or not seen.tokens or NAMES[seen.tokens[-1].term] != "ALIAS":
+    if seen.complete or len(seen.tokens) < 2:
+        return seen
+    kinds = [NAMES[token.term] for token in seen.tokens[-2:]]
+    if kinds[1] not in ("ALIAS", "LABEL") and not (kinds == ["NAME", "_KEY"] and "LABEL" in _accepted(seen.before)):
         return seen
     *tokens, last = seen.tokens
     before = [START_STATE]
     for token in tokens[:-1]:
         before = feed(before, token.term) or before
     missing = text[tokens[-1].start : tokens[-1].end].upper() in _CONNECTING
-    if not missing and close(text[last.start : last.end].upper(), possible(seen.before).keywords) is None:
+    word = text[last.start : last.end].upper()
+    begins = word in _first_words() and "\n" in text[tokens[-1].end : last.start]
+    in_text = kinds[0] == "STRING" and tokens[-1].end == last.start  # as in 'O'Brien'
+    if not (missing or begins or in_text or word == "MINUS" or close(word, possible(seen.before).keywords)):
         return seen
     return seen._replace(tokens=tokens, stack=seen.before, before=before, at=last.start, term=last.term)
+
+
+def _accepted(stack: list[int]) -> list[str]:
+    return [NAMES[term] for term in acceptable(stack)]
 
 
 _HINT_MAX: Final = 250
@@ -148,9 +166,9 @@ def near(mistake: Mistake) -> str | None:
 
 def at_end(mistake: Mistake) -> str | None:
     """Return the hint for a statement that ends too early, such as ``PUT a`` without a value."""
-    rights = _rights(mistake)
-    if rights is not None:
-        return rights
+    known = _rights(mistake) or clauses.alias_of_write(mistake)
+    if known is not None:
+        return known if len(known) <= _HINT_MAX else None
     depth: list[str] = []
     for token in mistake.seen.tokens:
         mark = mistake.text[token.start : token.end]
@@ -255,8 +273,8 @@ def _operators(m: Mistake) -> str | None:
         return "write <="
     if piece == ">" and before == "<=":
         return "write IS NOT DISTINCT FROM"
-    if piece == ">" and before == "-":
-        return f"write {m.last(2)[1]}['a']" if not m.text[m.end :].lstrip("> ").startswith("'") else _arrow(m)
+    if piece == "?" and "IS" in m.can.keywords:
+        return "to test for a name or a text in JSON, write jsonb_exists(tags, 'a')"
     if piece in ("=", "<", ">", "<=", ">=", "<>", "!=") and any(
         NAMES[t.term] in ("CMP", "EQUAL") for t in m.seen.tokens
     ):
@@ -268,11 +286,6 @@ def _operators(m: Mistake) -> str | None:
     if piece[0] == "@" and len(piece) > 1 and _value_missing(m.can):
         return f"write :{piece[1:]} for a parameter"
     return _OPERATORS.get(piece)
-
-
-def _arrow(m: Mistake) -> str:
-    name = re.match(r"[> ]*('[^']*')", m.text[m.end - 1 :])
-    return f"write {m.last(2)[1]}[{name[1]}]" if name else f"write {m.last(2)[1]}['a']"
 
 
 def _value_missing(can: Possible) -> bool:
@@ -344,7 +357,7 @@ _CONNECTING: Final = frozenset(
 
 
 def _did_you_mean(m: Mistake) -> str | None:
-    if not m.word:
+    if not m.word or (m.first() in _STARTERS and "PUT" in m.can.keywords and m.word in _first_words()):
         return None
     known = [w for w in _NEIGHBOURS.get(m.word, ()) if w in m.can.keywords]
     if known and not (m.first() in _STARTERS and m.word in KEYWORDS.values()):
@@ -371,11 +384,8 @@ _ABOUT_RIGHTS: Final = frozenset({"GRANT", "REVOKE", "CREATE", "ALTER", "DROP", 
 
 
 def _alias(m: Mistake) -> str | None:
-    """Explain that AS is missing before the new name of a column, as in ``SELECT key k2 FROM ns``."""
-    brackets = sum({"(": 1, ")": -1}.get(m.text[t.start : t.end], 0) for t in m.seen.tokens)
-    if not m.word or m.word in KEYWORDS.values() or brackets:
-        return None
-    if "AS" in m.can.keywords and m.first() in ("SELECT", "EXPLAIN") and m.last()[0] != "WORD":
+    """Explain that a keyword needs AS before it to name a column, as in ``SELECT key end FROM ns``."""
+    if m.word and NAMES.index("LABEL") in m.can.others and re.match(r"\s*(,|FROM\b)", m.text[m.end :], re.IGNORECASE):
         return f"to name a column write AS {m.piece}"
     return None
 
@@ -406,6 +416,8 @@ def _start(m: Mistake) -> str | None:
 
 def _quoted_name(m: Mistake) -> str | None:
     """Explain how to write a name that stands in single quotes, as in ``SELECT total AS 'sum'``."""
+    if any(NAMES[term] in ("ALIAS", "LABEL") for term in m.can.others):
+        return None
     any_name = m.can.notions[:1] == ["name"] or NAMES.index("QNAME") in m.can.others
     if m.piece[0] != "'" or not (any_name or m.can.notions[:1] == ["namespace"]):
         return None
@@ -424,17 +436,22 @@ def _unquoted_text(m: Mistake) -> str | None:
 
 
 def _general(m: Mistake) -> str | None:
-    return expected(m.can)
+    unclosed = m.word in ("FROM", "WHERE") and _mark(")") in m.can.others
+    return expected(m.can) or (f"expected ) before {m.word}" if unclosed else None)
 
 
 def expected(can: Possible) -> str | None:
     """List the words that the grammar accepts next, such as "expected ON or ,". Return None if there are too many."""
     words = [_ARTICLES[n] for n in can.notions]
     if not (set(can.notions) & {"expression", "key", "value"}):
-        # leave JOIN out where the other clauses can follow, so that the list stays short
-        joins = ("INNER", "JOIN", "LEFT") if "WHERE" in can.keywords else ()
-        words += [word for word in can.keywords if word not in joins]
-    words += [_mark_text(t) for t in can.others if NAMES[t] not in _INFIX or (NAMES[t] == "STAR" and can.notions)]
+        needs_join = "WHERE" not in can.keywords
+        words += [word for word in can.keywords if word not in _RARE or (word == "JOIN" and needs_join)]
+    marks = [t for t in can.others if NAMES[t] not in _INFIX or (NAMES[t] == "STAR" and can.notions)]
+    if any(NAMES[t] in ("ALIAS", "LABEL") for t in can.others):
+        # after a namespace, these would begin its alias, the arguments of a function, or another source
+        rare = ("QNAME", "LPAR", "COMMA") if "JOIN" in can.keywords or "ON" in can.keywords else ("QNAME",)
+        marks = [t for t in marks if NAMES[t] not in rare]
+    words += map(_mark_text, marks)
     if can.end and words:
         words += ["; or the end"]
     words = list(dict.fromkeys(words))
@@ -451,12 +468,20 @@ def expected(can: Possible) -> str | None:
 
 
 _WORDS_MAX: Final = 8
+_RARE: Final = frozenset(
+    {
+        "AT TIME ZONE", "CHARACTER VARYING", "CROSS", "EXCEPT", "FETCH", "FULL", "INNER", "INTERSECT", "JOIN",
+        "LATERAL", "LEFT", "NATURAL", "RIGHT", "UNION", "WINDOW", "WITH TIME ZONE", "WITHOUT TIME ZONE",
+    }
+)  # fmt: skip
+"""The keywords that a hint such as "expected …" leaves out, to stay short."""
 _INFIX: Final = frozenset(
     {
         "ALIAS",
         "LABEL",
         "TARGET_ALIAS",
         "POWER",
+        "TYPED_STRING",
         "_EMPTY_BRACKETS",
         "CAST_OP",
         "CONCAT",
@@ -492,6 +517,7 @@ _RULES: Final[tuple[Callable[[Mistake], str | None], ...]] = (
     clauses.open_quote,
     _quoted_name,
     _unquoted_text,
+    clauses.subquery_without_brackets,
     _missing,
     _short_form_words,
     _json,
@@ -500,14 +526,16 @@ _RULES: Final[tuple[Callable[[Mistake], str | None], ...]] = (
     _quotes,
     clauses.item_of_list,
     clauses.field_of_key,
+    clauses.alias_of_write,
     clauses.order_of_clauses,
-    clauses.several_namespaces,
+    clauses.nested_query,
+    clauses.join_in_write,
     clauses.other_systems,
+    _alias,
     _did_you_mean,
     clauses.moment,
     _word_after_word,
     _written_twice,
     _start,
-    _alias,
     _general,
 )

@@ -122,8 +122,9 @@ def kind_of_word(state: int, text: str, start: int, word: str) -> int | None:
     for term in keywords:
         if term not in CONDITIONAL or _condition(term)(text, start):
             return term
-    # if the word cannot be a name, accept the keyword, so that the syntax error is at the wrong text after it
-    return keywords[-1] if name is None or word.upper() in _NAMES[name].split("|") else name
+    if name is None:
+        return keywords[-1]  # accept the keyword, so that the syntax error is at the wrong text after it
+    return None if word.upper() in _NAMES[name].split("|") else name
 
 
 @cache

@@ -19,10 +19,12 @@ from kvql.parser.tables import (
     JSON,
     JSON_OPEN,
     KEYWORDS,
+    NAMES,
     NOTIONS,
     ROWS,
     SKIP,
     START_STATE,
+    SYMBOLS,
     kind_of_word,
     scanner,
 )
@@ -173,6 +175,19 @@ class Possible(NamedTuple):
     end: bool
 
 
+_SPELLINGS: Final = {
+    "_AT": "AT TIME ZONE",
+    "_WITH_TIME": "WITH TIME ZONE",
+    "_WITHOUT": "WITHOUT TIME ZONE",
+    "_CHARACTER": "CHARACTER VARYING",
+    **dict.fromkeys(("_EXTRACT", "_OVERLAY", "_POSITION", "_SUBSTRING", "_TRIM", "_AS_TARGET"), ""),
+}
+"""The keywords that are offered with the words after them, or not at all, such as the names of functions."""
+_LABEL: Final = SYMBOLS.index("label")
+_LABELS: Final = frozenset({"KEY", "FORMAT", "ROWS", "RANGE", "GROUPS"})
+"""The keywords that are only names after an item of SELECT."""
+
+
 def possible(stack: list[int]) -> Possible:
     """Return the words and signs that the grammar accepts next, for hints and completion.
 
@@ -191,7 +206,9 @@ def possible(stack: list[int]) -> Possible:
         if found:
             notions[found[0]] = None
         if term in KEYWORDS:
-            keywords.append(KEYWORDS[term])
+            is_label = _LABEL in goto and KEYWORDS[term] in _LABELS
+            if not is_label and (spelling := _SPELLINGS.get(NAMES[term], KEYWORDS[term])):
+                keywords.append(spelling)
         elif not found:
             others.append(term)
     order = {n: i for i, (n, _, _) in enumerate(NOTIONS)}

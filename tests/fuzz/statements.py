@@ -44,8 +44,13 @@ SAMPLES: dict[str, list[str]] = {
         "excluded",
     ],
     "ALIAS": ["o", "u", "shop", "größe", "old", "key"],
+    "LABEL": ["n", "total", "größe", "value", "year"],
+    "TARGET_ALIAS": ["o", "u", "größe"],
+    "CONCAT": ["||", "->", "->>", "#>", "#>>", "#-", "@>", "<@"],
+    "_EMPTY_BRACKETS": ["[]"],
     "QNAME": ['"shop"', '"my ns!"', '"a""b"', '""', '"a.b"', '"Value"', '"key"'],
     "STRING": ["'text'", "'it''s'", "''", "'a%_'", "'2026-01-02T03:04:05Z'", "'5 minutes'", "'\\'"],
+    "TYPED_STRING": ["'2026-01-02'", "'5'", "'{}'", "'it''s'"],
     "E_STRING": ["e'\\n'", "e'\\u00e9'", "e'\\q'", "e'\\ud800'", "e'\\x00'"],
     "X_STRING": ["x'1fff'", "x''", "x'1'", "x'zz'"],
     "DURATION": ["60s", "250ms", "2h", "0s", "7d", "99999999999999999d"],
@@ -96,8 +101,10 @@ JUNK = [
 FUNCTIONS = [
     "length", "lower", "upper", "trim", "replace", "substr", "split_part", "starts_with", "concat", "abs", "round",
     "floor", "ceil", "coalesce", "nullif", "greatest", "least", "typeof", "now", "date_trunc", "json_keys",
-    "json_length", "count", "sum", "avg", "min", "max", "string_agg", "nothing",
+    "json_length", "count", "sum", "avg", "min", "max", "string_agg", "nothing", "rank", "lag", "array_agg",
+    "percentile_cont", "jsonb_set",
 ]  # fmt: skip
+ROW_FUNCTIONS = ["unnest", "jsonb_each", "jsonb_array_elements_text"]
 TYPES = [
     "integer",
     "text",
@@ -111,6 +118,10 @@ TYPES = [
     "interval",
     "nothing",
 ]
+
+
+_NAMES = {"call": FUNCTIONS, "item_type": TYPES, "primary": TYPES, "table_function": ROW_FUNCTIONS}
+"""The names with which these rules begin, because a random name would rarely be a function or type."""
 
 
 class Grammar:
@@ -155,9 +166,9 @@ class Grammar:
             fitting = [r for r in rules if self._needs(r) == least]
         rule = rng.choice(fitting)
         words = [word for part in rule.expansion for word in self._walk(part, rng, budget - 1)]
-        if symbol.name in ("call", "type") and rng.random() < 0.9 and words[0].isidentifier():
-            # a random name would rarely be a function or type
-            words[0] = rng.choice(FUNCTIONS if symbol.name == "call" else TYPES)
+        names = _NAMES.get(symbol.name)
+        if names and rng.random() < 0.9 and rule.expansion[0].name in ("NAME", "from_name"):
+            words[0] = rng.choice(names)
         return words
 
     def _terminal(self, name: str, rng: random.Random) -> str:
@@ -172,7 +183,7 @@ class Grammar:
 
 def _plain(regex: str) -> str:
     """Turn a keyword's regular expression into text. If it has alternatives, use the first."""
-    bare = re.sub(r"\(\?[!=<].*?\)(?=$|\|)", "", regex)
+    bare = re.split(r"\(\?[!=<]", regex)[0]
     bare = bare.split("|")[0] if not bare.startswith("\\|") else bare
     return re.sub(r"\\(.)", r"\1", bare).replace("(?:", "").replace(")", "").replace("?", "")
 

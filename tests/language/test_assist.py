@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from kvql.parser import expected, is_complete, tokens
+from kvql.parser import expected, is_complete, locate, tokens
 from kvql.parser.tables import END, KEYWORDS
 from kvql.parser.trace import trace
 from tests.language import corpus, derived
@@ -78,8 +78,32 @@ def test_colours() -> None:
     ]
     assert ("function", "now") in colours("SELECT now()")
     assert ("type", "integer") in colours("SELECT value::integer FROM a")
+    assert {("function", "unnest"), ("function", "extract"), ("operator", "->>"), ("name", "n")} <= set(
+        colours("SELECT extract(year FROM a ->> 'b') n FROM t, unnest(tags)")
+    )
+    assert {("keyword", "LEFT"), ("function", "left"), ("name", "over")} <= set(
+        colours("SELECT left(over, 1) FROM a LEFT JOIN b ON true")
+    )
     assert ("error", "WERE") in colours("SELECT key FROM a WERE value > 5;")
     assert set(KEYWORDS.values()) >= {"GET", "SELECT"}
+
+
+@pytest.mark.parametrize(
+    ("text", "item", "name"),
+    [
+        ("SELECT * FROM a, (SELECT 1 FROM x) s, b RIGHT JOIN c USING (k)", 3, "c"),
+        ("UPDATE a SET v = 1 FROM b", 2, "b"),
+        ("EXPLAIN DELETE FROM a USING b", 1, "a"),
+        ("INSERT INTO a SELECT * FROM b, c", 3, "c"),
+        ("SELECT * FROM a", 0, "a"),
+        ("SELECT (SELECT 1 FROM x)", 0, "x"),
+        ("SELECT * FROM a WHERE k IN (SELECT 1 FROM x)", 0, "x"),
+        ("SELECT 1 FROM a UNION SELECT 1 FROM b", 0, None),
+    ],
+)
+def test_the_namespace_of_an_error(text: str, item: int, name: str | None) -> None:
+    span = locate(text, item, 3, message="namespace x does not exist")
+    assert (span and text[span.start : span.end]) == name
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,7 @@ import pytest
 
 from kvql.errors import Error
 from kvql.parser import parse
+from kvql.printer import unparse
 
 TYPOS = [
     ("SELCT key FROM ns", "SELCT", "did you mean SELECT?"),
@@ -19,7 +20,26 @@ TYPOS = [
     ("SELECT key FROM ns WHERE value == 5", "=", "write ="),
     ("SELECT key FROM ns WHERE value => 5", ">", "write >="),
     ("SELECT key FROM ns ORDER value", "value", "expected BY"),
-    ("SELECT key k2 FROM ns", "k2", "to name a column write AS k2"),
+    ("SELECT key end FROM ns", "end", "to name a column write AS end"),
+    ("SELECT a + FROM ns WHERE b", "ns", "an expression is missing before FROM"),
+    ("SELECT key, FROM a JOIN b ON true", "a", "an expression is missing before FROM"),
+    ("SELECT a, DISTINCT b FROM ns", "b", "DISTINCT cannot stand here"),
+    ("SELECT a, WHERE key = 'b'", "key", "an expression is missing before WHERE"),
+    ("SELECT 'O'Brien'", "Brien", "write a quote inside a text twice"),
+    ("SELECT 1\nCOMMIT", "COMMIT", "write ; before COMMIT"),
+    ("SELECT 1\nGET a", "GET", "write ; before GET"),
+    ("SELECT sum(a FROM ns", "FROM", "expected ) before FROM"),
+    ("SELECT * WHERE tags ? 'x'", "?", "jsonb_exists(tags, 'a')"),
+    ("SELECT * WHERE a = SELECT max(a)", "max", "put a subquery in brackets"),
+    ("SELECT a FROM t LIMIT 1 UNION SELECT 2", "UNION", "(SELECT …) UNION …"),
+    ("SELECT a FROM t MINUS SELECT 2", "MINUS", "did you mean EXCEPT?"),
+    ("SELECT * FROM (SELECT a FROM t LIMIT 1) s WHERE a WHERE b", "WHERE", "there is a WHERE already"),
+    ("SELECT * FROM HISTORY OF t AS OF REVISION 1", "AS OF REVISION 1", "WHERE key.revision <= n"),
+    ("WITH gone AS (DELETE FROM t RETURNING key) SELECT 1", "DELETE", "only a query can stand in brackets"),
+    ("DELETE FROM orders o1", "", "write DELETE FROM orders WHERE key = 'o1'"),
+    ("DELETE FROM orders o1 RETURNING key", "RETURNING", "write DELETE FROM orders WHERE key = 'o1'"),
+    ("UPDATE people ann SET age = 1", "", "write UPDATE people SET age = … WHERE key = 'ann'"),
+    ("DELETE FROM a JOIN b ON true", "JOIN", "write DELETE FROM a USING b"),
     ("SELECT key FROM ns WHERE name = 'abc", "'", "the text that starts here has no closing quote"),
     ("SELECT (1 + 2", "", "expected )"),
     ("PUT a TTL 5s", "5s", "a key or value is missing before TTL"),
@@ -85,11 +105,11 @@ TYPOS = [
     ("SELECT total AS 'sum'", "'sum'", "write a name without quotes: sum"),
     ("IMPORT FROM 'a.csv' KEY 'Order No.'", "'Order No.'", 'write a name in double quotes: "Order No."'),
     ("IMPORT FROM 'a.csv' KEY 5", "5", "a name or ("),
-    ("CREATE TABLE t (a TEXT b)", "b", "expected NOT, a comma, ( or )"),
+    ("CREATE TABLE t (a TEXT b)", "b", "expected DEFAULT, NOT, a comma, ( or )"),
     ("CREATE TABLE t (a TEXT UNIQUE)", "UNIQUE", "write CREATE UNIQUE INDEX"),
     ("SELECT * FROM jobs LIMIT 1 FOR UPDATE", "FOR", "SELECT locks nothing"),
-    ("UPDATE jobs SET a = 1 WHERE b = 2 LIMIT 1", "LIMIT", "find the keys with SELECT first"),
-    ("SELECT now() - 5 minutes", "minutes", "write INTERVAL '5 minutes'"),
+    ("UPDATE jobs SET a = 1 WHERE b = 2 LIMIT 1", "LIMIT", "WHERE key IN (SELECT key FROM"),
+    ("SELECT * WHERE t > now() - 5 minutes", "minutes", "write INTERVAL '5 minutes'"),
     ("SHOW INDEXES", "INDEXES", "DESCRIBE ns lists the indexes"),
 ]
 
@@ -107,12 +127,51 @@ def test_typo(text: str, piece: str, hint: str) -> None:
     assert shown.startswith("ERROR 42601: ") and "^" in shown
 
 
-@pytest.mark.parametrize("name", ["CROSS JOIN", "UNION"])
-def test_unsupported_statements_are_refused_by_name(name: str) -> None:
-    text = f"SELECT key FROM a {name} " + ("b" if name == "CROSS JOIN" else "SELECT key FROM b")
-    with pytest.raises(Error, match=f"{name} is not supported") as caught:
+@pytest.mark.parametrize(
+    ("text", "place"),
+    [
+        ("PUT a (SELECT 1)", "PUT"),
+        ("UPSERT a (1 + (SELECT 1))", "UPSERT"),
+        ("UPDATE a (SELECT * FROM t)", "UPDATE k v"),
+        ("WATCH WHERE EXISTS (SELECT 1)", "WATCH"),
+        ("RESTORE FROM t WHERE a IN (VALUES (1)) AS OF REVISION 1", "RESTORE"),
+        ("EXPORT t WHERE a = (WITH w AS (SELECT 1) SELECT * FROM w) TO 'a.csv'", "EXPORT"),
+        ("IMPORT FROM 'a.csv' KEY ((SELECT 1))", "IMPORT"),
+        ("CREATE INDEX ON t (a) WHERE a = (SELECT 1)", "the condition of an index"),
+        ("ALTER NAMESPACE t SET (history = (SELECT 1))", "a setting"),
+        ("CREATE TABLE t (a int DEFAULT (SELECT 1))", "DEFAULT"),
+        ("INSERT VALUES ('a', 1) ON CONFLICT DO UPDATE SET value = (SELECT 1)", "ON CONFLICT"),
+        ("SELECT (SELECT 1 FROM t AS OF TIMESTAMP (SELECT now()))", "AS OF"),
+    ],
+)
+def test_places_without_subqueries(text: str, place: str) -> None:
+    with pytest.raises(Error, match=f"a subquery is not supported in {place}") as caught:
         parse(text)
-    assert caught.value.sqlstate == "0A000"
+    assert (caught.value.sqlstate, bool(caught.value.hint)) == ("0A000", True)
+
+
+NESTED = (
+    "SELECT a FROM t WHERE a > 0 AND NOT b IN ({})",
+    "SELECT 1 + coalesce(({}), 0)",
+    "SELECT * FROM t, ({}) AS s",
+    "WITH w AS ({}) SELECT 1 UNION SELECT 2",
+)
+
+
+@pytest.mark.parametrize("form", NESTED)
+def test_the_depth_of_subqueries_is_limited(form: str) -> None:
+    before, behind = form.split("{}")
+    (query,) = parse(before * 30 + "SELECT 1" + behind * 30)
+    assert parse(unparse(query)) == (query,)
+    for depth in (101, 1_000):
+        with pytest.raises(Error) as caught:
+            parse(before * depth + "SELECT 1" + behind * depth)
+        assert caught.value.sqlstate == "54001"
+
+
+@pytest.mark.parametrize("step", [", t", " CROSS JOIN t", " JOIN t USING (a)", " UNION SELECT * FROM t"])
+def test_a_long_series_of_sources_is_not_deep(step: str) -> None:
+    assert parse("SELECT * FROM t" + step * 200)
 
 
 HOSTILE = {
@@ -139,6 +198,8 @@ HOSTILE = {
     "a long key": "UPDATE '" + "a" * 500_000 + "' SET a = 1",
     "spaces behind AS OF": "GET a AS OF" + " " * 500_000 + ";",
     "keys before AS OF": "GET a" + ", a" * 75_000 + " AS OF 7",
+    "comments behind a keyword with a condition": "SELECT all" + " /* */ -- \n" * 50_000 + ")",
+    "spaces behind an alias": "UPDATE n a" + " " * 500_000 + "b",
     "a long word with a comment": "PUT k a" + "--" * 250_000,
 }
 

@@ -19,10 +19,11 @@ from lark.parsers.lalr_analysis import Shift
 from tools import collisions
 from tools.make_grammar import read_grammar
 
-WORDS = ("BAREWORD", "WORD", "NAME", "ALIAS")
+WORDS = ("BAREWORD", "WORD", "NAME", "ALIAS", "LABEL")
 SAMPLES = """
 60s 5 007 1.5 .5 1e3 -1 ? ?2 :a :a:b x e a-b user:1 "x" 'x' e'x' x'1f' true null * / - + % . = < <> :: : [ { ( ) ] } , ;
 a.b timestamp interval read set from history if to where with distinct all when double -5m 5m ~ ~* || ^= !~* != é
+^ -> ->> #> <@ @> []
 """.split()  # noqa: SIM905 - a list of words is read more easily than a list of quotes
 
 MUST_LEAK = """
@@ -47,7 +48,7 @@ class States:
         self.table = lark.parser.parser._parse_table.states
         self.lexers = lark.parser.lexer.lexers
         self.patterns = {t.name: t.pattern.to_regexp() for t in lark.terminals}
-        self.keywords = [t.name for t in lark.terminals if t.priority == 2]
+        self.keywords = [t.name for t in lark.terminals if t.priority >= 2 and re.match(r"[A-Z]+\(", t.pattern.value)]
         self.before: dict[int, set[int]] = defaultdict(set)
         for state, actions in self.table.items():
             for action, target in actions.values():
@@ -87,8 +88,9 @@ class States:
         for state, actions in self.table.items():
             for word in (w for w in WORDS if w in actions):
                 for keyword in (k for k in self.keywords if k in actions):
-                    spelt = keyword.strip("_")
-                    if re.fullmatch(self.patterns[word], spelt) and self.misread(state, keyword, word):
+                    spelt = keyword.strip("_").partition("_")[0]
+                    is_both = re.fullmatch(self.patterns[word], spelt) and re.match(self.patterns[keyword], spelt)
+                    if is_both and self.misread(state, keyword, word):
                         found.add((word, spelt))
         return found
 

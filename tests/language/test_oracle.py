@@ -87,4 +87,6 @@ def test_the_fast_parser_accepts_the_same_texts(seed: int) -> None:
             error = e
         theirs = terminals(text.removeprefix("\ufeff"))  # our parser drops a leading byte-order mark
         assert error is not None or theirs is not None, text
-        assert error is None or not error.message.startswith("syntax error") or theirs is None, text
+        # the grammar reads ``SELECT a, FROM t`` as a field with an alias, and a builder refuses it
+        if error is not None and "as a name it stands" not in (error.hint or ""):
+            assert not error.message.startswith("syntax error") or theirs is None, text

@@ -54,14 +54,21 @@ def namespace_star(qualifier: ast.Column, *, span: Span) -> Item:
     return _item(Star(qualifier.parts[0], span=span), None, span)
 
 
+_MISTAKES: Final = {
+    **{word: f"an expression is missing before {word}" for word in ("FROM", "WHERE", "AS", "AND", "OR")},
+    **{word: f"{word} cannot stand here" for word in ("ALL", "DISTINCT", "NOT", "SELECT")},
+}
+"""The keywords that are not read as a field if a name follows, each with the likely mistake."""
+
+
 def labelled(expression: Expression, label: Name, *, span: Span) -> Item:
     """Make an item with a name without AS. Refuse ``SELECT a, FROM shop``, which would read a field called FROM."""
     last = _last_operand(expression)
-    if isinstance(last, ast.Column) and (word := bare_word(last)) in ("FROM", "WHERE"):
+    if isinstance(last, ast.Column) and (mistake := _MISTAKES.get(bare_word(last))):
         raise errors.error(
             errors.SYNTAX,
             f'syntax error at or near "{label.text[:40]}"',
-            hint=f'an expression is missing before {word} (as a name it stands in double quotes: "{last.parts[0]}")',
+            hint=f'{mistake} (as a name it stands in double quotes: "{last.parts[0]}")',
             span=label.span,
         )
     return _item(expression, label, span)
@@ -103,6 +110,10 @@ def combined(first: Select, steps: list[ast.SetStep], *, span: Span) -> Select:
 
 def set_step(operator: str, all: bool, select: Select, *, span: Span) -> ast.SetStep:
     return ast.SetStep(operator.upper(), select, all, span=span)
+
+
+def bracketed(query: Select, *, span: Span) -> Any:
+    return changed(query, span=span)
 
 
 def has_outer_clauses(query: Select) -> bool:
@@ -229,6 +240,7 @@ BUILDERS: Final[dict[str, Any]] = {
     "labelled": labelled,
     "order": maker(Order),
     "values": values,
+    "bracketed": bracketed,
     "combined": combined,
     "set_step": set_step,
     "ordered": ordered,
