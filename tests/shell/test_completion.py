@@ -104,6 +104,48 @@ def test_completions(text: str, wanted: str) -> None:
     assert any(t.startswith(wanted) for t, _ in completions(text)), completions(text)
 
 
+@pytest.mark.parametrize(
+    ("text", "wanted"),
+    [
+        ("SELECT o.| FROM sheet s, orders o", {"customer", "total"}),
+        ("SELECT s.c| FROM (SELECT a.city, count(*), 1 AS cost, 2 n FROM t a) s", {"city", "count", "cost"}),
+        ("SELECT v.| FROM (VALUES (1, 2)) AS v (a, b)", {"a", "b"}),
+        ("SELECT item.| FROM orders, unnest(lines) AS item", {"lines_name"}),
+        ("SELECT p.| FROM orders o, unnest(o.lines) l JOIN LATERAL unnest(l.parts) p ON true", {"lines_parts_name"}),
+        ("WITH spent (who, amount) AS (SELECT 1, 2) SELECT s.| FROM spent s", {"who", "amount"}),
+        ("SELECT * FROM orders o WHERE EXISTS (SELECT 1 FROM shop WHERE color = o.|", {"customer", "total"}),
+        ("SELECT * FROM (shop a JOIN orders b ON true) WHERE b.|", {"customer", "total"}),
+        ("UPDATE shop SET color = o.| FROM orders o", {"customer", "total"}),
+    ],
+)
+def test_fields_behind_an_alias(text: str, wanted: set[str]) -> None:
+    assert offered(text) == wanted
+
+
+@pytest.mark.parametrize(
+    ("text", "wanted", "unwanted"),
+    [
+        ("SELECT | FROM orders o", "o", "color"),
+        ("SELECT * FROM shop WHERE key IN (SELECT | FROM orders)", "total", "color"),
+        ("SELECT (SELECT 1 FROM orders), | FROM shop", "color", "total"),
+        ("SELECT 1 FROM shop UNION SELECT | FROM orders", "total", "color"),
+        ("SELECT extract(year FROM born), | FROM orders", "total", "color"),
+        ("WITH spent AS (SELECT sum(total) amount FROM orders) SELECT | FROM spent", "amount", "total"),
+        ("WITH spent AS (SELECT 1) SELECT * FROM |", "spent", "color"),
+        ("SELECT count(*) |", "OVER", "ROWS"),
+        ("SELECT born a|", "at time zone", "at"),
+    ],
+)
+def test_names_of_the_query_at_the_cursor(text: str, wanted: str, unwanted: str) -> None:
+    assert offered(text) & {wanted, unwanted} == {wanted}
+
+
+def offered(text: str) -> set[str]:
+    """Return the completions at the mark ``|``."""
+    document = Document(text.replace("|", ""), text.index("|"))
+    return {c.text for c in KvqlCompleter(Known()).get_completions(document, CompleteEvent(completion_requested=True))}
+
+
 def test_inner_fields_replace_the_outer_ones() -> None:
     assert completions("UPDATE orders SET customer[2].") == [("UPDATE orders SET customer[2].customer_name", "text")]
 

@@ -56,6 +56,45 @@ def typed(*entries: str) -> tuple[list[str], str]:
     return asked, out.getvalue()
 
 
+@pytest.mark.parametrize(
+    ("statement", "asks"),
+    [
+        ("DELETE FROM main m WHERE m.value > 0", True),
+        ("DELETE FROM main m WHERE m.value > 1", False),
+        ("DELETE FROM main WHERE key IN (SELECT key FROM main)", True),
+        ("DELETE FROM main USING generate_series(1, 2) g", True),
+        ("DELETE FROM main m USING generate_series(1, 5) g WHERE m.value = 1", False),
+        ("UPDATE main m SET value = 0 FROM main o WHERE o.key = 'a'", True),
+        ("WITH w AS (SELECT 0 AS n) UPDATE main SET value = 0 WHERE value > (SELECT n FROM w)", True),
+    ],
+)
+def test_writes_with_other_sources(statement: str, asks: bool) -> None:
+    asked, printed = typed(statement + ";")
+    assert "ERROR" not in printed
+    assert ["all 3 pairs of main" in question for question in asked] == [True] * asks
+
+
+def test_a_write_with_other_sources_can_be_undone() -> None:
+    with connect(":memory:") as client:
+        client.run("PUT a 1, b 2")
+        (statement,) = parse("DELETE FROM main m USING (SELECT 'b' AS id) s WHERE m.key <> s.id")
+        undo = undoing(client, statement, client.run(statement))
+        assert undo is not None
+        client.run(undo.text)
+        assert list(client.run("SELECT key, value").rows) == [("a", 1), ("b", 2)]
+
+
+@pytest.mark.parametrize("before", ["", "BEGIN"])
+def test_let_with_subqueries(before: str) -> None:
+    _, printed = typed(
+        before,
+        "LET n = (SELECT max(value)) + (SELECT count(*) FROM main)",
+        "LET has = EXISTS (SELECT 1 FROM main m WHERE value > (SELECT min(value) FROM main WHERE key <> m.key))",
+    )
+    assert "n = 6" in printed
+    assert "has = true" in printed
+
+
 def count(t: Terminal, number: int) -> None:
     """Check the number of pairs."""
     t.keys(f"SELECT count(*) = {number} AS right\r")

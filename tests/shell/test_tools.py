@@ -98,6 +98,30 @@ PUT a 1, b 2;
     assert formatted_text(" ".join(text.split())) == text
 
 
+def test_fmt_breaks_nested_queries() -> None:
+    wanted = """\
+WITH
+  spent AS (
+    SELECT customer, sum(total) AS amount
+    FROM orders
+    WHERE status = 'paid' AND placed > now() - 30d
+    GROUP BY customer
+  ),
+  best AS (SELECT max(amount) AS amount FROM spent)
+SELECT DISTINCT ON (u.city) u.city, u.name, rank() OVER (PARTITION BY u.city ORDER BY s.amount)
+FROM users AS u
+RIGHT JOIN spent AS s USING (customer)
+CROSS JOIN unnest(u.tags) WITH ORDINALITY AS t (tag, n)
+WHERE
+  NOT EXISTS (SELECT 1 FROM blocked AS b WHERE b.key = u.key)
+  AND s.amount > (SELECT amount / 2 FROM best)
+UNION ALL
+SELECT 'none', 'nobody', 0
+ORDER BY 1;
+"""
+    assert formatted_text(" ".join(wanted.split())) == wanted
+
+
 def test_fmt_refuses_syntax_errors() -> None:
     with pytest.raises(Error) as caught:
         formatted_text("PUT a 1;\nSELCT;\n")

@@ -16,7 +16,8 @@ from prompt_toolkit.document import Document
 
 from kvql.names import EVENT, KEY, METADATA, VALUE, quoted
 from kvql.values import quote
-from kvql_shell.prompt.fields import Field, compared_field, namespace_at, outer_fields, written
+from kvql_shell.prompt.fields import Field, compared_field, outer_fields, written
+from kvql_shell.prompt.scope import Scope, Source, scope_at
 from kvql_shell.render import screen
 
 _OFFERED_MAX: Final = 200
@@ -105,6 +106,8 @@ class KvqlCompleter(Completer):
                         yield Completion(f"{name}(", start, display=name, display_meta=heading)
             yield from keywords  # in an expression, people need names more often
         if "namespace" in wanted.notions:
+            for name in _matching(scope_at(text, cursor).queries, prefix, exact=True):
+                yield Completion(written(name), start, display=screen.safe(name), display_meta="query of WITH")
             for name in _matching(self._names.namespaces(), prefix, exact=True):
                 yield Completion(name, start, display=screen.safe(name), display_meta="namespace")
         if "user" in wanted.notions:
@@ -115,7 +118,7 @@ class KvqlCompleter(Completer):
 
     def _is_namespace(self, text: str, cursor: int) -> bool:
         """Return whether the name after UPDATE is that of a namespace. Otherwise it is a key, and its value follows."""
-        return namespace_at(text, cursor) in self._names.namespaces()
+        return scope_at(text, cursor).namespace in self._names.namespaces()
 
     def _keys(
         self, prefix: str, start: int, namespace: str | None = None, *, as_text: bool = False
@@ -133,14 +136,10 @@ class KvqlCompleter(Completer):
         """Yield the fields of the namespace. After ``city =``, yield the usual values of the field ``city`` first.
         After ``key =``, yield keys."""
         prefix = text[start:cursor]
-        namespace = namespace_at(text, cursor)
-        known = self._names.fields(namespace)
-        names = {field.name for field in known}
+        scope = scope_at(text, cursor)
         outer = outer_fields(text[:start])
-        for path in (outer, outer[1:]):  # the first name can also be ``value``, or that of the namespace
-            if path and path[0] in names:
-                known = self._names.fields(namespace, path)
-                break
+        known = self._fields_behind(scope, outer) if outer else self._bare_names(scope)
+        namespace = scope.namespace
         compared = compared_field(text[:start])
         if compared is not None and compared.lower() == KEY:
             yield from self._keys(prefix, start - cursor, namespace, as_text=True)
@@ -152,6 +151,32 @@ class KvqlCompleter(Completer):
         for name in _matching(described, prefix.removeprefix('"')):
             meta = screen.safe(described[name])
             yield Completion(written(name), start - cursor, display=screen.safe(name), display_meta=meta)
+
+    def _bare_names(self, scope: Scope) -> list[Field]:
+        """Return the names that need no dot before them: the fields of the query's own sources, and all aliases."""
+        own = [field for source in scope.own or [Source()] if not source.path for field in self._fields_of(source)]
+        aliases = [
+            Field(source.name, f"alias of {source.namespace}" if source.namespace and not source.path else "alias", ())
+            for source in scope.sources
+            if source.name and (source.name != source.namespace or len(scope.sources) > 1)
+        ]
+        return own + aliases
+
+    def _fields_behind(self, scope: Scope, outer: tuple[str, ...]) -> list[Field]:
+        """Return the fields that can follow the names ``outer`` and a dot."""
+        if source := scope.named(outer[0]):
+            return self._fields_of(source, outer[1:])
+        known = self._names.fields(scope.namespace)
+        names = {field.name for field in known}
+        for path in (outer, outer[1:]):  # the first name can also be ``value``, or that of the namespace in use
+            if path and path[0] in names:
+                return self._names.fields(scope.namespace, path)
+        return known
+
+    def _fields_of(self, source: Source, path: tuple[str, ...] = ()) -> list[Field]:
+        if source.columns is not None:
+            return [] if path else [Field(name, "column", ()) for name in source.columns]
+        return self._names.fields(source.namespace, source.path + (path[1:] if path[:1] == (VALUE,) else path))
 
 
 def _matching(words: Iterable[str], prefix: str, *, exact: bool = False) -> list[str]:

@@ -10,9 +10,6 @@ from kvql.names import RESERVED, VALUE, exact, part
 from kvql.values import Json, type_of
 
 _WORD: Final = r'("(?:[^"]|"")+"|[\w.]+)'
-_SOURCE: Final = re.compile(
-    rf"\b(?:FROM|UPDATE|INTO|OF|WATCH|EXPORT)\s+(?!(?:HISTORY|WHERE|TO)\b){_WORD}", re.IGNORECASE
-)
 _COMPARED: Final = re.compile(rf"{_WORD}\s*(?:<>|!=|=|\b(?:NOT\s+)?IN\s*\((?:[^()]*,)?)\s*\Z", re.IGNORECASE)
 _STEP: Final = r'("(?:[^"]|"")+"|\w+)(?:\[[^][]*\])*\.'
 _OUTER: Final = re.compile(rf"(?:{_STEP})+\Z")
@@ -76,14 +73,6 @@ def outer_fields(before: str) -> tuple[str, ...]:
     """Return the names before the dot at the end of ``before``, such as ``customer`` after ``WHERE customer.``."""
     found = _OUTER.search(before[-_BEFORE_MAX:])
     return tuple(map(exact, re.findall(_STEP, found[0]))) if found else ()
-
-
-def namespace_at(text: str, cursor: int) -> str | None:
-    """Return the namespace that the statement at the cursor names, or None if it uses the current one."""
-    start = text.rfind(";", 0, cursor) + 1
-    end = text.find(";", cursor)
-    found = _SOURCE.search(text, start, end if end >= 0 else len(text))
-    return None if found is None else exact(found[1])
 
 
 def compared_field(before: str) -> str | None:

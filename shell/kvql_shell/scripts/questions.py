@@ -9,6 +9,7 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvql import ast
+from kvql.node import changed
 from kvql_shell.render.screen import safe
 
 if TYPE_CHECKING:
@@ -29,24 +30,25 @@ class Change(NamedTuple):
     """A change of all pairs of a namespace, or of those that match the condition ``where``.
 
     ``effect`` is the part of the question that describes the change. RESTORE has the time of the earlier state in
-    ``as_of``.
+    ``as_of``. ``write`` is the statement, if it is UPDATE or DELETE.
     """
 
     namespace: ast.Name
     effect: str
     where: ast.Expression | None = None
     as_of: ast.AsOf | None = None
+    write: ast.Update | ast.Delete | None = None
 
 
 def change_of(statement: ast.Statement | None) -> Change | None:
     """Return the change that ``statement`` makes, if it may change all pairs of a namespace. Otherwise return None."""
     match statement:
         case ast.Delete(namespace, where):
-            return Change(namespace, "deletes {pairs} of {namespace}", where)
+            return Change(namespace, "deletes {pairs} of {namespace}", where, write=statement)
         case ast.Truncate(namespace):
             return Change(namespace, "deletes {pairs} of {namespace}")
         case ast.Update(namespace, _, where):
-            return Change(namespace, "changes {pairs} of {namespace}", where)
+            return Change(namespace, "changes {pairs} of {namespace}", where, write=statement)
         case ast.Restore(as_of, _, ast.Name() as namespace, where):
             return Change(namespace, "takes {pairs} of {namespace} back to an earlier state", where, as_of)
         case ast.DropNamespace(namespace):
@@ -76,7 +78,10 @@ def question(client: Client, statement: ast.Statement, source: str, parameters: 
     To find out, count the pairs that match the statement's condition. If the condition has an error, raise it.
     """
     change = change_of(statement)
-    if change is None or client.transaction_state == "failed" or names_keys(change.where):
+    if change is None or client.transaction_state == "failed":
+        return None
+    joins = change.write is not None and change.write.source is not None
+    if not joins and names_keys(change.where):
         return None
     name = safe(change.namespace.text)
     ending = " (ROLLBACK undoes it)" if client.transaction_state == "open" else ""
@@ -86,12 +91,10 @@ def question(client: Client, statement: ast.Statement, source: str, parameters: 
             ending = "; after COMMIT that is final" if ending else "; that is final"
         if count is None and statement.purge:
             return f"this removes what dropped namespaces called {name} held{ending}. Go on? [y/N] "
-    elif change.where is None:
+    elif change.where is None and not joins:
         count = _number(client, ast.Count(change.namespace), source)
     else:
-        count = _number(
-            client, ast.Select((COUNT,), source=ast.Source(change.namespace), where=change.where), source, parameters
-        )
+        count = _matches(client, change, source, parameters)
         if count and count < (_committed(client, change.namespace)[0] or 0):
             return None
     if not count:
@@ -105,6 +108,19 @@ def question(client: Client, statement: ast.Statement, source: str, parameters: 
     return f"this {effect}{ending}. Go on? [y/N] "
 
 
+def _matches(client: Client, change: Change, source: str, parameters: dict[str, Any]) -> int:
+    """Return the number of pairs that a change with a condition or with other sources selects."""
+    write = change.write
+    if write is not None and (write.source is not None or write.with_ is not None):
+        # a SELECT could count wrongly: a join can have several rows for one pair, and WITH can hide the namespace
+        trial = client.run(ast.DryRun(changed(write, batch_size=None, returning=())), parameters or None, source=source)
+        return sum(1 for _ in trial.rows)
+    query = ast.Select(
+        (COUNT,), source=ast.Source(change.namespace, alias=write.alias if write else None), where=change.where
+    )
+    return _number(client, query, source, parameters)
+
+
 def names_keys(where: ast.Expression | None) -> bool:
     """Return whether a condition is only true for keys that it names, as in ``key = 'ann' AND age > 40``."""
     match where:
@@ -112,7 +128,7 @@ def names_keys(where: ast.Expression | None) -> bool:
             return any(map(names_keys, terms))
         case ast.Compare("=", ast.Column(("key",)), ast.Literal()):
             return True
-        case ast.In(ast.Column(("key",)), items, False):
+        case ast.In(ast.Column(("key",)), items, False, None):
             return all(isinstance(item, ast.Literal) for item in items)
     return False
 

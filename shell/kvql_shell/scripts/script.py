@@ -295,7 +295,12 @@ class Runner:
     def on_client(self, statement: ast.Statement, source: str, text: Text, interrupt: Interrupt) -> None:
         """Carry out a statement that the server does not know."""
         if isinstance(statement, ast.Let):
-            value = variables.compute(statement, source, lambda query, text: self.result(query, text, interrupt))
+            value = variables.compute(
+                statement,
+                source,
+                lambda query, text: self.result(query, text, interrupt),
+                in_transaction=self.client.transaction_state != "none",
+            )
             self.parameters[statement.name.text] = value
             self.tell(variables.shown(statement, value))
         elif isinstance(statement, ast.SourceFile):

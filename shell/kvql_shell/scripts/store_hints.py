@@ -37,7 +37,13 @@ def _update_of_key(client: Client, source: str) -> str | None:
     from kvql.printer import unparse
 
     statement = next(iter(parse_script(source))).statement
-    if not isinstance(statement, ast.Update) or statement.where is not None:
+    if (
+        not isinstance(statement, ast.Update)
+        or statement.where
+        or statement.source
+        or statement.alias
+        or statement.with_
+    ):
         return None
     name = statement.namespace.text
     key = ast.Literal(name)

@@ -47,7 +47,8 @@ def undoing(client: Client, statement: ast.Statement | None, result: Result, sin
     namespace = ast.Name(client.namespace)
     match statement:
         case ast.Delete(namespace, where) | ast.Update(namespace, _, where):
-            pass
+            if statement.source is not None:
+                where = None  # its ``key`` can be that of another source
         case ast.Restore(_, _, ast.Name() as namespace, where):
             pass
         case ast.Truncate(namespace):

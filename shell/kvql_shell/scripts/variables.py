@@ -18,13 +18,30 @@ Run = Callable[[ast.Statement, str | None], Result]
 """Carries out a statement. The second argument is its text, in which an error of the server gets its place."""
 
 
-def compute(statement: ast.Let, source: str, run: Run) -> Any:
+def compute(statement: ast.Let, source: str, run: Run, *, in_transaction: bool) -> Any:
     """Return the value of the expression in a LET. ``source`` is the text of the LET.
 
-    Subqueries are carried out first, one after the other. Inside a transaction, all read the same state.
+    An older server refuses a subquery in SELECT. Then the subqueries are carried out first, one after the other.
+    Inside a transaction this is always done if possible, because a refusal would end the transaction, and all
+    statements read the same state anyway.
     """
-    select = ast.Select((ast.Item(replaced(statement.value, ast.Subquery, partial(_result_of, run=run))),))
-    return _scalar(run(select, source))
+    whole = ast.Select((ast.Item(statement.value),))
+    if not _has_only_scalar_subqueries(statement.value):
+        return _scalar(run(whole, source))
+    if not in_transaction:
+        try:
+            return _scalar(run(whole, source))
+        except errors.Error as e:
+            if e.sqlstate != errors.NOT_SUPPORTED:
+                raise
+    return _scalar(run(replaced(whole, ast.Subquery, partial(_result_of, run=run)), source))
+
+
+def _has_only_scalar_subqueries(value: ast.Expression) -> bool:
+    from kvql.parser.checks import walk
+
+    rest = replaced(value, ast.Subquery, lambda _: ast.Literal(None))
+    return rest != value and not any(isinstance(node, ast.Select) for node, _ in walk(rest))
 
 
 def shown(statement: ast.Let, value: Any) -> str:

@@ -20,18 +20,22 @@ _INNER_MIN: Final = 40
 """Shorter brackets stay on one line, because the line would hardly be shorter without their content."""
 _CLAUSES: Final = frozenset(
     {
-        "BATCHES", "COMMENT", "ELSE", "FORMAT", "FROM", "GROUP", "HAVING", "INTO", "JOIN", "KEY", "LEFT", "LIMIT",
-        "OFFSET", "ORDER", "RETURNING", "SELECT", "SET", "TO", "TTL", "VALUES", "WHEN", "WHERE", "WITH",
+        "BATCHES", "COMMENT", "CROSS", "ELSE", "EXCEPT", "FORMAT", "FROM", "FULL", "GROUP", "GROUPS", "HAVING",
+        "INTERSECT", "INTO", "JOIN", "KEY", "LEFT", "LIMIT", "NATURAL", "OFFSET", "ORDER", "RANGE", "RETURNING",
+        "RIGHT", "ROWS", "SELECT", "SET", "TO", "TTL", "UNION", "USING", "VALUES", "WHEN", "WHERE", "WINDOW", "WITH",
     }
 )  # fmt: skip
 _CONTINUED: Final = frozenset(
-    {"DELETE", "DISTINCT", "IMPORT", "INSERT", "LEFT", "RENAME", "RESTORE", "UPDATE", "WHERE"}
-)
+    {
+        "CROSS", "DELETE", "DISTINCT", "FULL", "IMPORT", "INSERT", "LEFT", "NATURAL", "RENAME", "RESTORE", "RIGHT",
+        "UPDATE", "WHERE", "WITHIN",
+    }
+)  # fmt: skip
 """The keyword after one of these belongs to the same clause, as in ``DELETE FROM`` and ``LEFT JOIN``."""
 _LISTS: Final = frozenset(
     {
-        "DELETE", "GET", "GROUP", "HAS", "HAVING", "ORDER", "PUT", "RETURNING", "SELECT", "SET", "UPSERT", "VALUES",
-        "WHERE",
+        "DELETE", "FROM", "GET", "GROUP", "HAS", "HAVING", "ORDER", "PUT", "RETURNING", "SELECT", "SET", "UPSERT",
+        "VALUES", "WHERE", "WINDOW", "WITH",
     }
 )  # fmt: skip
 """Clauses whose parts begin on the next line."""
@@ -80,7 +84,9 @@ class _Layout:
             return
         body = first
         if self._signs[first] in _LISTS:
-            body += 2 if self._signs[first + 1] in ("BY", "DISTINCT") else 1
+            body += 2 if self._signs[first + 1] in ("BY", "DISTINCT", "RECURSIVE") else 1
+            if self._signs[body : body + 2] == ["ON", "("]:
+                body = self._closing[body + 1] + 1
         parts = self._parts([index for index in outer if body < index < last - 1])
         if not parts:
             yield from self._in_brackets(outer, last, indent)
@@ -113,9 +119,14 @@ class _Layout:
             index = self._closing.get(index, index) + 1
 
     def _begins_clause(self, index: int) -> bool:
-        if self._signs[index] == "ON":
-            return self._signs[index + 1] == "CONFLICT"
-        return self._signs[index] in _CLAUSES and self._signs[index - 1] not in _CONTINUED
+        before, sign, after = (*self._signs[index - 1 : index + 2], "")[:3]
+        if sign == "ON":
+            return after == "CONFLICT"
+        if sign in ("INSERT", "UPDATE", "DELETE"):
+            return before == ")"  # after WITH, but not after EXPLAIN
+        if (sign, after) in (("USING", "("), ("WITH", "ORDINALITY")):
+            return False
+        return sign in _CLAUSES and before not in _CONTINUED
 
     def _parts(self, outer: Sequence[int]) -> list[int]:
         """Return the first word of each part after the first one, if a comma, OR or AND divides these words."""

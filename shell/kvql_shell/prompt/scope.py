@@ -1,0 +1,195 @@
+"""Find the sources that a query at the cursor can name: namespaces, aliases, subqueries and the queries of WITH.
+
+The text is usually unfinished, and FROM often stands after the cursor. So this module does not use the parser. It
+groups the words by their brackets, and looks for the keywords before a source.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from kvql.names import VALUE, exact
+
+_TOKEN: Final = re.compile(r"""--[^\n]*|/\*.*?(?:\*/|\Z)|'[^']*'?|(?P<word>"(?:[^"]|"")+"|\w+|\S)""", re.DOTALL)
+_BEFORE_SOURCE: Final = frozenset({"FROM", "JOIN", "USING", "UPDATE", "INTO", "WATCH", "EXPORT"})
+_SETS: Final = frozenset({"UNION", "INTERSECT", "EXCEPT"})
+_AFTER_SOURCES: Final = _SETS | {
+    "BATCHES", "FETCH", "GROUP", "HAVING", "LIMIT", "OFFSET", "ORDER", "RETURNING", "SELECT", "SET", "TO", "VALUES",
+    "WHERE", "WINDOW",
+}  # fmt: skip
+_NOT_NAMES: Final = _BEFORE_SOURCE | _AFTER_SOURCES | {
+    "AS", "CROSS", "FULL", "INNER", "LEFT", "NATURAL", "OF", "ON", "RIGHT", "WITH",
+}  # fmt: skip
+_DEPTH_MAX: Final = 100
+
+
+class Source(NamedTuple):
+    """A source of a query. ``name`` is its alias, or else the name of its namespace."""
+
+    name: str = ""
+    namespace: str | None = None
+    """The namespace whose fields it has. None means the one in use."""
+    path: tuple[str, ...] = ()
+    """For a function such as ``unnest(items)``, the field whose items are its rows."""
+    columns: tuple[str, ...] | None = None
+    """The names of its columns, if the statement itself defines them."""
+
+
+class Scope(NamedTuple):
+    own: list[Source]
+    """The sources of the innermost query."""
+    sources: list[Source]
+    """These and the sources of the queries around it, the innermost first."""
+    queries: dict[str, tuple[str, ...]]
+    """The names of WITH, each with its columns."""
+
+    @property
+    def namespace(self) -> str | None:
+        """The namespace to which a field without an alias belongs. None means the one in use."""
+        return next((s.namespace for s in self.sources if s.columns is None and not s.path), None)
+
+    def named(self, name: str) -> Source | None:
+        return next((source for source in self.sources if source.name == name), None)
+
+
+class _Word(NamedTuple):
+    """A word or sign, or a bracket with the words inside."""
+
+    text: str
+    start: int
+    inside: list[_Word]
+
+    @property
+    def upper(self) -> str:
+        return self.text.upper()
+
+    @property
+    def name(self) -> str:
+        """The name that the word stands for, or an empty text if it is a sign or a keyword."""
+        is_name = self.text[:1].isalnum() or self.text[:1] in ('"', "_")
+        return exact(self.text) if is_name and self.text != '"' and self.upper not in _NOT_NAMES else ""
+
+
+_NOTHING: Final = _Word("", 0, [])
+
+
+def scope_at(text: str, cursor: int) -> Scope:
+    """Return the sources that are visible at the position ``cursor``."""
+    scope = Scope([], [], {})
+    for words in _levels(text, cursor):
+        scope.queries.update(_named_queries(words))
+        sets = [index for index, word in enumerate(words) if word.upper in _SETS]
+        first = max((index for index in sets if words[index].start < cursor), default=0)
+        last = min((index for index in sets if index > first), default=len(words))
+        scope = Scope([], scope.sources, scope.queries)
+        for source in _sources(words[first:last], scope):
+            scope.sources.insert(len(scope.own), source)
+            scope.own.append(source)
+    return scope
+
+
+def _levels(text: str, cursor: int) -> list[list[_Word]]:
+    """Return the words of the statement at the cursor, and those of each query in brackets around the cursor."""
+    opened: list[list[_Word]] = [[]]
+    around = None
+    for found in _TOKEN.finditer(text):
+        if around is None and found.start() >= cursor:
+            around = list(opened)
+        word = _Word(found["word"] or "", found.start(), [])
+        if word.text == ";":
+            if around is not None:
+                break
+            opened = [[]]
+        elif word.text == ")" and len(opened) > 1:
+            opened.pop()
+        elif word.text:
+            opened[-1].append(word)
+            if word.text == "(" and len(opened) < _DEPTH_MAX:
+                opened.append(word.inside)
+    statement, *brackets = around or opened
+    return [statement, *filter(_is_query, brackets)]
+
+
+def _is_query(words: list[_Word]) -> bool:
+    return bool(words) and words[0].upper in ("SELECT", "WITH")
+
+
+def _named_queries(words: list[_Word]) -> Iterator[tuple[str, tuple[str, ...]]]:
+    """Yield each ``name [(columns)] AS (query)`` as its name and its columns."""
+    words = [word for word in words if word.upper not in ("NOT", "MATERIALIZED")]
+    for before, head, keyword, body in zip(words, words[1:], words[2:], words[3:], strict=False):
+        if keyword.upper == "AS" and body.text == "(" and before.upper != "WINDOW":
+            yield (before.name, _columns(head.inside)) if head.text == "(" else (head.name, _selected(body.inside))
+
+
+def _columns(words: list[_Word]) -> tuple[str, ...]:
+    """Return the last name in each item of a list. For ``a.b, count(*), x AS y`` these are b, count and y."""
+    names = [""]
+    for word in words:
+        if word.text == ",":
+            names.append("")
+        elif word.text != "(":
+            names[-1] = word.name
+    return tuple(filter(None, names))
+
+
+def _selected(query: list[_Word]) -> tuple[str, ...]:
+    """Return the names of the columns of a query."""
+    start = next((index + 1 for index, word in enumerate(query) if word.upper == "SELECT"), len(query))
+    ends = (index for index in range(start, len(query)) if query[index].upper in {"FROM", *_AFTER_SOURCES})
+    return _columns(query[start : next(ends, len(query))])
+
+
+def _sources(words: list[_Word], scope: Scope) -> Iterator[Source]:
+    in_list = False
+    for index, word in enumerate(words):
+        begins = word.upper in _BEFORE_SOURCE and (index == 0 or words[index - 1].upper != "DISTINCT")
+        in_list = begins or (in_list and word.upper not in _AFTER_SOURCES)
+        if begins or (in_list and word.text == ","):
+            yield from _source(words[index + 1 : index + 10], scope, can_call=word.upper != "INTO")
+
+
+def _source(words: list[_Word], scope: Scope, *, can_call: bool = True) -> Iterator[Source]:
+    """Yield the source with which the words begin, if any. For a join in brackets, yield all its sources."""
+    rest = [*words, *[_NOTHING] * 9]
+
+    def skip(*keywords: str) -> None:
+        if tuple(word.upper for word in rest[: len(keywords)]) == keywords:
+            del rest[: len(keywords)]
+
+    skip("LATERAL")
+    skip("HISTORY", "OF")
+    head = rest.pop(0)
+    if head.text == "(" and not _is_query(head.inside) and any(word.upper == "JOIN" for word in head.inside):
+        yield from _sources([_Word("FROM", 0, []), *head.inside], scope)
+        return
+    if head.text == "(":
+        source = Source(columns=_selected(head.inside))
+    elif not head.name:
+        return
+    elif rest[0].text == "(" and can_call:
+        source = _items(head.name, rest.pop(0).inside, scope)
+    else:
+        source = Source(head.name, head.name, columns=scope.queries.get(head.name))
+    skip("WITH", "ORDINALITY")
+    skip("AS")
+    if rest[0].name:
+        source = source._replace(name=rest[0].name)
+        if rest[1].text == "(":
+            source = source._replace(columns=_columns(rest[1].inside), path=())
+    if source.name or source.columns:
+        yield source
+
+
+def _items(function: str, arguments: list[_Word], scope: Scope) -> Source:
+    """Return the source for a function. Its rows have known fields if its argument is a field of a namespace."""
+    path = tuple(word.name for word in arguments if word.text != ".")
+    if not path or not all(path) or path[0].isdigit():
+        return Source(function, columns=())
+    owner = scope.named(path[0])
+    if owner is None:
+        owner, path = Source(namespace=scope.namespace), ("", *path)
+    path = owner.path + tuple(name for name in path[1:] if name != VALUE)
+    return Source(function, owner.namespace, path) if path and owner.columns is None else Source(function, columns=())
