@@ -82,7 +82,7 @@ def _nodes_of(rule: str) -> tuple[type, ...]:
 def _titles(forms: dict[str, str]) -> dict[str, str]:
     """Return a title for each statement: its first keywords, or ``UPDATE … SET`` if another statement has the same
     ones."""
-    keywords = {rule: re.findall(r"[A-Z]{2,}", form) for rule, form in forms.items()}
+    keywords = {rule: re.findall(r"\b(?!AS\b)[A-Z]{2,}", form) for rule, form in forms.items()}
     short = {rule: re.match(r"[A-Z]+( [A-Z]{2,}(?!\S))*", form) for rule, form in forms.items()}
     titles = {rule: match[0] for rule, match in short.items() if match}
     count = Counter(titles.values())

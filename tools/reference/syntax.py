@@ -30,7 +30,13 @@ _PARTS: Final[dict[str, str]] = {
     "path": "column or field",
     "place": "column or field",
     "conflict": "ON CONFLICT …",
-    "joins": "JOIN …",
+    **dict.fromkeys(("full_query", "union_term", "set_term"), "SELECT …"),
+    **dict.fromkeys(("label", "short_alias", "update_alias"), "name"),
+    "with": "WITH …",
+    "table": "source",
+    "join": "JOIN …",
+    "window": "window",
+    "keyword_call": "call with keywords",
     "json_object": "json object",
     "json_array": "json array",
 }
@@ -48,21 +54,26 @@ _LABELS: Final[dict[tuple[str, str], str]] = {
     ("cancel", "user"): "session",
     ("opt_from_revision", "number"): "revision",
     ("as_of", "number"): "revision",
-    ("source", "from_alias"): "AS a",
-    ("join", "from_alias"): "AS a",
+    ("opt_from_alias", "from_alias"): "AS a",
+    ("heading", "from_alias"): "AS a",
+    ("table_function", "from_name"): "function",
+    ("names", "alias"): "column",
+    ("insert", "select"): "VALUES … or SELECT …",
     ("grant", "user"): "user or role",
     ("revoke", "user"): "user or role",
     ("source_file", "text"): "file",
     ("import", "text"): "file",
     ("export", "text"): "file",
     ("call", "NAME"): "function",
+    ("primary", "NAME"): "type",
 }
 _LITERALS: Final[dict[str, str]] = {
     "BAREWORD": "word", "WORD": "word", "NAME": "name", "QNAME": '"quoted name"', "STRING": "'text'",
     "E_STRING": "e'text\\n'", "X_STRING": "x'1fff'", "WPARAM": ":parameter", "PARAM": ":parameter", "INT": "number",
     "DECIMAL": "0.5", "FLOAT": "1e3", "DURATION": "60s", "CAST_OP": "::", "JSON_STRING": '"text"',
-    "JSON_NUMBER": "number",
+    "JSON_NUMBER": "number", "TYPED_STRING": "'text'",
 }  # fmt: skip
+_SIGNS: Final = {"_DOT_STAR": ".*", "_EMPTY_BRACKETS": "[]"}
 # Keywords that the grammar also accepts as names. Diagrams show them only as keywords.
 _ALSO_WORDS: Final = frozenset({"TIMESTAMP", "INTERVAL", "HISTORY", "SAVEPOINT"})
 
@@ -76,6 +87,13 @@ def _rules() -> dict[str, Any]:
 
 def of_rule(rule: str) -> Node:
     """Return the diagram of a grammar rule, as nodes. The rule itself never becomes a box."""
+    if rule == "select":  # the grammar divides a query into many rules; show the usual one, and the others as boxes
+        rest = [Maybe(Many(Box("UNION …", "UNION …"))), of_rule("opt_order"), of_rule("opt_limits")]
+        return row([Maybe(_use("with", rule)), either([(of_rule("simple_select"),), (of_rule("values"),)]), *rest])
+    if rule == "union":
+        return either([(of_rule("union_step"),), (of_rule("intersect_step"),)])
+    if rule in ("insert", "update", "delete"):
+        return row([Maybe(_use("with", rule)), _node(_rules()[rule], rule)])
     return _node(_rules()[rule], rule)
 
 
@@ -85,7 +103,8 @@ def _node(tree: Any, rule: str) -> Node:
     if isinstance(tree, LarkTerminal):
         name = str(tree.name)
         keyword = name.startswith("_") or name not in _LITERALS
-        return Word(name.lstrip("_")) if keyword else Box(_LABELS.get((rule, name), _LITERALS[name]))
+        word = _SIGNS.get(name) or name.lstrip("_").partition("_")[0]
+        return Word(word) if keyword else Box(_LABELS.get((rule, name), _LITERALS[name]))
     if isinstance(tree, Token):
         return Word(str(tree)[1:-1])
     match tree.data:

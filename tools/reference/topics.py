@@ -1,4 +1,4 @@
-"""Generate ``kvql/_gen/topics.py``: what ``help`` shows about functions, operators, types, columns and errors.
+"""Generate ``kvql/_gen/topics.py``: what ``help`` shows about functions, operators, types, columns, clauses and errors.
 
 The texts and results are those of the reference, without links and marks of Markdown.
 """
@@ -50,6 +50,9 @@ def _topics() -> Iterator[Topic]:
     for entry in types["column"]:
         names = (entry["name"], entry["name"].removeprefix("key."))
         yield "column", tuple(dict.fromkeys(names)), entry["name"], _plain(entry["text"]), ()
+    for entry in read_toml("parts.toml")["part"]:
+        if "help" in entry:
+            yield "part", tuple(entry["help"]), entry["name"], _plain(entry["text"]), tuple(entry["examples"])
     for name, code in sorted(sqlstates().items(), key=lambda item: item[1]):
         text = f"{codes[name]['means']} {codes[name]['remedy']}"
         example = (codes[name]["example"],) if "example" in codes[name] else ()
