@@ -15,7 +15,7 @@ from kvql.parser import clause_hints as clauses
 from kvql.parser.checks import no_subquery
 from kvql.parser.spelling import close
 from kvql.parser.tables import KEYWORDS, NAMES, START_STATE, TERMINALS
-from kvql.parser.trace import Possible, Trace, acceptable, feed, possible
+from kvql.parser.trace import Possible, Trace, feed, possible
 
 
 class Mistake(NamedTuple):
@@ -132,7 +132,9 @@ def misread(text: str, seen: Trace) -> Trace:
     if seen.complete or len(seen.tokens) < 2:
         return seen
     kinds = [NAMES[token.term] for token in seen.tokens[-2:]]
-    if kinds[1] not in ("ALIAS", "LABEL") and not (kinds == ["NAME", "_KEY"] and "LABEL" in _accepted(seen.before)):
+    if kinds[1] not in ("ALIAS", "LABEL") and not (
+        kinds == ["NAME", "_KEY"] and feed(seen.before, NAMES.index("LABEL"))
+    ):
         return seen
     *tokens, last = seen.tokens
     before = [START_STATE]
@@ -145,10 +147,6 @@ def misread(text: str, seen: Trace) -> Trace:
     if not (missing or begins or in_text or word == "MINUS" or close(word, possible(seen.before).keywords)):
         return seen
     return seen._replace(tokens=tokens, stack=seen.before, before=before, at=last.start, term=last.term)
-
-
-def _accepted(stack: list[int]) -> list[str]:
-    return [NAMES[term] for term in acceptable(stack)]
 
 
 _HINT_MAX: Final = 250

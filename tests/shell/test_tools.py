@@ -28,7 +28,7 @@ def test_check_reports_every_error(kvql: Kvql, tmp_path: Path) -> None:
 
 
 def test_check_reports_unknown_functions(kvql: Kvql, tmp_path: Path) -> None:
-    calls = "".join(f"PUT a ({name}(1));\n" for name in [*FUNCTIONS, "now"])
+    calls = "".join(f"PUT a ({name}(1, 2));\n" for name in [*FUNCTIONS, "now"] if name.isidentifier())
     calls += "".join(f"SELECT {name}(value);\n" for name in AGGREGATES)
     (tmp_path / "a.kvql").write_text(calls + "SELECT key\nWHERE upperr(key) = 'A';\n")
     done = kvql("check", "a.kvql")

@@ -176,18 +176,17 @@ def interval(string: str, *, span: Span) -> Literal:
         raise e.at(Span(span.end - len(string), span.end)) from None
 
 
-_MONTHS: Final = re.compile(
-    r"(?<![a-z])(?:mons?|months?|y|yrs?|years?|decades?|centur(?:y|ies)|millenni(?:um|a))(?![a-z])", re.IGNORECASE
-)
-
-
 def any_interval(string: str, *, span: Span) -> Literal | Cast:
     """Read an interval in an expression. Months and years have no fixed length, so the server reads these."""
-    return typed_text("interval", string, span=span) if _MONTHS.search(string) else interval(string, span=span)
+    try:
+        value = parse_interval(_body(string), with_months=True)
+    except errors.Error as e:
+        raise e.at(Span(span.end - len(string), span.end)) from None
+    return _literal(value, span) if type(value) is timedelta else typed_text("interval", string, span=span)
 
 
-def interval_in(string: str, unit: str, *, span: Span) -> Literal | Cast:
-    """Read an interval whose unit follows the quotes, such as ``INTERVAL '90' DAY``."""
+def interval_in(string: str, unit: str, digits: str = "", *, span: Span) -> Literal | Cast:
+    """Read an interval whose unit follows the quotes, such as ``INTERVAL '90' DAY``. Ignore ``(3)`` after it."""
     try:
         return any_interval(f"{string[:-1]} {unit.lower()}'", span=span)
     except errors.Error as e:
