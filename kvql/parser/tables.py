@@ -54,8 +54,13 @@ BETWEEN: Final = rf"{SKIP}(?:;{SKIP})*+"
 Row = dict[int, int]
 
 
+def _pairs(flat: tuple[int, ...]) -> Row:
+    numbers = iter(flat)
+    return dict(zip(numbers, numbers))  # noqa: B905 - a keyword argument would slow down each start of a program
+
+
 def _row(flat: tuple[int, ...]) -> Row:
-    row = dict(zip(flat[::2], flat[1::2], strict=True))
+    row = _pairs(flat)
     for term in _BRACKETS:
         if row.get(term, -1) in JSON_OPEN:
             row[term] += JSON
@@ -68,7 +73,7 @@ ROWS: Final[list[Row]] = [_unique_rows[i] for i in _gen.STATES]
 """The parser's next step, by its state and the kind of the next token. A number from 0 on is the next state. A negative
 number means that a grammar rule is complete; ``~number`` is the index of this rule."""
 
-GOTOS: Final[list[Row]] = [dict(zip(flat[::2], flat[1::2], strict=True)) for flat in _gen.GOTOS]
+GOTOS: Final[list[Row]] = [_pairs(flat) if flat else {} for flat in _gen.GOTOS]
 """The parser's next state after a grammar rule is complete, by the state before the rule and the number of the rule's
 symbol."""
 
