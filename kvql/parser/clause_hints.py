@@ -149,6 +149,7 @@ _OTHER_SYSTEMS: Final = {
     ("SELECT", "FOR"): "SELECT locks nothing: if others change the pairs that a transaction has read, COMMIT fails",
     ("CREATE", "PRIMARY"): "each pair has a key already, so leave PRIMARY KEY out",
     ("CREATE", "UNIQUE"): "write CREATE UNIQUE INDEX ON ns (field) after this statement",
+    ("CREATE", "VIEW"): "to name a query, write WITH name AS (SELECT …) before each statement that reads it",
     ("SHOW", "INDEXES"): "DESCRIBE ns lists the indexes",
 }
 """Hints for clauses that other SQL systems have, by the first word of the statement and the word that is refused."""

@@ -110,6 +110,7 @@ TYPOS = [
     ("SELECT * FROM jobs LIMIT 1 FOR UPDATE", "FOR", "SELECT locks nothing"),
     ("UPDATE jobs SET a = 1 WHERE b = 2 LIMIT 1", "LIMIT", "WHERE key IN (SELECT key FROM"),
     ("SELECT * WHERE t > now() - 5 minutes", "minutes", "write INTERVAL '5 minutes'"),
+    ("CREATE VIEW v AS SELECT 1", "VIEW", "write WITH name AS (SELECT …)"),
     ("SHOW INDEXES", "INDEXES", "DESCRIBE ns lists the indexes"),
 ]
 

@@ -31,7 +31,7 @@ _PARTS: Final[dict[str, str]] = {
     "place": "column or field",
     "conflict": "ON CONFLICT …",
     **dict.fromkeys(("full_query", "union_term", "set_term"), "SELECT …"),
-    **dict.fromkeys(("label", "short_alias", "update_alias"), "name"),
+    **dict.fromkeys(("label", "short_alias"), "name"),
     "with": "WITH …",
     "table": "source",
     "join": "JOIN …",
@@ -58,6 +58,8 @@ _LABELS: Final[dict[tuple[str, str], str]] = {
     ("heading", "from_alias"): "AS a",
     ("table_function", "from_name"): "function",
     ("names", "alias"): "column",
+    ("opt_update_alias", "alias"): "alias",
+    ("opt_delete_alias", "alias"): "alias",
     ("insert", "select"): "VALUES … or SELECT …",
     ("grant", "user"): "user or role",
     ("revoke", "user"): "user or role",
@@ -92,8 +94,13 @@ def of_rule(rule: str) -> Node:
         return row([Maybe(_use("with", rule)), either([(of_rule("simple_select"),), (of_rule("values"),)]), *rest])
     if rule == "union":
         return either([(of_rule("union_step"),), (of_rule("intersect_step"),)])
+    if rule in ("update_scope", "delete_scope"):
+        sources = "opt_source" if rule == "update_scope" else "opt_using"
+        return row([of_rule(sources), of_rule("opt_where"), of_rule("opt_batches")])
     if rule in ("insert", "update", "delete"):
-        return row([Maybe(_use("with", rule)), _node(_rules()[rule], rule)])
+        tree = _rules()[rule]
+        # the second alternative of UPDATE and DELETE differs only in an alias without AS
+        return row([Maybe(_use("with", rule)), _node(tree if rule == "insert" else tree.children[0], rule)])
     return _node(_rules()[rule], rule)
 
 
