@@ -17,6 +17,7 @@ from kvql.files.target import Target
 from kvql.files.writes import Reject, Statement
 from kvql.names import KEY
 from kvql.parser import Parsed, read_statements
+from kvql.parser.checks import SUBQUERY, walk
 
 _PAIRS: Final = (ast.Put, ast.Upsert, ast.Insert)
 
@@ -36,7 +37,7 @@ def statements(source: Source, options: Options, target: Target, reject: Reject)
             statement = parsed.statement
             if parsed.error is not None:
                 reject(origin, parsed.error)
-            elif not isinstance(statement, _PAIRS) or getattr(statement, "namespace", None) or _reads(statement):
+            elif not isinstance(statement, _PAIRS) or getattr(statement, "namespace", None) or _reads(parsed):
                 message = "only PUT, UPSERT and INSERT without a namespace are imported"
                 reject(origin, errors.error(errors.NOT_SUPPORTED, message))
             else:
@@ -55,8 +56,12 @@ def _read(positions: Positions) -> Iterator[tuple[Parsed, Origin]]:
         raise
 
 
-def _reads(statement: ast.Statement) -> bool:
-    return isinstance(statement, ast.Insert) and (statement.select is not None or statement.returning != ())
+def _reads(parsed: Parsed) -> bool:
+    statement = parsed.statement
+    if not isinstance(statement, ast.Insert):
+        return False
+    has_subquery = SUBQUERY(parsed.text) and any(isinstance(node, ast.Select) for node, _ in walk(statement))
+    return bool(has_subquery or statement.select or statement.returning)
 
 
 def _keys(statement: ast.Put | ast.Upsert | ast.Insert) -> list[Any]:
