@@ -257,7 +257,7 @@ def test_help(shell: Shell) -> None:
     shell.run("help csv")
     assert "there is no topic csv; see help for IMPORT, EXPORT" in shown(shell)[1]
     shell.run("help search")
-    assert shown(shell)[0].startswith("SELECT [DISTINCT]")
+    assert shown(shell)[0].startswith("SELECT [DISTINCT")
     shell.run("help diff")
     assert "\\diff [NAMESPACE] TIME" in shown(shell)[0]
     shell.run("help craete namespace")

@@ -92,9 +92,9 @@ def test_the_last_line_shows_the_syntax_of_the_statement(terminal: Callable[...,
     t = terminal(":memory:")
     t.wait_for("@main >")
     t.keys("dry run delete ")
-    t.wait_for("\nDELETE k [, k2 …]   DELETE FROM ns [WHERE e]")
+    t.wait_for("\nDELETE k [, k2 …]   DELETE FROM ns [[AS] a]")
     t.keys("from main")
-    t.wait_for("\nDELETE FROM ns [WHERE e]")
+    t.wait_for("\nDELETE FROM ns [[AS] a]")
     t.keys("\x03")
     t.wait_for("@main >", times=2)
     assert "DELETE FROM ns" not in t.text()
@@ -104,8 +104,8 @@ def test_the_last_line_shows_the_syntax_of_the_statement(terminal: Callable[...,
     ("text", "shown"),
     [
         ("selec", ""), ("get ", "GET k [, k2 …]"), ("PUT a 5; get ", "GET k [, k2 …]"), ("nonsense ", ""),
-        ("select a, b from orders where to", "… [WHERE e] [GROUP BY e, … | ALL] [HAVING e] [ORDER BY e [D…"),
-        ("explain select a from b order by ", "… [ORDER BY e [DESC], …] [LIMIT n] [OFFSET n]"),
+        ("select a, b from orders where to", "… [WHERE e] [GROUP BY e, … | ALL] [HAVING e] [WINDOW w AS (…"),
+        ("explain select a from b order by ", "… [ORDER BY e [DESC], …] [LIMIT n] [OFFSET n]   SELECT … UN…"),
     ],
 )  # fmt: skip
 def test_the_syntax_begins_with_the_clause_that_the_user_types(text: str, shown: str) -> None:

@@ -36,6 +36,11 @@ _PARTS: Final[dict[str, str]] = {
     "table": "source",
     "join": "JOIN …",
     "window": "window",
+    "orders": "order",
+    "field": "field definition",
+    "heading": "alias and columns",
+    "limits": "LIMIT …",
+    "table_function": "function with rows",
     "keyword_call": "call with keywords",
     "json_object": "json object",
     "json_array": "json array",
@@ -58,6 +63,8 @@ _LABELS: Final[dict[tuple[str, str], str]] = {
     ("heading", "from_alias"): "AS a",
     ("table_function", "from_name"): "function",
     ("names", "alias"): "column",
+    ("keyword_call", "expr"): "e",
+    ("opt_length", "expr"): "e",
     ("opt_update_alias", "alias"): "alias",
     ("opt_delete_alias", "alias"): "alias",
     ("insert", "select"): "VALUES … or SELECT …",
@@ -91,7 +98,7 @@ def of_rule(rule: str) -> Node:
     """Return the diagram of a grammar rule, as nodes. The rule itself never becomes a box."""
     if rule == "select":  # the grammar divides a query into many rules; show the usual one, and the others as boxes
         rest = [Maybe(Many(Box("UNION …", "UNION …"))), of_rule("opt_order"), of_rule("opt_limits")]
-        return row([Maybe(_use("with", rule)), either([(of_rule("simple_select"),), (of_rule("values"),)]), *rest])
+        return row([Maybe(_use("with", rule)), of_rule("simple_select"), *rest])
     if rule == "union":
         return either([(of_rule("union_step"),), (of_rule("intersect_step"),)])
     if rule in ("update_scope", "delete_scope"):
@@ -141,10 +148,10 @@ def _is_a_word(way: Any) -> bool:
     """Return whether this part of a rule exists only so that a keyword can also be a name. Diagrams leave it out."""
     if way.data != "alias":
         return False
-    expansion, _ = way.children
+    expansion, builder = way.children
     first = expansion.children[0].children[0]
     alone = len(expansion.children) == 1 and isinstance(first, LarkTerminal) and first.name in _ALSO_WORDS
-    return alone
+    return alone or builder.name == "plain_call"
 
 
 def _use(name: str, rule: str) -> Node:
