@@ -735,8 +735,8 @@ class Request(_message.Message):
     @_builtins.property
     def queries(self) -> _containers.RepeatedCompositeFieldContainer[Global___SelectCommand]:
         """The queries inside the command: subqueries, those after FROM and WITH, and the operands of UNION. Steps and sources
-        refer to them by index. They are a flat list, because protobuf limits the depth to 100. For PART_STEP and
-        PART_NAMESPACE, they follow the command in this order.
+        refer to them by index. They are a flat list, because protobuf limits the depth to 100. For PART_STEP, they
+        follow the command in this order. For PART_NAMESPACE, their namespaces have no number.
         """
 
     @_builtins.property

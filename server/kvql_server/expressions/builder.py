@@ -360,7 +360,8 @@ class Builder:
         if op == pb.OP_FIELD:
             return values.index(self, children[0], self.constant(names_of(names, step.argument, 1)[0]))
         if op in (pb.OP_SORT, pb.OP_WINDOW, pb.OP_FRAME_END):
-            raise errors.error(errors.WINDOWING, f"aggregates and window functions are not allowed in {self.clause}")
+            message = f"aggregates and window functions are not allowed in {self.clause}"
+            raise errors.error(errors.WINDOWING, message, hint="compute them in a subquery, and use its columns")
         handler = _HANDLERS.get(op)
         if handler is None:
             raise malformed(f"unknown operator {op}")

@@ -24,6 +24,12 @@ VOLATILE_FUNCTIONS = {"random", "gen_random_uuid"}
 _SIGNS: Final[dict[int, Any]] = {pb.OP_ADD: pb.OP_PLUS, pb.OP_SUBTRACT: pb.OP_NEGATE}
 _ALL: Final = Node(pb.Step())
 """Stands for the keyword in ``SELECT ALL - x``, which the parser has read as a field."""
+_PARENTS: Final[dict[int, tuple[int, ...]]] = {
+    pb.OP_ROWS: (pb.OP_ANY,),
+    pb.OP_SORT: (pb.OP_CALL, pb.OP_WINDOW),
+    pb.OP_WINDOW: (pb.OP_CALL,),
+    pb.OP_FRAME_END: (pb.OP_WINDOW,),
+}
 _REFUSED: Final = {
     AGGREGATE: (errors.GROUPING, "aggregate functions"),
     WINDOW: (errors.WINDOWING, "window functions"),
@@ -104,6 +110,7 @@ class Binder:
             stack.append(node)
         if len(stack) != 1:
             raise malformed("it does not leave one value")
+        _check_places(pb.OP_UNSPECIFIED, stack)
         return _not_all(stack[0], names)
 
     def subquery(self, step: pb.Step, at: int, names: Names) -> Node:
@@ -112,6 +119,7 @@ class Binder:
 
     def _node(self, node: Node, given: Sequence[str], constants: list[Any], names: Names) -> Node:
         step, children = node.step, node.children
+        _check_places(step.op, children)
         if step.op in _SIGNS and children[0].step is _ALL.step:
             node.step, children = pb.Step(op=_SIGNS[step.op]), children[1:]
         node.children = [_not_all(child, names) for child in children]
@@ -128,6 +136,13 @@ class Binder:
             node.kind = _kind(node)
             self.volatile += node.kind == VOLATILE
         return self._nodes.made(node)
+
+
+def _check_places(parent: int, operands: Sequence[Node]) -> None:
+    """Refuse operands that are no values, unless ``parent`` is an operator that takes them."""
+    for one in operands:
+        if parent not in _PARENTS.get(one.op, (parent,)) or (one.op == pb.OP_ROWS and one is not operands[-1]):
+            raise malformed(f"{pb.Op.Name(one.step.op)} is not a value")
 
 
 def _column(parts: list[str], position: int, names: Names, has_rows: bool) -> Node:

@@ -103,9 +103,11 @@ def _parts(flow: Flow, node: Node) -> tuple[list[Node], Node | None, list[Node]]
         )
     else:
         least, most = WINDOW_FUNCTIONS[node.name]
-        if not least <= len(arguments) <= most or step.flags & (DISTINCT | FILTER):
+        if not least <= len(arguments) <= most or stars or step.flags & (DISTINCT | FILTER):
             wanted = f"{least}" if least == most else f"{least} to {most}"
-            message = f"function {node.name} takes {wanted} argument{'s' * (wanted != '1')}, without DISTINCT or FILTER"
+            message = (
+                f"function {node.name} takes {wanted} argument{'s' * (wanted != '1')}, without *, DISTINCT or FILTER"
+            )
             raise errors.error(errors.UNKNOWN_FUNCTION, message)
     if node.kind & WINDOW and order:
         hint = "write ORDER BY inside OVER (…), or join the rows with a subquery that has GROUP BY"

@@ -86,7 +86,7 @@ def _operands_in(planner: Planner, clause: Clause, names: Names, target: Pairs |
                     raise errors.error(errors.NOT_SUPPORTED, message, hint="read the pairs with a SELECT afterwards")
             elif step.op == pb.OP_COLUMN and target is not None and len(names.members) > 1:
                 parts = names_of(expression.names, step.argument, step.arity or 1)
-                if len(parts) == 1 or parts[0].lower() not in ("old", "new"):
+                if len(parts) == 1 or parts[0].lower() not in ("old", "new") or names.member(parts[0]):
                     node = names.find(parts)
                     if node.slots.isdisjoint(target.slots):
                         out[tuple(parts)] = bound.names[at] = node

@@ -67,7 +67,7 @@ class Settings:
     """The maximum number of operators, operands and function calls in one statement. It is enough for a condition of
     16,000 comparisons."""
     query_bytes_max: int = 256 * MEBIBYTE
-    """The maximum memory, in bytes, that one query may use for sorting, grouping and DISTINCT."""
+    """The maximum memory, in bytes, that one query may use for sorting, grouping, DISTINCT, joins and subqueries."""
     statement_bytes_max: int = 512 * MEBIBYTE
     """The maximum size, in bytes, of all pairs that one statement outside a transaction may write. Each pair counts 100
     bytes extra."""

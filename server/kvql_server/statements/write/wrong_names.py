@@ -86,6 +86,7 @@ class WrongNames:
         """Raise 42703 unless a pair had the field before the statement, has got it now, or is among ``earlier``."""
         if await self._nowhere([suspect], earlier):
             raise _refusal(self._builder, suspect, f"no pair of {self._namespace} has it")
+        suspect.field.found = True
 
     # ── the search ────────────────────────────────────────────────────────────────────────────────────────────
 
