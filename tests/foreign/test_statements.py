@@ -21,6 +21,7 @@ from kvql.values import Json
 from tests.foreign.redis_process import WRITABLE, Redis
 from tests.golden import harness
 from tests.rights.examples import COMMAND_OF, EXAMPLES
+from tests.server import nested_sources
 
 OTHERS = {"key.size", "key.expires_at", "key.ttl", "now()", "show namespaces", "describe", "explain"}
 """Words of statements whose answers differ on a Redis: sizes, times, settings of namespaces, and access paths."""
@@ -42,6 +43,10 @@ def stored(connection: Any, namespace: str) -> dict[str, Any]:
 
 def _json(value: Any) -> Any:
     return Json.dump(value) if isinstance(value, dict | list) else value
+
+
+def _loaded(value: Any) -> Any:
+    return value.load() if isinstance(value, Json) else value
 
 
 def fits(value: Any) -> bool:
@@ -168,3 +173,16 @@ def test_each_statement_works_or_is_refused(name: str, store: Redis) -> None:
 
 REFUSED = {"Upsert", "Begin", "Savepoint", "Release"}
 """Statements that are refused although they are sent with a command that works."""
+
+
+@pytest.mark.parametrize("statement", nested_sources.STATEMENTS)
+def test_a_source_in_each_place(statement: str, store: Redis) -> None:
+    def on_redis(text: str) -> str:
+        return re.sub(r"\bfar\b", f"db{WRITABLE[1]}", re.sub(r"\bnear\b", f"db{WRITABLE[0]}", text))
+
+    store.client(WRITABLE[0]).mset({"a": 1, "b": 2, "c": 3})
+    store.client(WRITABLE[1]).mset({"b": 2})
+    expected = Counter(repr(tuple(map(_loaded, row))) for row in nested_sources.filled()(statement))
+    with store.connect(WRITABLE[0], "?write=yes") as connection:
+        cursor = connection.execute(on_redis(statement))
+        assert Counter(repr(tuple(row)) for row in (cursor.fetchall() if cursor.description else ())) == expected

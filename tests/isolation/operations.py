@@ -193,6 +193,21 @@ def delete_rows(space: str, bound: int) -> Operation:
     return Operation(space, f"DELETE FROM {space} WHERE value < ? RETURNING key, value", [bound], model)
 
 
+def update_from(space: str, other: str) -> Operation:
+    """Add the value of the pair with the same key in another namespace, or in the same one."""
+
+    def model(t: Transaction) -> Answer:
+        own = t.scan(space)
+        t.spaces_used.add(other)
+        found = {key: (pair, more) for key, pair in own.items() if (more := t.get(other, key)) is not None}
+        for key, (pair, more) in found.items():
+            t.put(space, key, (pair.value + more.value) % 21, pair.expires)
+        return len(found)
+
+    text = f"UPDATE {space} s SET value = (s.value + o.value) % 21 FROM {other} o WHERE o.key = s.key"
+    return Operation(space, text, [], model)
+
+
 def truncate(space: str) -> Operation:
     def model(t: Transaction) -> Answer:
         count = len(t.scan(space))
@@ -233,6 +248,18 @@ def select(space: str, prefix: str, bound: int) -> Operation:
 
     text = f"SELECT key, value, key.version FROM {space} WHERE key ^= ? AND value >= ?"
     return Operation(space, text, [prefix, bound], model, writes=False)
+
+
+def difference(space: str, other: str, prefix: str) -> Operation:
+    """Read the values that no pair with a prefix has in another namespace."""
+
+    def model(t: Transaction) -> Answer:
+        t.spaces_used.add(other)
+        own, others = ({pair.value for pair in found.values()} for found in (t.scan(space), t.scan(other, prefix)))
+        return [(value,) for value in sorted(own - others)]
+
+    text = f"SELECT value FROM {space} EXCEPT SELECT value FROM {other} WHERE key ^= ? ORDER BY 1"
+    return Operation(space, text, [prefix], model, writes=False)
 
 
 def ttl(space: str) -> Operation:

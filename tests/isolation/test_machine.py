@@ -45,6 +45,7 @@ WRITES = st.one_of(
     st.builds(op.update_row, SPACES, KEYS, VALUES),
     st.builds(op.let_expire, SPACES, st.integers(0, 5)),
     st.builds(op.delete_rows, SPACES, VALUES),
+    st.builds(op.update_from, SPACES, SPACES),
     st.builds(op.truncate, SPACES),
 )
 READS = st.one_of(
@@ -52,6 +53,7 @@ READS = st.one_of(
     st.builds(op.has, SPACES, MANY),
     st.builds(op.count, SPACES),
     st.builds(op.select, SPACES, st.sampled_from(["", "k", "l", "k1"]), VALUES),
+    st.builds(op.difference, SPACES, SPACES, st.sampled_from(["", "k"])),
     st.builds(op.ttl, SPACES),
 )
 COMMENTS = st.sampled_from([None, None, None, "why", "because"])

@@ -58,9 +58,11 @@ def requests(rng: random.Random, count: int) -> list[pb.Request]:
         if kind is None or kind in LEFT_OUT:
             continue
         command: Any = getattr(request, kind)
-        for used in (command, *getattr(command, "subqueries", ())):
+        for used in (command, *getattr(command, "subqueries", ()), *request.queries):
             if getattr(used, "namespace", ""):
                 used.namespace = rng.choice(OWN)
+            for source in getattr(used, "sources", ()):
+                source.name = source.name and rng.choice(OWN)
         request.namespace = rng.choice(OWN)
         found.append(request)
     return found

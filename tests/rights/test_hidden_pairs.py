@@ -81,10 +81,24 @@ JOINS = st.builds(
     st.sampled_from(("s.key", "'a' || s.value", "'b' || s.value", "s.city", "s.value", "'b1' AND t.value > 1")),
     st.sampled_from(("", "", " WHERE s.value > 1", " WHERE t.key IS NULL", " AS OF REVISION {r}", " LIMIT 2")),
 )
+INNER = st.builds("(SELECT {} FROM {} WHERE {})".format, st.sampled_from(("key", "value", "cty")), SOURCES, CONDITIONS)
+NESTED = st.builds(
+    str.format,
+    st.sampled_from(
+        (
+            "SELECT key FROM shop WHERE key NOT IN {}", "SELECT key, {} FROM shop", "SELECT count(*) FROM shop, {} t",
+            "WITH t (x) AS {} SELECT x, rank() OVER (ORDER BY x) FROM t", "SELECT value FROM shop EXCEPT {}",
+            "SELECT s.key, x FROM shop s FULL JOIN {} t (x) ON x = s.value", "DELETE FROM shop WHERE key IN {}",
+            "UPDATE shop s SET value = x FROM {} t (x) WHERE s.key ^= 'b' RETURNING s.key, x",
+        )
+    ),
+    INNER,
+)  # fmt: skip
 SELECTS = st.one_of(
     st.builds("SELECT {} FROM {} WHERE {}{}".format, SELECTED, SOURCES, CONDITIONS, TAILS),
     st.builds("SELECT {} FROM {}{}".format, SELECTED, SOURCES, TAILS),
     JOINS,
+    NESTED,
 )
 SHORT_READS = st.one_of(
     st.builds("GET {}".format, KEYS),
