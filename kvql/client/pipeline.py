@@ -145,9 +145,11 @@ class Pipeline:
         outcome: Result | Error | None = None
         try:
             outcome = self._lane.answer_after_loss(statement)
-            request = None if outcome else compile_statement(statement, parameters)
+            if not outcome:
+                request = compile_statement(statement, parameters)
+                self._transport.check_known(request)
         except Error as e:
-            outcome = located(e, source)
+            request, outcome = None, located(e, source)
         alone = isinstance(statement, _ALONE)
         while self._flight and (alone or outcome is not None) and not self._stopped:
             yield await self._take()

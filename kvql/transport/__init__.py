@@ -139,6 +139,9 @@ class Transport(Protocol):
     def closed(self) -> bool:
         """Whether the connection was closed."""
 
+    def check_known(self, request: pb.Request) -> None:
+        """Raise 0A000 if the store is too old to understand ``request``. ``submit`` also does so."""
+
     def submit(self, request: pb.Request, *, own_stream: bool = False) -> Exchange:
         """Send ``request`` to the store. The caller must have set the request's lane, namespace and deadline.
 

@@ -150,6 +150,9 @@ class LocalTransport:
             self._session = self._of_lane(1)
         return self._session.execute(request)[-1]
 
+    def check_known(self, request: pb.Request) -> None:
+        pass
+
     def submit(self, request: pb.Request, *, own_stream: bool = False) -> LocalExchange | LocalWatched:
         """Execute ``request`` at once. If it fails, the method ``result`` of the returned object raises the error."""
         lane = request.lane

@@ -117,16 +117,19 @@ class WireTransport:
     def closed(self) -> bool:
         return self._closing
 
-    def submit(
-        self, request: pb.Request, *, own_stream: bool = False
-    ) -> SessionExchange | StreamExchange | WatchExchange:
-        self._check_usable()
+    def check_known(self, request: pb.Request) -> None:
         if request.language and not self._login.knows_language(request.language):
             raise errors.error(
                 errors.NOT_SUPPORTED,
                 "the server is too old for this statement",
                 hint="upgrade it to use subqueries, WITH, UNION, windows, more kinds of joins, and JSON operators",
             )
+
+    def submit(
+        self, request: pb.Request, *, own_stream: bool = False
+    ) -> SessionExchange | StreamExchange | WatchExchange:
+        self._check_usable()
+        self.check_known(request)
         if own_stream and request.HasField("watch"):
             watch = (Following if request.watch.whole else WatchExchange)(self, request)
             self.keep(watch)

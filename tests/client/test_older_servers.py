@@ -38,6 +38,8 @@ def test_each_new_statement_is_refused(faulty: FaultyServer) -> None:
         for _ in range(3):  # the client keeps the request of a text that is repeated
             with pytest.raises(kvql.NotSupportedError, match=TOO_OLD):
                 con.execute("DELETE FROM main WHERE key = ANY (?)", [["a"]])
+        with pytest.raises(kvql.NotSupportedError, match=TOO_OLD):
+            con.executemany("DELETE FROM main WHERE key IN (SELECT ?)", [["a"], ["b"]])
         assert faulty.service.requests == sent
         con.execute("ASSERT (SELECT count(*) FROM main) = 1")
         assert con.execute("SELECT b.value FROM main a JOIN main b ON b.key = a.key").fetchall() == [(1,)]

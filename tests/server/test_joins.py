@@ -10,6 +10,7 @@ from kvql_server.operators import tables
 from kvql_server.planning.opening import SOURCES_MAX
 from kvql_server.request import context
 
+import kvql
 from kvql.compiler import compile_statement
 from kvql.errors import Error
 from kvql.parser import parse
@@ -118,3 +119,36 @@ def test_malformed_requests(name: str) -> None:
     with pytest.raises(Error) as caught:
         step(store.executor.execute(malformed()[name], store.first.lane, store.first.principal, store.executor.work()))
     assert caught.value.sqlstate in ("22023", "0A000", "54001")
+
+
+def test_a_repeated_statement_uses_its_new_parameters() -> None:
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.execute("PUT a 1, b 2, c 3")
+        for keys in (["a"], ["b", "c"], [], ["c", "x"], ["a"]):
+            found = [(key,) for key in keys if key != "x"]
+            assert con.execute("SELECT key FROM main WHERE key = ANY (?)", [keys]).fetchall() == found
+            assert (
+                con.execute("UPDATE main SET value = value WHERE key = ANY (?) RETURNING key", [keys]).fetchall()
+                == found
+            )
+            assert con.execute("UPDATE main SET value = value WHERE key = ANY (?)", [keys]).rowcount == len(found)
+        assert (
+            "multi-point"
+            in con.execute("EXPLAIN SELECT * FROM main WHERE key = ANY (?)", [["a", "b"]]).fetchall()[0][1]
+        )
+        for key, bound in (("a", 1), ("b", 2), ("c", 0), ("a", 3)):
+            text = "SELECT key, (SELECT count(*) FROM main WHERE value <= ?) FROM main WHERE key = ?"
+            assert con.execute(text, [bound, key]).fetchall() == [(key, bound)]
+            text = "UPDATE main SET value = value WHERE key = ? AND value IN (SELECT ?)"
+            assert con.execute(text, [key, bound]).rowcount == (bound == "abc".index(key) + 1)
+
+
+def test_explain_analyze_counts_the_rows_of_each_source() -> None:
+    store = TimedStore("memory", Path())
+    store("USE users; PUT a 1, b 2, c 3; INSERT INTO orders VALUES ('o1', 'a'), ('o2', 'a')")
+    stages = store("EXPLAIN ANALYZE DELETE FROM users u WHERE NOT EXISTS (SELECT 1 FROM orders WHERE value = u.key)")
+    assert [(name.strip(), rows) for name, _, rows, _ in stages if name.strip() in ("read", "delete")] == [
+        ("read", 3),
+        ("read", 2),
+        ("delete", 2),
+    ]
