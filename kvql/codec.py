@@ -131,6 +131,8 @@ _READERS: Final[dict[int, tuple[str, Callable[[Any], Any] | None]]] = {
     INTERVAL: ("integers", interval_of), EXPRESSION: ("expressions", None),
 }  # fmt: skip
 _CONSTANTS: Final = {NULL: None, FALSE: False, TRUE: True}
+_ALIKE: Final = _READERS.keys() - {INTERVAL, EXPRESSION}
+"""The types with payloads that every caller of ``decode_values`` allows."""
 _PART: Final = 4_096
 _MANY: Final = 8
 """From this number on, JSON values are read together."""
@@ -145,27 +147,22 @@ def decode_values(values: pb.Values, *, expressions: bool = False, intervals: bo
     types = values.types
     if not types and not values.ByteSize():
         return []
-    if types == b"\x06" and not _other_payloads(values, "texts"):
-        texts = values.texts
-        if len(texts) == 1:
-            return [texts[0]]
-    if types == b"\x03" and len(values.integers) == 1 and not _other_payloads(values, "integers"):
-        return [values.integers[0]]
+    count = len(types)
+    if count and (kind := types[0]) in _ALIKE and types.count(kind) == count:
+        # usually all values have one type, and the message has no other fields than their types and payloads
+        name, convert = _READERS[kind]
+        payloads = getattr(values, name)
+        if len(payloads) == count and len(values.ListFields()) == 2:
+            if convert is None:
+                return [payloads[0]] if count == 1 else in_parts(payloads)
+            return list(Json.parse_many(payloads) if kind == JSON and count >= _MANY else map(convert, payloads))
     kinds = set(types)
-    if len(kinds) == 1:
-        # fast path: if all values are texts, or all are integers, they need no conversion
-        if kinds == {TEXT} and len(values.texts) == len(types) and not _other_payloads(values, "texts"):
-            return in_parts(values.texts)
-        if kinds == {INTEGER} and len(values.integers) == len(types) and not _other_payloads(values, "integers"):
-            return in_parts(values.integers)
-        if kinds == {JSON} and _MANY <= len(values.texts) == len(types) and not _other_payloads(values, "texts"):
-            return list(Json.parse_many(values.texts))
     out = list(_decode_mixed(values, kinds))
     used = dict.fromkeys(("integers", "texts", "floats", "blobs", "expressions"), 0)
     for kind in kinds:
         if kind in _READERS:
             used[_READERS[kind][0]] += types.count(kind)
-    if any(len(getattr(values, name)) != count for name, count in used.items()):
+    if any(len(getattr(values, name)) != number for name, number in used.items()):
         raise _malformed("more payloads than types")
     if EXPRESSION in kinds and not expressions:
         raise _malformed("an expression where only constants may stand")
@@ -183,16 +180,6 @@ def in_parts(items: Sequence[Any]) -> list[Any]:
     for at in range(0, len(items), _PART):
         out += items[at : at + _PART]
     return out
-
-
-def _other_payloads(values: pb.Values, name: str) -> bool:
-    return bool(
-        (name != "texts" and values.texts)
-        or (name != "integers" and values.integers)
-        or values.floats
-        or values.blobs
-        or values.expressions
-    )
 
 
 def _decode_mixed(values: pb.Values, kinds: set[int]) -> Iterator[Any]:

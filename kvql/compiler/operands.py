@@ -9,7 +9,7 @@ from kvql import ast, errors, names
 from kvql.compiler.expressions import compile_expression
 from kvql.compiler.parameters import Parameters, encodable, text_of
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Type, from_python, type_of
+from kvql.values import Json, Type, from_python, type_of
 
 AGGREGATES: Final = frozenset({"count", "sum", "avg", "min", "max", "string_agg"})
 
@@ -53,7 +53,7 @@ def pair_value(node: ast.Expression, bound: Parameters, *, timed: bool = False) 
     return value
 
 
-_PLAIN: Final = frozenset({str, int, bool, float, type(None)})
+_PLAIN: Final = frozenset({str, int, bool, float, type(None), Json})
 
 
 def commented(request: pb.Request, comment: ast.Operand | None, bound: Parameters) -> pb.Request:

@@ -74,7 +74,7 @@ class Json:
 
     def load(self) -> Any:
         """Return the JSON value as Python objects. A number with a fraction or an exponent becomes a ``Decimal``."""
-        return json.loads(self.text, parse_float=Decimal)
+        return _exact(self.text)
 
     def to_python(self) -> Any:
         """Return the JSON value as the Python objects that users of the API get. Numbers are never rounded.
@@ -82,7 +82,7 @@ class Json:
         A number with a fraction or an exponent becomes a float if the float prints as the same number. Otherwise it
         becomes a ``Decimal``.
         """
-        return json.loads(self.text, parse_float=_unrounded)
+        return _for_users(self.text)
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Json) and (self.text == other.text or self.load() == other.load())
@@ -130,6 +130,25 @@ def _unrounded(text: str) -> float | Decimal:
 
 _FLOAT_DIGITS: Final = 16
 """The maximum length of a number's text, with its point, for which a float certainly keeps all digits."""
+
+
+def _reader(parse_float: Callable[[str], Any]) -> Callable[[str], Any]:
+    """Return a function like ``json.loads`` with this option, which would make a new decoder for each text."""
+    decoder: Any = json.JSONDecoder(parse_float=parse_float)
+    scan = decoder.scan_once
+
+    def read(text: str) -> Any:
+        try:
+            value, end = scan(text, 0)
+        except StopIteration:
+            return decoder.decode(text)
+        return value if end == len(text) else decoder.decode(text)
+
+    return read
+
+
+_exact: Final = _reader(Decimal)
+_for_users: Final = _reader(_unrounded)
 
 
 def _refuse_constant(name: str) -> Any:

@@ -232,11 +232,12 @@ class Access:
     ) -> Namespace | None:
         """Return the namespace ``name``, or None if it does not exist or the user may not read it. Raises error 42501
         if the user may read it, but lacks the ``right``."""
-        changed = None if principal.local else transaction.changed(SYSTEM_NAMESPACE)
+        changed = transaction.changed(SYSTEM_NAMESPACE)
         known = self._found.get((principal.name, name))
         if known is None or known[0] != changed or (known[1] is not principal and known[1] != principal):
             known = changed, principal, *await self._look_up(transaction, principal, name)
-            if changed is not None:
+            # a namespace that does not exist yet gets a new record at each revision
+            if changed is not None and (known[2] is None or known[2].since < transaction.revision):
                 if len(self._found) >= _KEPT_MAX:
                     self._found.clear()
                 self._found[principal.name, name] = known

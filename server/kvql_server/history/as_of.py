@@ -53,9 +53,10 @@ def is_asked(request: pb.Request, command: str) -> bool:
 
 
 def _names_state(select: pb.SelectCommand) -> bool:
-    return (
-        select.history or select.HasField("as_of") or any(one.kind == one.HISTORY for one in select.sources[:_SOURCES])
-    )
+    if select.history or select.HasField("as_of"):
+        return True
+    sources = select.sources
+    return bool(sources) and any(one.kind == one.HISTORY for one in sources[:_SOURCES])
 
 
 # ── readers ───────────────────────────────────────────────────────────────────────────────────────────────────────

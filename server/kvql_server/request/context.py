@@ -3,6 +3,7 @@ result shows."""
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
 from functools import partial
@@ -58,8 +59,8 @@ class Work:
 
     def __init__(self, limit_s: float, deadline_ms: int = 0) -> None:
         self.begun_s = now_s = time.monotonic()
-        self._end_s = now_s + deadline_ms / 1000 if deadline_ms else float("inf")
-        self._deadline_s = min(self._end_s, now_s + limit_s)
+        self._end_s = end_s = now_s + deadline_ms / 1000 if deadline_ms else math.inf
+        self._deadline_s = min(end_s, now_s + limit_s) if deadline_ms else now_s + limit_s
         self._is_new = True
         self.cancelled = False
         self.discarded = False

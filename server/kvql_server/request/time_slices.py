@@ -137,8 +137,8 @@ async def in_turns(
 
 def is_short(page: Page, builder: Cost) -> bool:
     """Return whether a page takes so little time to compute that no other request has to wait for it."""
-    end, _ = _piece(page, 0, _PIECE_COST // (builder.steps + builder.extra + 1))
-    return end == len(page)
+    count = len(page)
+    return count < 2 or _piece(page, 0, _PIECE_COST // (builder.steps + builder.extra + 1))[0] == count
 
 
 def _piece(page: Page, start: int, budget: int) -> tuple[int, int]:

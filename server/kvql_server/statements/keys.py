@@ -52,14 +52,16 @@ async def get(transaction: Transaction, call: Call) -> Result:
         return await _get_each(transaction, call, keys)
     namespace = call.namespace()
     record = await call.access.existing(transaction, call.principal, namespace)
-    await many(call, len(keys), check_keys, transaction, namespace, record, keys)
     if len(keys) == 1:
-        entry = await transaction.get(namespace, keys[0])
+        key = keys[0]
+        check_keys(transaction, namespace, record, (key,))
+        entry = await transaction.get(namespace, key)
         if entry is None:
-            raise missing(keys[0], 1)
+            raise missing(key, 1)
         if not call.request.tell_expiry:
-            return Result(KEY_VALUE, [(keys[0], entry.value)], 1, revision=_shown(transaction, call, entry.revision))
-        return _pairs(call, [(keys[0], entry)])
+            return Result(KEY_VALUE, [(key, entry.value)], 1, revision=_shown(transaction, call, entry.revision))
+        return _pairs(call, [(key, entry)])
+    await many(call, len(keys), check_keys, transaction, namespace, record, keys)
     result = _pairs(call, ())
     rows: list[tuple[Any, ...]] = []
     async for at, some, entries in _read(transaction, call, namespace, keys):

@@ -175,7 +175,9 @@ class Transaction(IndexUse, ForeignUse):
 
     async def get_many(self, namespace: str, keys: Sequence[str], decided: Decided | None = None) -> list[Entry | None]:
         """Return the values and metadata of keys, in their order; None for missing keys. ``look`` has ``decided``."""
-        if len(keys) == 1 or self.writes or self._reaches:
+        if len(keys) == 1:
+            return [await self.get(namespace, keys[0], decided)]
+        if self.writes or self._reaches:
             return [await self.get(namespace, key, decided) for key in keys]
         namespace = self._storages.get(namespace, namespace)
         out = await self._snapshot.get_many(namespace, keys)

@@ -187,9 +187,9 @@ class Readers:
             return
         del self._counts[revision]
         if revision == self.newest:
-            self.newest = next(reversed(self._counts), NONE_OPEN)
+            self.newest = next(reversed(self._counts)) if self._counts else NONE_OPEN
         if revision == self.oldest:
-            self.oldest = next(iter(self._counts), REVISION_MAX)
+            self.oldest = next(iter(self._counts)) if self._counts else REVISION_MAX
             if self._superseded:
                 self.trim(TRIM_STEP)
 

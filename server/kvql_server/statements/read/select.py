@@ -58,9 +58,9 @@ async def select(transaction: Transaction, call: Call, stages: list[Stage] | Non
         raise errors.error(errors.INVALID, "SELECT needs at least one column")
     if call.statement.queries or command.sources or command.joins or command.distinct_on:
         return await _by_planner(transaction, call, stages)
-    if not command.namespace and _needs_planner(command, ()):
-        return await _by_planner(transaction, call, stages)
     if not command.namespace and not command.from_session:
+        if _needs_planner(command, ()):
+            return await _by_planner(transaction, call, stages)
         if command.history or command.HasField("as_of"):
             raise errors.error(errors.INVALID, "AS OF and HISTORY OF need a namespace", hint="SELECT … FROM ns AS OF …")
         cost = expressions.costs(projection.expression for projection in command.projections)
