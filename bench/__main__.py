@@ -53,7 +53,11 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
     "foreign": (foreign.measure, "a million pairs in redis-server, plain TCP; the peer is SCAN and MGET in Python."),
     "parse": (language.parse, "no two statements of one shape."),
     "shape": (language.shape, "the same tokens with other literals; sqlglot parses each anew."),
-    "inprocess": (local.inprocess, "1,000 pairs."),
+    "inprocess": (
+        local.inprocess,
+        "CPU time, 1,000 small documents in a folder; sqlite3 with WAL, `synchronous = FULL`, and `json.loads` or "
+        "`json.dumps`.",
+    ),
     "reopen": (local.reopen, "folder to first answer; redis from process start to PING."),
     "memory": (local.memory, "resident memory after reopening; redis after loading."),
     "history": (
@@ -83,10 +87,12 @@ GOALS = {
     "load1m": "1× against `redis-cli --pipe`, and 3× against sqlite3.",
     "import": "at most 6 times the time of sqlite3 for CSV (0.17×), and 5× against sqlite-utils.",
     "gets": "at most 0.9 of the time of etcd (1.11×).",
-    "put64": "2× against redis.asyncio.",
+    "put64": "3× against redis.asyncio.",
     "get64": "2.7× against redis.asyncio.",
     "parse": "5× against sqlglot.",
     "shape": "3 µs for PUT, and 13 µs for SELECT.",
+    "inprocess": "at most 1.5 times the time of sqlite3 for GET (0.67×), 3 times for SELECT (0.33×), and twice for "
+    "UPSERT (0.5×).",
     "reopen": "at most 1.5 times the time of Redis (0.67×).",
     "memory": "at most 3 times the memory of Redis for integers (0.33×), and twice for texts (0.5×).",
     "families": "3× against SQLite for each repeated query, and at most twice the time of DuckDB (0.5×) in the mean. A "

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import random
 import sqlite3
@@ -9,52 +10,59 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import deque
+from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import kvql
 from bench import peers
-from bench.measure import Figure, compare, seconds
+from bench.measure import Figure, compare, cpu_us
 
-ROUNDS = 5
+ROUNDS = 15
 PAIRS = 1_000_000
 
 
 def inprocess() -> list[Figure]:
-    """Compare GET and SELECT by key with a look-up by primary key in sqlite3, all in this process."""
-    rounds: list[dict[str, float]] = []
-    selects: list[dict[str, float]] = []
+    """Compare short statements on small documents with sqlite3 and the module ``json``, all in this process."""
     keys = [f"k{i}" for i in range(1000)]
-    rng = random.Random(1)
-    asked = rng.choices(keys, k=20_000)
-    with tempfile.TemporaryDirectory() as name:
-        database = sqlite3.connect(Path(name) / "peer.db")
+    asked, numbers = random.Random(1).choices(keys, k=1000), itertools.count()
+
+    def document() -> dict[str, object]:
+        return {"name": "Ann", "visits": next(numbers), "city": "Ulm", "tags": ["new", "vip"]}
+
+    with (
+        tempfile.TemporaryDirectory() as name,
+        closing(sqlite3.connect(Path(name) / "peer.db", isolation_level=None)) as database,
+        kvql.connect(Path(name) / "store", autocommit=True) as connection,
+    ):
+        database.executescript("PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL")
         database.execute("CREATE TABLE kv(k TEXT PRIMARY KEY, v) WITHOUT ROWID")
-        database.executemany("INSERT INTO kv VALUES(?, ?)", [(k, i) for i, k in enumerate(keys)])
-        database.commit()
-        with kvql.connect(str(Path(name) / "store"), autocommit=True) as connection:
-            connection.executemany("PUT ? ?", [(k, i) for i, k in enumerate(keys)])
+        execute = connection.execute
 
-            def ours(statement: str) -> None:
-                execute = connection.execute
-                for key in asked:
-                    execute(statement, [key]).fetchone()
+        def read(key: str) -> object:
+            return json.loads(database.execute("SELECT v FROM kv WHERE k = ?", [key]).fetchone()[0])
 
-            def theirs() -> None:
-                execute = database.execute
-                for key in asked:
-                    execute("SELECT v FROM kv WHERE k = ?", [key]).fetchone()
+        def write(key: str) -> object:
+            return database.execute("INSERT OR REPLACE INTO kv VALUES(?, ?)", [key, json.dumps(document())])
 
-            for _ in range(ROUNDS):
-                get, select = [seconds(ours, s) for s in ("GET ?", "SELECT value WHERE key = ?")]
-                peer = seconds(theirs)
-                each = 1e6 / len(asked)
-                rounds.append({"kvql": get * each, "sqlite3": peer * each})
-                selects.append({"kvql": select * each, "GET": get * each, "sqlite3": peer * each})
-        database.close()
-    return [
-        compare("one GET in process, through the language", "µs", rounds, more_is_better=False),
-        compare("one SELECT value WHERE key = ? in process", "µs", selects, more_is_better=False),
-    ]
+        def figure(title: str, ours: Callable[[str], object], theirs: Callable[[str], object]) -> Figure:
+            def each_us(work: Callable[[str], object]) -> float:
+                return cpu_us(lambda: deque(map(work, asked), 0), len(asked))
+
+            rounds = [{"kvql": each_us(ours), "sqlite3": each_us(theirs)} for _ in range(ROUNDS)]
+            return compare(title, "µs", rounds, more_is_better=False)
+
+        for key in keys:
+            write(key)
+        connection.executemany("PUT ? ?", [(key, document()) for key in keys])
+        select = "SELECT value WHERE key = ?"
+        return [
+            figure("`con.get(key)`", connection.get, read),
+            figure("`GET ?`", lambda key: execute("GET ?", [key]).fetchone(), read),
+            figure(f"`{select}`", lambda key: execute(select, [key]).fetchone(), read),
+            figure("a durable `UPSERT ? ?`", lambda key: execute("UPSERT ? ?", [key, document()]), write),
+        ]
 
 
 # These scripts open stores. They run in separate processes, so that only their memory and start time are measured.

@@ -80,7 +80,8 @@ def _idle(server: Server) -> list[Figure]:
     figures = []
     for text, name in (
         ("WATCH elsewhere", f"64 tasks, one PUT at a time, beside {WATCHERS} watches of another namespace"),
-        ("WATCH bench WHERE key = 'none'", f"the same beside {WATCHERS} watches of this one that nothing matches"),
+        ("WATCH bench WHERE key = 'none'", f"the same beside {WATCHERS} watches of another key"),
+        ("WATCH bench WHERE key ^= 'none'", f"the same beside {WATCHERS} watches of another range of keys"),
         ("WATCH bench", f"the same beside {WATCHERS} watches that are sent every event"),
     ):
         rounds: list[dict[str, float]] = uvloop.run(_puts(server, text))
