@@ -65,8 +65,13 @@ async def select(transaction: Transaction, call: Call, stages: list[Stage] | Non
             raise errors.error(errors.INVALID, "AS OF and HISTORY OF need a namespace", hint="SELECT … FROM ns AS OF …")
         cost = expressions.costs(projection.expression for projection in command.projections)
         return await time_slices.aside(call.work, cost, lambda: _one_row(transaction, call, stages))
-    namespace = call.namespace(command.namespace)
-    record = await call.access.existing(transaction, call.principal, namespace)
+    try:
+        namespace = call.namespace(command.namespace)
+        record = await call.access.existing(transaction, call.principal, namespace)
+    except errors.Error:
+        if command.namespace or not _needs_planner(command, ()):
+            raise
+        return await _by_planner(transaction, call, stages)  # SELECT generate_series(1, 9) LIMIT 3 needs no namespace
     if not command.history and not command.HasField("as_of"):
         result = await _from(transaction, transaction, call, namespace, record, stages)
         if result.notices:
