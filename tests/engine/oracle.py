@@ -33,6 +33,7 @@ from kvql_server.engines.base import (
 from kvql_server.engines.commit_feed import Watchers
 from kvql_server.engines.index_entries import Found, Search
 from kvql_server.engines.indexes import Indexes
+from kvql_server.engines.interests import Interest
 from kvql_server.engines.journal import Journal
 from kvql_server.engines.journal_records import Step
 from kvql_server.system.clock import Clock, SystemClock
@@ -399,8 +400,8 @@ class Oracle:
     def shown_revision(self, namespace: str) -> int:
         return self._watchers.revision
 
-    def watch(self, namespace: str, from_revision: int) -> AsyncIterator[base.Commit]:
-        return self._watchers.watch(self._journal(namespace), from_revision, self._check)
+    def watch(self, namespace: str, from_revision: int, interest: Interest | None = None) -> AsyncIterator[base.Commit]:
+        return self._watchers.watch(self._journal(namespace), from_revision, self._check, interest)
 
     def status(self) -> dict[str, Any]:
         live = sum(len(space.states) - space.tombstones for space in self.namespaces.values())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import random
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -274,6 +275,53 @@ def test_falling_behind_is_an_error(store: Watched) -> None:
     assert caught.value.sqlstate == "72000" and "WITH INITIAL" in str(caught.value.hint)
     error = failure(store, f"WATCH main FROM REVISION {revision}")
     assert error.sqlstate == "72000" and "compacted" in error.message and "fallen" not in error.message
+
+
+OF_KEYS = {
+    "key = 'b1'": lambda key: key == "b1",
+    "key IN ('a0', 'b1', 'd2')": lambda key: key in ("a0", "b1", "d2"),
+    "key ^= 'b'": lambda key: key.startswith("b"),
+    "key BETWEEN 'b1' AND 'c0'": lambda key: "b1" <= key <= "c0",
+    "key > 'd'": lambda key: key > "d",
+}
+
+
+@pytest.mark.parametrize("condition", OF_KEYS)
+def test_writes_to_other_keys_are_not_read(store: Watched, condition: str) -> None:
+    store.run("PUT a 0")
+    store.engine.keep_history("main", 0, 0)
+    watch = store.connection.watch(f"WATCH main WHERE {condition}")
+    assert watch.next(0.05) is None
+    key = next(filter(OF_KEYS[condition], ["b1", "d2"]))
+    for value in range(2):
+        for n in range(12):  # more than the history holds
+            store.run("UPSERT a ?", [f"{n}" * 200_000])
+        store.run("UPSERT ? ?", [key, value])
+        event = watch.next(WAIT_S)
+        assert event is not None and (event.key, event.value) == (key, value)
+
+
+def test_watches_of_some_keys_get_the_same_events_as_a_watch_of_all(store: Watched) -> None:
+    store.run("PUT a 0")
+    whole = store.connection.watch("WATCH main")
+    watches = {condition: store.connection.watch(f"WATCH main WHERE {condition}") for condition in OF_KEYS}
+    seen: dict[str, list[Any]] = {condition: [] for condition in OF_KEYS}
+    choices, keys = random.Random(1), [f"{letter}{n}" for letter in "abcd" for n in range(3)]
+    for n in range(120):
+        if n % 40 == 20:
+            store.run("TRUNCATE NAMESPACE main")
+            store.connection.executemany("PUT ? ?", [(key, n) for key in keys + [f"a{n}x{i}" for i in range(99)]])
+        elif n % 3:
+            store.run("UPSERT ? ?", [choices.choice(keys), n])
+        else:
+            store.run("DELETE FROM main WHERE key IN (?, ?)", choices.sample(keys, 2))
+        if n % 4 == 0:
+            condition = choices.choice(list(OF_KEYS))
+            seen[condition] += events(watches[condition], 0.01)
+    everything = events(whole)
+    for condition, holds in OF_KEYS.items():
+        found = [(e.event, e.revision, e.key, e.value) for e in seen[condition] + events(watches[condition])]
+        assert found == [(e.event, e.revision, e.key, e.value) for e in everything if holds(e.key)]
 
 
 def test_a_condition_that_cannot_be_computed_ends_it(store: Watched) -> None:

@@ -53,6 +53,7 @@ if TYPE_CHECKING:
     from kvql_server.engines.columns.frame import Frame
     from kvql_server.engines.index_entries import Found, Search
     from kvql_server.engines.indexes import Indexes
+    from kvql_server.engines.interests import Interest
 
 HISTORY_US = 3_600_000_000
 """The default time for which replaced and removed pairs are kept: one hour, in microseconds."""
@@ -426,11 +427,11 @@ class Engine(Protocol):
         Reading an earlier revision may take long. Then ``pause`` is called from time to time.
         """
 
-    def watch(self, namespace: str, from_revision: int) -> AsyncIterator[Commit]:
+    def watch(self, namespace: str, from_revision: int, interest: Interest | None = None) -> AsyncIterator[Commit]:
         """Return each durable commit after ``from_revision`` that changed the namespace, in order, and wait for more.
 
         Raises :class:`Compacted` if the next commit is no longer kept. The engine does not keep commits longer for a
-        slow reader.
+        slow reader. It may leave out commits that change no key of ``interest``.
         """
 
     def shown_revision(self, namespace: str) -> int:

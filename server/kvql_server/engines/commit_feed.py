@@ -5,20 +5,24 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import threading
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
+from functools import partial
 
 from kvql_server.engines import base
+from kvql_server.engines.interests import Interest, Interests
 from kvql_server.engines.journal import Journal
+from kvql_server.engines.journal_records import Record, changes_of
 
 
 class _Waiting:
     """The watchers of one namespace: their number, and a future for each one that waits for the next commit."""
 
-    __slots__ = ("count", "journal", "waiters")
+    __slots__ = ("count", "interests", "journal", "waiters")
 
     def __init__(self, journal: Journal) -> None:
         self.journal = journal
         self.count = 0
+        self.interests = Interests()
         self.waiters: set[asyncio.Future[None]] = set()
 
     def wake(self) -> None:
@@ -27,6 +31,12 @@ class _Waiting:
             # a closed event loop raises RuntimeError, and its watchers no longer wait
             with contextlib.suppress(RuntimeError):
                 waiter.get_loop().call_soon_threadsafe(_finish, waiter)
+
+    def expect(self, interest: Interest) -> None:
+        """Let the watcher of an interest wait for the next commit, like one that watches all keys."""
+        if interest.waiter is not None:
+            self.waiters.add(interest.waiter)
+            interest.waiter = None
 
 
 class Watchers:
@@ -71,10 +81,12 @@ class Watchers:
         self._closed = True
         with self._mutex:
             for waiting in list(self._waiting.values()):
+                for interest in list(waiting.interests.all):
+                    waiting.expect(interest)
                 waiting.wake()
 
     async def watch(
-        self, journal: Journal, from_revision: int, check: Callable[[], None]
+        self, journal: Journal, from_revision: int, check: Callable[[], None], interest: Interest | None = None
     ) -> AsyncIterator[base.Commit]:
         """Return the commits after ``from_revision``, each as soon as it is on the disk.
 
@@ -83,42 +95,68 @@ class Watchers:
         seen = from_revision
         waiting = self._enter(journal)
         try:
+            if interest is not None and interest.leave is None:
+                self._follow(journal, interest)
             while True:
                 check()
                 if self._closed:
                     raise base.Closed("the store was closed")
-                due = journal.commits(seen, self._durable)
+                if interest is not None:
+                    seen = interest.resume(seen, journal.shown(self._durable))
+                due = [] if interest is not None and interest.last <= seen else journal.commits(seen, self._durable)
                 if not due:
-                    await self._wait(waiting, seen)
+                    await self._wait(waiting, seen, interest)
                 for commit in due:
                     seen = commit.revision
                     yield commit
         finally:
             self._leave(waiting)
 
-    async def _wait(self, waiting: _Waiting, seen: int) -> None:
+    async def _wait(self, waiting: _Waiting, seen: int, interest: Interest | None) -> None:
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         with self._mutex:
-            if self._closed or waiting.journal.has_news(seen, self._durable):
+            if interest is not None and interest.last <= seen and not self._closed:
+                interest.passed, interest.waiter = seen, waiter
+            elif self._closed or waiting.journal.has_news(seen, self._durable):
                 return  # do not wait, because a new commit has arrived since the last check
-            waiting.waiters.add(waiter)
-            if waiting.journal.newest > self._durable:
-                self._changed.add(waiting)
+            else:
+                waiting.waiters.add(waiter)
+                if waiting.journal.newest > self._durable:
+                    self._changed.add(waiting)
         try:
             await waiter
         finally:
             waiting.waiters.discard(waiter)
+            if interest is not None and interest.waiter is waiter:
+                interest.waiter = None
+
+    def _follow(self, journal: Journal, interest: Interest) -> None:
+        """Record the changes that concern an interest, until it is closed."""
+        waiting = self._enter(journal)
+
+        def leave() -> None:
+            with self._mutex:
+                waiting.interests.remove(interest)
+            self._leave(waiting)
+
+        with self._mutex:
+            interest.last, interest.leave = max(journal.newest, journal.floor, journal.implied_until), leave
+            waiting.interests.add(interest)
+
+    def _on_change(self, waiting: _Waiting, records: Sequence[Record]) -> None:
+        with self._mutex:
+            self._changed.add(waiting)
+            if waiting.interests.all:
+                first = records[0].revision - changes_of(records[0]) + 1
+                for interest in waiting.interests.concerned(records):
+                    interest.changed(first, records[-1].revision)
+                    waiting.expect(interest)
 
     def _enter(self, journal: Journal) -> _Waiting:
         waiting = self._waiting.get(journal)
         if waiting is None:
             waiting = self._waiting[journal] = _Waiting(journal)
-
-            def changed() -> None:
-                with self._mutex:
-                    self._changed.add(waiting)
-
-            journal.on_change = changed
+            journal.on_change = partial(self._on_change, waiting)
         waiting.count += 1
         return waiting
 

@@ -67,8 +67,8 @@ class Journal:
         self.implied: Callable[[int, int], Iterable[tuple[str, Any]]] | None = None
         self.implied_until = 0
         """Pairs created up to this revision may be missing here. ``implied(after, until)`` finds them in the tables."""
-        self.on_change: Callable[[], None] | None = None
-        """A function that is called after every change, while somebody watches the namespace."""
+        self.on_change: Callable[[Sequence[Record]], None] | None = None
+        """A function that is called with all new records, while somebody watches the namespace."""
         self.pending: Pending | None = None
         """The record of the large commit that is still being applied, if there is one."""
         self.trimmed = 0
@@ -98,7 +98,7 @@ class Journal:
         if self.bytes > self._limit:
             self._trim_bytes()
         if self.on_change is not None:
-            self.on_change()
+            self.on_change((record,))
 
     def add_new(self, steps: Sequence[Step]) -> None:
         """Append the records of the newest commit, which has only created pairs."""
@@ -107,7 +107,7 @@ class Journal:
         self.bytes += STEP_BYTES * len(steps)
         self._trim_bytes(TRIM_CHANGES + len(steps))
         if self.on_change is not None:
-            self.on_change()
+            self.on_change(steps)
 
     def begin(self, pending: Pending) -> None:
         """Add a large commit whose writes are not in the tables yet. Call :meth:`complete` when they all are."""

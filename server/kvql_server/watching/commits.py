@@ -14,20 +14,26 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 from kvql_server.engines.base import Commit, Engine
+from kvql_server.engines.interests import Interest
+from kvql_server.expressions.access_path import Path
 
 
 class Commits:
     """Reads the commits of one namespace after a given revision. It needs a running event loop. Close it after use."""
 
-    def __init__(self, engine: Engine, namespace: str, from_revision: int) -> None:
+    def __init__(self, engine: Engine, namespace: str, from_revision: int, path: Path) -> None:
+        """Begin to read. Commits that change no key of ``path`` may be left out."""
         self._engine = engine
+        self.keys = None if path.name == "full" else (path.keys, path.start, path.end)
+        """Readers may share their commits only if they agree in this."""
+        self._interest = None if self.keys is None else Interest(*self.keys)
         self._namespace = namespace
         self._begin(from_revision)
 
     def _begin(self, revision: int) -> None:
         self.revision = revision
         """The revision up to which ``next`` has returned all commits of the namespace."""
-        self._generator: AsyncIterator[Commit] = self._engine.watch(self._namespace, revision)
+        self._generator: AsyncIterator[Commit] = self._engine.watch(self._namespace, revision, self._interest)
         self._step: Any = None
         self._future: asyncio.Future[Any] | None = None
 
@@ -53,14 +59,14 @@ class Commits:
 
     def skip(self, revision: int) -> None:
         """Skip the commits up to ``revision``, because another watch has read them and shares its events."""
-        self.close()
+        self._stop()
         self._begin(revision)
 
     def settle(self) -> Commit | None:
         """Return the next commit, or None if there is no further one. After None, the attribute ``revision`` is the
         newest revision of the engine."""
         revision = self.revision
-        self.close()
+        self._stop()
         shown = self._engine.shown_revision(self._namespace)
         self._begin(revision)
         commit = self.next()
@@ -75,6 +81,11 @@ class Commits:
 
     def close(self) -> None:
         """Stop reading commits. A repeated call does nothing."""
+        if self._interest is not None:
+            self._interest.close()
+        self._stop()
+
+    def _stop(self) -> None:
         step, self._step, self._future = self._step, None, None
         if step is not None:
             with contextlib.suppress(asyncio.CancelledError, StopAsyncIteration, StopIteration):

@@ -84,14 +84,14 @@ class Watches:
         self._of_user: Counter[str] = Counter()
         self._of_group: Counter[int] = Counter()
         self._of_namespace: Counter[str] = Counter()
-        self._batches: dict[tuple[str, int], Batch] = {}
+        self._batches: dict[tuple[str, int, object], Batch] = {}
 
-    def batch(self, position: tuple[str, int]) -> Batch | None:
-        """Return the changes that follow a position (a namespace and a revision) if another watch has just read them,
-        otherwise None."""
+    def batch(self, position: tuple[str, int, object]) -> Batch | None:
+        """Return the changes that follow a position (a namespace, a revision and the watched keys) if another watch has
+        just read them, otherwise None."""
         return self._batches.get(position)
 
-    def keep(self, position: tuple[str, int], batch: Batch) -> None:
+    def keep(self, position: tuple[str, int, object], batch: Batch) -> None:
         if len(self._running) > 1 and 0 < len(batch.changes) <= _SHARED_MAX:
             self._batches[position] = batch
             batch.shared = True

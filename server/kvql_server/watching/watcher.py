@@ -4,6 +4,8 @@ A watch creates its events only when the client is ready for them. Until then it
 reached, so a slow client needs no memory. The changes themselves are in the history of the namespace. If the client is
 so slow that this history is deleted meanwhile, the watch ends with the error 72000.
 
+A watch of some keys, or of a range of keys, is woken only by commits that change one of them (``engines.interests``).
+
 If a namespace has many watches, each one waits for a short time after it has read all commits. Then it can send the
 events of several commits in one message.
 
@@ -137,7 +139,7 @@ class Watcher:
         position = self._position
         if self._snapshot is None:
             inside = position.revision - 1 if position.after_key else position.revision
-            self._commits = Commits(self._call.engine, self._storage, inside)
+            self._commits = Commits(self._call.engine, self._storage, inside, self._where.path)
             await self._take(self._commits.next())
             self._call.work.forever()
         self._reported_at = time.monotonic()
@@ -181,7 +183,7 @@ class Watcher:
         await self._check()
         self._snapshot.close()
         self._snapshot = self._pairs = None
-        self._commits = Commits(self._call.engine, self._storage, revision)
+        self._commits = Commits(self._call.engine, self._storage, revision, self._where.path)
         work.forever()
         now = self._call.clock.now()
         await self._take(self._commits.settle())
@@ -232,7 +234,7 @@ class Watcher:
 
     async def _gather(self, commits: Commits) -> Batch:
         """Return the next changes of the namespace. If another watch has just read the same changes, use its list."""
-        watches, position = self._call.watches, (self._storage, commits.revision)
+        watches, position = self._call.watches, (self._storage, commits.revision, commits.keys)
         shared = watches.batch(position) if self._call.work.yields else None
         if shared is not None:
             commits.skip(shared.changes[-1][0].revision)
@@ -292,7 +294,7 @@ class Watcher:
                 # created meanwhile.
                 self._storage = record.storage_of(self.namespace)
                 self._commits.close()
-                self._commits = Commits(call.engine, self._storage, since - 1)
+                self._commits = Commits(call.engine, self._storage, since - 1, self._where.path)
         except Error:
             call.work.saw(transaction.revision)
             raise

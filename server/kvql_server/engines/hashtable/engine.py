@@ -30,6 +30,7 @@ from kvql_server.engines.hashtable.large import LargeCommit
 from kvql_server.engines.hashtable.recovery import Recovered, remove_leftovers
 from kvql_server.engines.hashtable.snapshots import TRIM_STEP
 from kvql_server.engines.hashtable.store import Store
+from kvql_server.engines.interests import Interest
 from kvql_server.system.clock import Clock, SystemClock
 
 _log: Final = logging.getLogger(__name__)
@@ -161,8 +162,8 @@ class HashTableEngine:
     def shown_revision(self, namespace: str) -> int:
         return self._store.journal_of(namespace).shown(self._store.watchers.revision)
 
-    def watch(self, namespace: str, from_revision: int) -> AsyncIterator[base.Commit]:
-        return self._store.watchers.watch(self._store.journal(namespace), from_revision, self._check)
+    def watch(self, namespace: str, from_revision: int, interest: Interest | None = None) -> AsyncIterator[base.Commit]:
+        return self._store.watchers.watch(self._store.journal(namespace), from_revision, self._check, interest)
 
     @property
     def pair_bytes(self) -> int:
