@@ -196,7 +196,7 @@ def _show(title: str, times: dict[str, float], remark: str = "") -> dict[str, fl
 
 
 def _cliffs(ours: _Kvql, queries: list[Query], plain: Times) -> list[Figure]:
-    """Compare queries in unusual conditions with the plain ones. Of each family, the first about totals is asked."""
+    """Compare queries in unusual conditions with the plain ones. Ask one query about totals from each family."""
     chosen: dict[str, Query] = {}
     for query in queries:
         if "total" in query.kvql and not _writes(query.kvql):
