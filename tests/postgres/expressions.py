@@ -114,7 +114,7 @@ class Column(NamedTuple):
 
 @dataclass(frozen=True)
 class Scope:
-    """What an expression may use. ``depth`` limits its operators, and ``nesting`` its subqueries."""
+    """The names that an expression may use. ``depth`` limits its operators, and ``nesting`` its subqueries."""
 
     columns: Sequence[Column] = ()
     outer: Sequence[Column] = ()
