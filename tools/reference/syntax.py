@@ -82,6 +82,8 @@ _LITERALS: Final[dict[str, str]] = {
     "DECIMAL": "0.5", "FLOAT": "1e3", "DURATION": "60s", "CAST_OP": "::", "JSON_STRING": '"text"',
     "JSON_NUMBER": "number", "TYPED_STRING": "'text'",
 }  # fmt: skip
+# The grammar divides the sources of FROM, so that a query can have further brackets. Diagrams show simpler rules.
+_SHOWN_AS: Final = {"table": "named_table", "inner_tables": "joined", "from_query": "bracketed"}
 _SIGNS: Final = {"_DOT_STAR": ".*", "_EMPTY_BRACKETS": "[]"}
 # Keywords that the grammar also accepts as names. Diagrams show them only as keywords.
 _ALSO_WORDS: Final = frozenset({"TIMESTAMP", "INTERVAL", "HISTORY", "SAVEPOINT"})
@@ -99,6 +101,8 @@ def of_rule(rule: str) -> Node:
     if rule == "select":  # the grammar divides a query into many rules; show the usual one, and the others as boxes
         rest = [Maybe(Many(Box("UNION …", "UNION …"))), of_rule("opt_order"), of_rule("opt_limits")]
         return row([Maybe(_use("with", rule)), of_rule("simple_select"), *rest])
+    if rule in _SHOWN_AS:
+        return of_rule(_SHOWN_AS[rule])
     if rule == "union":
         return either([(of_rule("union_step"),), (of_rule("intersect_step"),)])
     if rule in ("update_scope", "delete_scope"):
@@ -155,6 +159,8 @@ def _is_a_word(way: Any) -> bool:
 
 
 def _use(name: str, rule: str) -> Node:
+    if (rule, name) == ("named_table", "heading"):  # the rule `table` adds the query without it
+        return of_rule("opt_heading")
     part = _PARTS.get(name)
     label = _LABELS.get((rule, name), part)
     if label is not None:

@@ -217,7 +217,7 @@ def heading(alias: Name, columns: tuple[Name, ...], *, span: Span) -> _Heading:
     return alias, columns
 
 
-def derived(select: Select, heading: _Heading, *, lateral: bool = False, span: Span) -> ast.Derived:
+def derived(select: Select, heading: _Heading = (None, ()), *, lateral: bool = False, span: Span) -> ast.Derived:
     return ast.Derived(select, *heading, lateral, span=span)
 
 
