@@ -97,7 +97,8 @@ def alias_of_write(m: Mistake) -> str | None:
         if kind == "TARGET_ALIAS" and m.verb() == "UPDATE":
             found = _FIELD_OF_KEY.match(m.text, m.seen.tokens[0].start)
             change = f"{found[4]} = …" if found else "…"
-            return f"to change a field of one pair, write UPDATE {namespace} SET {change} WHERE key = '{alias}'"
+            one = f"to change a field of one pair, write UPDATE {namespace} SET {change} WHERE key = '{alias}'"
+            return f"{one}; to change all pairs, write UPDATE {namespace} AS {alias} SET …"
         if kind == "ALIAS" and m.verb() == "DELETE":
             return f"to delete one pair, write DELETE FROM {namespace} WHERE key = '{alias}'"
     return None
