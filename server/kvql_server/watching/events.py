@@ -160,6 +160,8 @@ def _check_timeless(where: pb.Expression, scope: Scope) -> None:
             shown = found.clock or "key.ttl"
         elif step.op == pb.OP_CALL and names[0].lower() == "now":
             shown = "now()"
+        elif step.op == pb.OP_CALL and names[0].lower() == "age" and step.arity == 1:
+            shown = "age() with one argument"
         if shown:
             raise errors.error(
                 errors.NOT_SUPPORTED,

@@ -187,7 +187,7 @@ def unglued(new: Glued, old: Any, path: Path) -> str:
 def stored(value: Any) -> Any:
     """Return ``value`` unchanged if it can be the value of a pair. Raise 22023 for an interval, which cannot be
     stored."""
-    if type(value) is timedelta:
+    if isinstance(value, timedelta):
         raise errors.error(errors.INVALID, "an interval cannot be stored", hint="store a timestamp: now() + 5m")
     return value
 
