@@ -54,7 +54,8 @@ def test_golden_statements_with_other_constants(path: Path, tmp_path: Path, stil
         for _, text in harness.statements(script):
             try:
                 (statement,) = kvql.parse(text)
-                if isinstance(statement, COMPARED) and connection.transaction_state == "none":
+                is_random = "gen_random_uuid" in text  # two runs give different results
+                if isinstance(statement, COMPARED) and connection.transaction_state == "none" and not is_random:
                     request = compile_statement(statement, given)
                     check = comparison.check if isinstance(statement, ast.Select) else comparison.check_change
                     for other in [request, request, *[changed(request, chance) for _ in range(4)], request]:
