@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Callable, Iterator, Sequence
+from datetime import date, datetime
 from decimal import Decimal, InvalidOperation
 from itertools import chain
 from json.encoder import encode_basestring
@@ -13,7 +14,9 @@ from typing import Any, Final
 from kvql import errors
 from kvql.values import json_normal
 from kvql.values.limits import DECIMAL_DIGITS_MAX, NESTING_MAX, check_decimal, check_text, too_many_digits
+from kvql.values.scalars import plain_scalar
 from kvql.values.texts import shorten
+from kvql.values.times import plain_utc, timestamp_text
 
 _PART: Final = 256
 
@@ -64,7 +67,7 @@ class Json:
 
     @classmethod
     def dump(cls, value: Any) -> Json:
-        """Convert a dict or list into JSON. It may contain str, bool, None, int, float, Decimal, dict and list."""
+        """Convert a dict or list into JSON. Dates and times in it become texts in ISO 8601, times in UTC."""
         if not isinstance(value, dict | list | tuple):
             raise errors.error(errors.BAD_CAST, "a JSON value must be an object or an array")
         try:
@@ -194,6 +197,11 @@ def _dumps(value: Any, depth: int = 0) -> str:
         return "null"
     if isinstance(value, int) and not -_WHOLE_END < value < _WHOLE_END:
         raise too_many_digits()
+    if not isinstance(value, int | float):
+        if (scalar := plain_scalar(value)) is not value:
+            return _dumps(scalar, depth)
+        if isinstance(value, date):
+            return _json_text(timestamp_text(plain_utc(value)) if isinstance(value, datetime) else value.isoformat())
     try:
         return json.dumps(value, allow_nan=False)
     except TypeError:

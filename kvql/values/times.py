@@ -33,7 +33,7 @@ def utc(value: datetime) -> datetime:
 def plain_utc(value: date) -> datetime:
     """Convert an object of a subclass of ``datetime``, such as ``pandas.Timestamp``, into a datetime in UTC.
 
-    A date becomes its midnight in UTC. Raise error 22023 for ``pandas.NaT``, which is not a time.
+    A date becomes its midnight in UTC.
     """
     # call methods of EPOCH and not ``datetime(…)``, because freezegun replaces that name in all modules
     try:
@@ -41,7 +41,7 @@ def plain_utc(value: date) -> datetime:
             return EPOCH.replace(value.year, value.month, value.day)
         at = utc(value)
         return EPOCH.replace(at.year, at.month, at.day, at.hour, at.minute, at.second, at.microsecond)
-    except (TypeError, ValueError):
+    except (TypeError, ValueError):  # a pandas.Timestamp can lie after the year 9999
         raise errors.error(errors.INVALID, f"not a time: {value}", hint="pass None instead") from None
 
 

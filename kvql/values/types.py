@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import enum
-import sys
 from collections.abc import Callable
 from datetime import date, datetime, timedelta
 from decimal import Decimal
@@ -12,6 +11,7 @@ from typing import Any, Final, TypeAlias
 from kvql import errors
 from kvql.values.json_text import Json
 from kvql.values.limits import INTEGER_MAX, INTEGER_MIN, check_decimal, check_text
+from kvql.values.scalars import plain_scalar
 from kvql.values.times import Months, interval_of, plain_utc, to_interval_micros, utc
 
 
@@ -64,7 +64,7 @@ def from_python(value: Any) -> Value | timedelta:
 
     dict, list and tuple become JSON. A datetime without a zone is taken as UTC, and a date as its midnight in UTC.
     bytearray and memoryview become BYTES. An object of a subclass, such as ``IntEnum`` or ``pandas.Timestamp``, becomes
-    an object of the base class. Numbers of numpy become int, float or bool.
+    an object of the base class. Numbers and times of numpy become those of Python, and ``NaT`` and ``NA`` become None.
     """
     made: Value | timedelta
     match _TYPE_OF.get(type(value)):
@@ -108,15 +108,12 @@ def _from_other(value: Any) -> Value | timedelta:
     for base, plain in _BASES.items():
         if isinstance(value, base):
             return from_python(plain(value))
+    if (scalar := plain_scalar(value)) is not value:
+        return from_python(scalar)
     if isinstance(value, date):
         return plain_utc(value)
     if isinstance(value, timedelta):
         return from_python(timedelta(value.days, value.seconds, value.microseconds))
-    numpy = sys.modules.get("numpy")
-    if numpy is not None and isinstance(value, numpy.generic) and value.dtype.kind in "biuf":
-        number = value.item()
-        if type(number) in _TYPE_OF:  # a ``longdouble`` has no equal in Python
-            return from_python(number)
     raise errors.error(
         errors.INVALID,
         f"a parameter of type {type(value).__name__} has no KVQL type",

@@ -99,6 +99,10 @@ class Price(int):
         (numpy.float32(0.5), 0.5),
         (numpy.bool_(True), True),
         (numpy.str_("x"), "x"),
+        (numpy.datetime64(5 * 10**9, "ns"), datetime(1970, 1, 1, 0, 0, 5, tzinfo=UTC)),
+        (numpy.datetime64("NaT", "s"), None),
+        (pandas.NaT, None),
+        (pandas.NA, None),
     ],
 )
 def test_subclasses_and_numbers_of_numpy_become_plain_values(given: object, value: object) -> None:
@@ -106,7 +110,7 @@ def test_subclasses_and_numbers_of_numpy_become_plain_values(given: object, valu
     assert made == value and type(made) is type(value)
 
 
-@pytest.mark.parametrize("value", [pandas.NaT, pandas.NA, numpy.datetime64(5, "s"), numpy.timedelta64(5, "s")])
+@pytest.mark.parametrize("value", [numpy.datetime64("12000-01-01"), numpy.timedelta64(5, "s"), numpy.complex64(1)])
 def test_other_objects_of_pandas_and_numpy_are_refused(value: object) -> None:
     with pytest.raises(errors.DataError) as e:
         values.from_python(value)
