@@ -10,6 +10,7 @@ from kvql import ast, errors
 from kvql._async.cursor import AsyncCursor
 from kvql._async.transaction import AsyncAttempts
 from kvql._async.watch import AsyncWatch
+from kvql.client.frames import parameter_sets
 from kvql.client.lane import TransactionState
 from kvql.client.messages import Tally
 from kvql.client.tasks import AsyncClient
@@ -143,12 +144,16 @@ class AsyncConnection:
     async def executemany(
         self, statement: str | ast.Statement, rows: Iterable[Given], *, timeout: float | None = None
     ) -> int:  # sync: ) -> Cursor:
-        """Execute a write, such as INSERT, once for each set of parameters.
+        """Execute a write, such as INSERT, once for each set of parameters, or each row of a DataFrame.
 
         With autocommit, all sets are executed, even if some fail. In a transaction, execution stops at the first error.
         """
         cursor = await AsyncCursor(self).executemany(statement, rows, timeout=timeout)
         return cursor.rowcount  # sync: return cursor
+
+    async def executescript(self, script: str, *, timeout: float | None = None) -> AsyncCursor:
+        """Execute the statements of a text in order, and return a new cursor with the result of the last one."""
+        return await self.cursor().executescript(script, timeout=timeout)
 
     async def _run(
         self, statement: str | ast.Statement, parameters: Given, timeout: float | None, key: bytes | str | None = None
@@ -176,6 +181,7 @@ class AsyncConnection:
                 span=parsed.span,
                 source=source,
             )
+        rows = parameter_sets(parsed, rows)
         if not self._autocommit and client.transaction_state == "none":
             await client.run(_BEGIN, None, timeout)
         carry_on = client.transaction_state == "none"

@@ -11,6 +11,7 @@ from kvql import ast, errors
 from kvql._sync.cursor import Cursor
 from kvql._sync.transaction import Attempts
 from kvql._sync.watch import Watch
+from kvql.client.frames import parameter_sets
 from kvql.client.lane import TransactionState
 from kvql.client.messages import Tally
 from kvql.client.sync import Client
@@ -144,12 +145,16 @@ class Connection:
     def executemany(
         self, statement: str | ast.Statement, rows: Iterable[Given], *, timeout: float | None = None
     ) -> Cursor:
-        """Execute a write, such as INSERT, once for each set of parameters.
+        """Execute a write, such as INSERT, once for each set of parameters, or each row of a DataFrame.
 
         With autocommit, all sets are executed, even if some fail. In a transaction, execution stops at the first error.
         """
         cursor = Cursor(self).executemany(statement, rows, timeout=timeout)
         return cursor
+
+    def executescript(self, script: str, *, timeout: float | None = None) -> Cursor:
+        """Execute the statements of a text in order, and return a new cursor with the result of the last one."""
+        return self.cursor().executescript(script, timeout=timeout)
 
     def _run(
         self, statement: str | ast.Statement, parameters: Given, timeout: float | None, key: bytes | str | None = None
@@ -177,6 +182,7 @@ class Connection:
                 span=parsed.span,
                 source=source,
             )
+        rows = parameter_sets(parsed, rows)
         if not self._autocommit and client.transaction_state == "none":
             client.run(_BEGIN, None, timeout)
         carry_on = client.transaction_state == "none"

@@ -3,15 +3,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final
 
-from kvql import ast
+from kvql import ast, errors
 from kvql.client import bare_names
 from kvql.client.rows import Row, Rows, as_python
 from kvql.compiler import Given
-from kvql.errors import InterfaceError, ProgrammingError
+from kvql.errors import Error, InterfaceError, ProgrammingError
 from kvql.result import Notice, Result, ResultColumn
 from kvql.values import Type
 
@@ -142,6 +142,28 @@ class Cursor:
         bare_names.warn(list(dict.fromkeys(tally.notices)), statement)
         return self
 
+    def executescript(self, script: str, *, timeout: float | None = None) -> Cursor:
+        """Execute the statements of a text in order, each as ``execute`` does. Keep the result of the last one.
+
+        After a syntax error, nothing is executed. Any other error stops the script. The error's ``statement`` is the
+        index of the statement that failed. ``timeout`` applies to each statement.
+        """
+        from kvql.parser import parse_script  # a new connection does not load the parser
+
+        self._begin()
+        statements = list(parse_script(script))
+        index = 0
+        try:
+            for index, parsed in enumerate(statements):  # noqa: B007 - the handler reads the index
+                if parsed.error is not None:
+                    raise parsed.error
+            for index, parsed in enumerate(statements):  # noqa: B007
+                self.execute(parsed.text, timeout=timeout)
+        except Error as e:
+            e.statement = index
+            raise
+        return self
+
     def setinputsizes(self, sizes: Sequence[Any]) -> None:
         """Do nothing; PEP 249 requires this method."""
 
@@ -184,6 +206,17 @@ class Cursor:
         while (self._stream is not None or not rows) and self._more():
             rows += self._take(len(self._rows))
         return rows
+
+    def dicts(self) -> Iterator[dict[str, Any]]:
+        """Yield the remaining rows as dicts. Raise error 42702 if two columns have the same name."""
+        self._check_rows()
+        names = [column.name for column in self.columns or ()]
+        if twice := [name for at, name in enumerate(names) if name in names[:at]]:
+            raise errors.error(
+                errors.AMBIGUOUS_COLUMN, f'two columns have the name "{twice[0]}"', hint="rename one with AS"
+            )
+        for row in self:
+            yield dict(zip(names, row, strict=True))
 
     def _take(self, size: int) -> list[Row]:
         """Return up to ``size`` rows that have already arrived, without fetching more from the server."""

@@ -67,3 +67,34 @@ def test_an_error_is_ours_and_leaves_a_usable_connection(con: dbapi.Connection) 
 def test_kvql_does_not_import_pandas() -> None:
     code = "import sys, kvql, kvql.aio; kvql.connect(':memory:').execute('COUNT'); print('pandas' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True).stdout == "False\n"
+
+
+FRAME = pandas.DataFrame(
+    {
+        "name": ["ann", None],
+        "born": pandas.to_datetime(["2020-01-02 03:04", None]),
+        "price": [1.5, float("nan")],
+        "stock": pandas.array([2**60 + 1, None], dtype="Int64"),
+    }
+)
+FRAME_ROWS = [("ann", datetime(2020, 1, 2, 3, 4, tzinfo=UTC), 1.5, 2**60 + 1), (None, None, None, None)]
+
+
+@pytest.mark.parametrize("values", ["?, ?, ?, ?", ":name, :born, :price, :stock"])
+def test_executemany_takes_a_frame(con: dbapi.Connection, values: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kvql.client.frames._CHUNK_ROWS", 3)
+    con.execute("ALTER TABLE shop ADD COLUMN stock INTEGER")
+    assert con.executemany(f"INSERT INTO shop VALUES ({values})", pandas.concat([FRAME] * 2)).rowcount == 4
+    assert con.execute("SELECT * FROM shop").fetchall() == FRAME_ROWS * 2
+
+
+def test_a_frame_becomes_documents(con: dbapi.Connection) -> None:
+    con.executemany('UPSERT :id {"born": :born, "price": :price}', FRAME.assign(id=["x", "y"]))
+    assert [con.get("x"), con.get("y")] == [
+        {"born": "2020-01-02T03:04:00Z", "price": 1.5},
+        {"born": None, "price": None},
+    ]
+    con.execute("PUT z ?", [[*FRAME["born"], *FRAME["stock"], *FRAME["born"].to_numpy()]])
+    assert con.get("z") == ["2020-01-02T03:04:00Z", None, 2**60 + 1, None, "2020-01-02T03:04:00Z", None]
+    with pytest.raises(kvql.ProgrammingError, match="the same name"):
+        con.executemany("UPSERT :name :name", FRAME[["name", "name"]])
