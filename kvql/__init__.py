@@ -1,8 +1,8 @@
 """KVQL, a key-value database with a small SQL-like language.
 
 ``connect`` opens a store or connects to a server, as PEP 249 describes; ``kvql.aio.connect`` does so for asyncio.
-``parse`` turns text into syntax trees, ``unparse`` a syntax tree into text. ``import kvql`` is fast, because each name
-is imported when it is first used.
+``open`` returns a namespace as a dict. ``parse`` turns text into syntax trees, ``unparse`` a syntax tree into text.
+``import kvql`` is fast, because each name is imported when it is first used.
 """
 
 from __future__ import annotations
@@ -44,6 +44,8 @@ if TYPE_CHECKING:
     from kvql.errors import OperationalError as OperationalError
     from kvql.errors import ProgrammingError as ProgrammingError
     from kvql.errors import Warning as Warning
+    from kvql.mapping import Store as Store
+    from kvql.mapping import open as open
     from kvql.parser import parse as parse
     from kvql.pool import ConnectionPool as ConnectionPool
     from kvql.printer import unparse as unparse
@@ -61,6 +63,7 @@ _HOME: Final = {
         "TimestampFromTicks STRING BINARY NUMBER DATETIME ROWID Watch Event Position",
         "kvql.errors": "Warning Error InterfaceError DatabaseError DataError OperationalError IntegrityError "
         "InternalError ProgrammingError NotSupportedError KeyNotFound MetadataWarning",
+        "kvql.mapping": "open Store",
         "kvql.parser": "parse",
         "kvql.pool": "ConnectionPool",
         "kvql.printer": "unparse",
@@ -69,6 +72,7 @@ _HOME: Final = {
 }
 
 __all__ = ["__version__", "aio", "apilevel", "paramstyle", "threadsafety", *_HOME]
+__all__.remove("open")  # ``from kvql import *`` must not replace Python's ``open``
 
 
 def __getattr__(name: str) -> Any:
@@ -83,4 +87,4 @@ def __getattr__(name: str) -> Any:
 
 
 def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__})
+    return sorted({*globals(), *__all__, *_HOME})

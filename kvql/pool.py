@@ -51,11 +51,11 @@ class ConnectionPool:
     ) -> None:
         if not 0 <= min_size <= max_size or not max_size:
             raise errors.error(errors.INVALID, f"invalid pool size: min_size={min_size}, max_size={max_size}")
-        if os.fspath(target) == ":memory:":
+        if os.fspath(target) == ":memory:" and (min_size, max_size) != (1, 1):
             raise errors.error(
                 errors.NOT_SUPPORTED,
                 "a pool cannot use :memory:, because each connection would have its own store",
-                hint="use a folder",
+                hint="use a folder, or pass max_size=1",
             )
         self._target = target
         self._options = options
