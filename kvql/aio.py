@@ -27,7 +27,7 @@ from kvql._async.watch import AsyncWatch
 from kvql.client.events import Event
 from kvql.client.lane import TransactionState, deadline_ms, ends_transaction, located
 from kvql.client.messages import Tally
-from kvql.client.opening import access_of, folder_of, place_of
+from kvql.client.opening import access_of, check_read_only, folder_of, place_of
 from kvql.client.tasks import AsyncClient, Shared
 from kvql.compiler import Given
 from kvql.errors import Error
@@ -250,6 +250,7 @@ def connect(
     insecure: bool = False,
     timeout: float = 10.0,
     files: str | os.PathLike[str] | None = None,
+    read_only: bool = False,
 ) -> _Opening:
     """Connect with ``async with kvql.aio.connect(url) as con`` or ``con = await kvql.aio.connect(url)``.
 
@@ -259,6 +260,7 @@ def connect(
 
     async def opening() -> Connection:
         parsed, folder = parse_target(target), folder_of(files)
+        check_read_only(parsed, read_only)
         transport: Transport
         if parsed.remote:
             from kvql.transport.wire import WireTransport
@@ -268,7 +270,9 @@ def connect(
         else:
             from kvql.transport.local import LocalTransport
 
-            transport = LocalTransport.open(place_of(parsed, user, password), namespace or parsed.namespace)
+            transport = LocalTransport.open(
+                place_of(parsed, user, password), namespace or parsed.namespace, read_only=read_only
+            )
         return Connection(Shared(transport, folder), transport.namespace, autocommit=autocommit)
 
     return _Opening(opening)

@@ -62,11 +62,13 @@ def connect(
     insecure: bool = False,
     timeout: float = 10.0,
     files: str | os.PathLike[str] | None = None,
+    read_only: bool = False,
 ) -> Connection:
     """Connect to a server (``kvql://ann@localhost:7443/shop``), or open a folder or ``:memory:`` in this process.
 
-    Use a connection in one thread at a time, and only in the process that opened it. See ``kvql.client.connect`` for
-    the arguments and errors. A Redis has no transactions, so ``autocommit`` is always on there.
+    Use a connection in one thread at a time. A forked child must connect to a server again. See
+    ``kvql.client.connect`` for the arguments and errors. A Redis has no transactions, so ``autocommit`` is always on
+    there.
     """
     client = open_client(
         target,
@@ -77,5 +79,6 @@ def connect(
         insecure=insecure,
         timeout=timeout,
         files=files,
+        read_only=read_only,
     )
     return Connection(client, autocommit=autocommit or parse_target(target).kind == "redis")

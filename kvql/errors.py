@@ -55,6 +55,7 @@ TOKEN_INVALID: Final = "28000"
 DISK_FULL: Final = "53100"
 LIMIT: Final = "53400"
 TOO_COMPLEX: Final = "54001"
+LOCK_NOT_AVAILABLE: Final = "55P03"
 CANCELLED: Final = "57014"
 SHUTTING_DOWN: Final = "57P01"
 UNAVAILABLE: Final = "57P03"
@@ -215,6 +216,7 @@ _CLASSES: Final[dict[str, type[Error]]] = {
     "42": ProgrammingError,
     "53": OperationalError,
     "54": OperationalError,
+    "55": OperationalError,
     "57": OperationalError,
     "58": OperationalError,
     "72": OperationalError,

@@ -53,7 +53,7 @@ SOAKS: Final[dict[str, Soak]] = {
     "forks": Soak(
         "tests.soak.forks", "200 forks in the middle of transactions and statements: every child connects", 0.5
     ),
-    "sharing": Soak("tests.soak.sharing", "shells that share a folder: killed and suspended while all write", 0.5),
+    "sharing": Soak("tests.soak.sharing", "programs that share a folder: killed and suspended while all write", 0.5),
     "attacks": Soak("tests.soak.attacks", "attacks on the server, several at once: another user goes on working"),
     "model": Soak("tests.soak.model", "both engines against dictionaries, by hypothesis", 0.5),
     "columns": Soak("tests.soak.columns", "random statements with columns and without: the same answers"),

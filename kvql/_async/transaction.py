@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from kvql import ast, errors
 from kvql.errors import Error
+from kvql.repeating import IS_REPEAT
 
 if TYPE_CHECKING:
     from kvql._async.connection import AsyncConnection
@@ -57,7 +58,7 @@ class AsyncAttempts(Generic[C]):
         self._begin = begin
         self._statement = ast.Begin(read_only)
         self._left = retries
-        self._looped = False
+        self._looped = self._is_repeat = False
         self._failed = False
         """Whether the last attempt failed with such an error and must be repeated."""
         self._done = False
@@ -90,7 +91,11 @@ class AsyncAttempts(Generic[C]):
         return outcome
 
     async def __aenter__(self) -> C:
-        self._connection, self._savepoint = await self._begin(self._statement)
+        token = IS_REPEAT.set(self._is_repeat)
+        try:
+            self._connection, self._savepoint = await self._begin(self._statement)
+        finally:
+            IS_REPEAT.reset(token)
         return self._connection
 
     async def __aexit__(
@@ -160,7 +165,7 @@ class AsyncAttempts(Generic[C]):
                 failure.hint = "repeat the transaction: async for attempt in con.transaction(retries=5)"
             elif self._looped and self._left > 0:
                 self._left -= 1
-                self._failed = True
+                self._failed = self._is_repeat = True
                 return True
         self._done = True
         return False

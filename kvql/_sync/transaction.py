@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from kvql import ast, errors
 from kvql.errors import Error
+from kvql.repeating import IS_REPEAT
 
 if TYPE_CHECKING:
     from kvql._sync.connection import Connection
@@ -58,7 +59,7 @@ class Attempts(Generic[C]):
         self._begin = begin
         self._statement = ast.Begin(read_only)
         self._left = retries
-        self._looped = False
+        self._looped = self._is_repeat = False
         self._failed = False
         """Whether the last attempt failed with such an error and must be repeated."""
         self._done = False
@@ -91,7 +92,11 @@ class Attempts(Generic[C]):
         return outcome
 
     def __enter__(self) -> C:
-        self._connection, self._savepoint = self._begin(self._statement)
+        token = IS_REPEAT.set(self._is_repeat)
+        try:
+            self._connection, self._savepoint = self._begin(self._statement)
+        finally:
+            IS_REPEAT.reset(token)
         return self._connection
 
     def __exit__(self, kind: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None) -> bool:
@@ -159,7 +164,7 @@ class Attempts(Generic[C]):
                 failure.hint = "repeat the transaction: for attempt in con.transaction(retries=5)"
             elif self._looped and self._left > 0:
                 self._left -= 1
-                self._failed = True
+                self._failed = self._is_repeat = True
                 return True
         self._done = True
         return False

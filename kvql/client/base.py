@@ -80,8 +80,13 @@ class BaseClient:
 
     @property
     def process(self) -> int | None:
-        """The id of the program that has opened the store, if this connection uses the store through it."""
-        return self._transport.process
+        """Always None. In 0.1.0, a connection could use a folder through another process."""
+        return None
+
+    @property
+    def _is_writing(self) -> bool:
+        """Whether this process keeps other programs from writing to the folder. Only for KVQL's shell."""
+        return getattr(self._transport, "is_writing", False)
 
     @property
     def foreign(self) -> Any:

@@ -24,6 +24,7 @@ def connect(
     timeout: float = 10.0,
     share: bool = False,
     files: str | os.PathLike[str] | None = None,
+    read_only: bool = False,
 ) -> Client:
     """Connect to a server, or open a folder or ``:memory:``. See ``kvql.transport.target`` for the forms of ``target``.
 
@@ -32,8 +33,9 @@ def connect(
     - ``namespace``: the namespace to use first. It overrides the one in ``target``.
     - ``insecure``: send everything in plain text. This is only allowed to a server on the same machine.
     - ``timeout``: how long connecting may take, in seconds.
-    - ``share``: let other programs of the same user use the folder, too. This needs threads, so only shells do it.
+    - ``share``: has no effect, because other programs can always use the same folder.
     - ``files``: the folder whose files IMPORT and EXPORT may use. Without it, they fail with 0A000.
+    - ``read_only``: open a folder without changing any file. Writes fail with 25006.
 
     Raises 08001 if it cannot connect or does not trust the certificate, 28P01 if the login fails, and 0A000 if the
     package for stores in this process is not installed. Opening a folder may raise further errors.
@@ -41,13 +43,20 @@ def connect(
     from kvql.client.sync import Client  # imported only when a connection is opened, because protobuf is slow to load
 
     parsed, folder = parse_target(target), folder_of(files)
+    check_read_only(parsed, read_only)
     if parsed.remote:
         access = access_of(parsed, user=user, password=password, ca=ca, insecure=insecure, timeout=timeout)
         client = Client.over_network(access, namespace or parsed.namespace or "")
     else:
-        client = Client.in_process(place_of(parsed, user, password), namespace or parsed.namespace, share=share)
+        client = Client.in_process(place_of(parsed, user, password), namespace or parsed.namespace, read_only=read_only)
     client.files = folder
     return client
+
+
+def check_read_only(target: Target, read_only: bool) -> None:
+    if read_only and target.kind != "folder":
+        hint = "on a server, log in as a user who may only read"
+        raise errors.error(errors.NOT_SUPPORTED, "only a folder can be opened read-only", hint=hint)
 
 
 def folder_of(files: str | os.PathLike[str] | None) -> str | None:

@@ -44,14 +44,13 @@ class Client(BaseClient):
         self._process = os.getpid()
 
     @classmethod
-    def in_process(cls, place: str, namespace: str | None = None, *, share: bool = False) -> Client:
-        """Open a folder or ``:memory:`` in this process. Use the store through a shell if one has opened it.
-
-        If ``share`` is true, let other programs of the same user use the store, too.
-        """
+    def in_process(
+        cls, place: str, namespace: str | None = None, *, share: bool = False, read_only: bool = False
+    ) -> Client:
+        """Open a folder or ``:memory:`` in this process. ``share`` has no effect."""
         from kvql.transport.local import LocalTransport
 
-        return cls(LocalTransport.open(place, namespace, share=share), step)
+        return cls(LocalTransport.open(place, namespace, read_only=read_only), step)
 
     @classmethod
     def over_network(cls, access: Access, namespace: str = "") -> Client:

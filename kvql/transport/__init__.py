@@ -132,10 +132,6 @@ class Transport(Protocol):
         """The version of the server, such as ``0.1.0``. It is empty if an older server does not say it."""
 
     @property
-    def process(self) -> int | None:
-        """The id of the shell through which the connection uses a store. None if there is no such shell."""
-
-    @property
     def closed(self) -> bool:
         """Whether the connection was closed."""
 

@@ -1,7 +1,6 @@
 """Send requests to a store in this process, without network, login or event loop.
 
 This module imports the server's package only when a store is opened. So the client can be installed without the server.
-If another program shares the same store, ``shared`` sends the requests there.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from importlib import import_module
 from itertools import islice
 from typing import Any, Final, Protocol
 
-from kvql import __version__, errors, sockets
+from kvql import __version__, errors
 from kvql.compiler.single_keys import SingleKeyStatement
 from kvql.errors import Error
 from kvql.result import Result
@@ -28,10 +27,6 @@ from kvql.v1 import kvql_pb2 as pb
 SERVER: Final = "kvql_server"
 NAMESPACE: Final = "main"
 CHUNK_ROWS: Final = 1000
-_TRIES: Final = 3
-_used_elsewhere: Final[set[str]] = set()
-"""The folders that this process has used through another program. If it opens one of them itself, it shares it, because
-others may have used it through the same program."""
 
 
 class LocalSession(Protocol):
@@ -39,6 +34,8 @@ class LocalSession(Protocol):
 
     on_commit: OnCommit | None
 
+    @property
+    def in_transaction(self) -> bool: ...
     def execute(self, request: pb.Request) -> list[Result]: ...
     def watch(self, request: pb.Request) -> Any: ...
     def cancel(self) -> None: ...
@@ -49,16 +46,13 @@ class LocalStore(Protocol):
     """The methods of an open store that the client calls. The server's package implements them."""
 
     @property
-    def process(self) -> int | None:
-        """The id of the process that has opened the store. None if it is this process."""
-
+    def reopen(self) -> Callable[[], LocalStore] | None: ...
     def session(self) -> LocalSession: ...
     def close(self) -> None: ...
 
 
 class Opener(Protocol):
-    def __call__(self, target: str, *, share: bool) -> LocalStore:
-        """Open a store. If ``share`` is true, let other programs of the same user use it, too."""
+    def __call__(self, target: str, *, read_only: bool) -> LocalStore: ...
 
 
 def opener() -> Opener:
@@ -74,28 +68,6 @@ def opener() -> Opener:
 
 def _missing(message: str) -> Error:
     return errors.error(errors.NOT_SUPPORTED, message, hint="run: pip install kvql")
-
-
-def open_store(target: str, *, share: bool) -> LocalStore:
-    """Open a store, or use it through the program that shares it."""
-    folder = os.path.realpath(os.path.expanduser(target))
-    socket = os.path.join(folder, sockets.NAME)
-    tries = 0
-    while True:
-        if os.path.exists(socket):
-            from kvql.transport import shared
-
-            link = shared.link_to(folder)
-            if link is not None:
-                _used_elsewhere.add(folder)
-                return shared.SharedStore(folder, link, lambda: open_store(folder, share=share))
-        try:
-            return opener()(target, share=share or folder in _used_elsewhere)
-        except Error as e:
-            # try again if a shell has just opened the store
-            tries += 1
-            if tries == _TRIES or e.sqlstate != errors.CANNOT_CONNECT or not os.path.exists(socket):
-                raise
 
 
 class LocalTransport:
@@ -125,9 +97,8 @@ class LocalTransport:
         forks.OPEN.add(self)
 
     @classmethod
-    def open(cls, target: str, namespace: str | None = None, *, share: bool = False) -> LocalTransport:
-        """Open a store. If ``share`` is true, let other programs of the same user use it, too."""
-        store = open_store(target, share=share)
+    def open(cls, target: str, namespace: str | None = None, *, read_only: bool = False) -> LocalTransport:
+        store = opener()(target, read_only=read_only)
         try:
             return cls(store, namespace)
         except BaseException:
@@ -139,8 +110,8 @@ class LocalTransport:
         return self._closed
 
     @property
-    def process(self) -> int | None:
-        return self._store.process
+    def is_writing(self) -> bool:
+        return getattr(self._store, "is_writing", False)
 
     async def sibling(self) -> LocalTransport:
         return LocalTransport(self._store, self.namespace, owner=False)
@@ -164,7 +135,7 @@ class LocalTransport:
             outcome: Result | Error = self._of_lane(lane).execute(request)[-1]
         except Error as e:
             outcome = e
-            # after a lost connection, the lane must not go on without its transaction until the client knows of it
+            # after a Redis was lost, the lane must not go on until the client knows of it
             if request.on_error == pb.ON_ERROR_STOP or e.sqlstate == errors.CONNECTION_LOST:
                 self._stopped.add(lane)
         return LocalExchange(self, outcome, lane)
@@ -217,6 +188,13 @@ class LocalTransport:
             self._store.close()
 
     def after_fork(self) -> None:
+        """Let a folder be opened again with the next request, unless a transaction or a watch of the parent is open."""
+        reopen, is_busy = self._store.reopen, self._open or any(each.in_transaction for each in self._lanes.values())
+        if reopen is not None and not is_busy and not self._closed:
+            forks.keep(vars(self).copy())
+            self._store, self._owner, self._session, self._lanes = _Reopened(reopen), True, None, {}
+            forks.OPEN.add(self)
+            return
         self.forked = self._closed = True
         self._session = _Inherited()
         for exchange in self._open:
@@ -233,10 +211,27 @@ class LocalTransport:
             threading.Thread(target=self._end, name="kvql-unclosed", daemon=True).start()
 
 
+class _Reopened:
+    """Takes the place of the parent's store in a forked child, and opens the folder when it is first needed."""
+
+    def __init__(self, reopen: Callable[[], LocalStore]) -> None:
+        self.reopen = reopen
+        self._store: LocalStore | None = None
+
+    def session(self) -> LocalSession:
+        self._store = self._store or self.reopen()
+        return self._store.session()
+
+    def close(self) -> None:
+        if self._store is not None:
+            self._store.close()
+
+
 class _Inherited:
     """Takes the place of the store's sessions in a forked child, which must not use the parent's locks and files."""
 
     on_commit: OnCommit | None = None
+    in_transaction: Final = False
 
     def execute(self, request: pb.Request) -> list[Result]:
         raise forks.closed(forked=True)
@@ -325,9 +320,9 @@ class LocalWatched(Fetching):
         while True:
             try:
                 rows, progress = await self._watch.page()
-            except Error as e:
-                self._go_on(e)
-                continue
+            except Error:
+                self._end()
+                raise
             if progress is not None:
                 self._fetched = progress.position
             elif rows and self._fetched is not None:
@@ -335,21 +330,6 @@ class LocalWatched(Fetching):
             if rows:
                 return list(rows)
             self.position = self._fetched
-
-    def _go_on(self, error: Error) -> None:
-        """Start the watch again after the last event if another process had opened the store, and has ended.
-
-        Raise all other errors.
-        """
-        try:
-            if error.sqlstate != errors.CONNECTION_LOST or self._fetched is None:
-                raise error
-            self._watch.close()
-            self._request.resume = self._fetched
-            _, self._watch = self._session.watch(self._request)
-        except Error:
-            self._end()
-            raise
 
     def stop(self) -> None:
         if self._watch is not None:

@@ -72,6 +72,7 @@ class Arguments:
     carry_on: bool = False
     ca: str | None = None
     plain_text: bool = False
+    read_only: bool = False
     user: str | None = None
     password_file: str | None = None
     password: str | None = None
@@ -181,6 +182,7 @@ def _statements(parser: _Parser) -> None:
     add("--no-header", action="store_true", help="omit the names of the columns (table, csv, tsv)")
     add("--escape-formulas", action="store_true", help="keep spreadsheets from running texts (csv, tsv)")
     add("--set", action="append", metavar="NAME=VALUE", help="set the parameter :NAME; may be repeated")
+    add("--read-only", action="store_true", help="open the folder TARGET without changing any file")
     add("--continue", dest="carry_on", action="store_true", help="continue after errors")
 
 

@@ -94,8 +94,7 @@ def _shell(options: Arguments) -> int:
     texts = _texts(options)
     file = _data_file(options, settings)
     access = _access(options if file is None else replace(options, target=config.MEMORY), settings, output)
-    access.share = interactive
-    if interactive and access.target.is_new:
+    if interactive and access.target.is_new and not access.read_only:
         output.info(f"NOTICE: {access.target.parsed.place} does not exist yet, a new store is made there")
     session = Session(access)
     try:
@@ -192,6 +191,7 @@ def _access(options: Arguments, settings: Config, output: Output) -> Access:
         password=config.password(options.password_file, options.password, *defaults),
         ca=options.ca or os.environ.get("KVQL_CA") or settings.ca,
         plain_text=options.plain_text,
+        read_only=options.read_only,
     )
 
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import signal
+import threading
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -28,8 +30,7 @@ class Access:
     ca: str | None = None
     plain_text: bool = False
     """Whether to connect without TLS."""
-    share: bool = False
-    """Whether other shells and programs of the user can use the same folder."""
+    read_only: bool = False
 
     def connect(self) -> Client:
         """Open a connection. Ask for the password if a server needs one and none was given."""
@@ -44,7 +45,7 @@ class Access:
             password=self.password,
             ca=self.ca,
             insecure=self.plain_text,
-            share=self.share,
+            read_only=self.read_only,
         )
 
 
@@ -54,6 +55,25 @@ class Session:
         self.client = access.connect()
         self.file: Opened | None = None
         """The data file whose rows are in the store, after ``kvql orders.csv``."""
+        self._postpone_suspension()
+
+    def _postpone_suspension(self) -> None:
+        """Let Ctrl-Z wait until the running write has ended, because a suspended writer would block all others."""
+        if self.access.target.parsed.kind != "folder" or threading.current_thread() is not threading.main_thread():
+            return
+
+        def suspend(number: int, frame: object) -> None:
+            if self.client._is_writing:
+                again = threading.Timer(0.01, signal.pthread_kill, (threading.get_ident(), number))
+                again.daemon = True
+                again.start()
+                return
+            signal.signal(number, signal.SIG_DFL)
+            signal.raise_signal(number)
+            signal.signal(number, suspend)
+
+        if signal.getsignal(signal.SIGTSTP) == signal.SIG_DFL:
+            signal.signal(signal.SIGTSTP, suspend)
 
     def reopen(self) -> None:
         """Replace the connection by a new one, which uses the same namespace. An open transaction is rolled back."""

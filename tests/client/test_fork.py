@@ -50,10 +50,11 @@ def in_child(answer: Path, connection: Any) -> str:
     return answer.read_text()
 
 
-def test_a_child_must_open_its_own_connection(target: dict[str, Any], tmp_path: Path) -> None:
+def test_a_child_cannot_continue_a_transaction(target: dict[str, Any], tmp_path: Path) -> None:
     with kvql.connect(**target, autocommit=True) as connection:
-        connection.execute("PUT a 1")
-        said = in_child(tmp_path / "answer", connection)
+        with connection.transaction():
+            connection.execute("PUT a 1")
+            said = in_child(tmp_path / "answer", connection)
         assert "08003" in said and "before this process was forked" in said
         connection.execute("PUT b 2")
         assert connection.execute("SHOW DATA").fetchall() == [("a", 1), ("b", 2)]
@@ -109,8 +110,7 @@ def test_a_parent_with_a_child_keeps_its_folder_locked(tmp_path: Path) -> None:
     with subprocess.Popen([*command, "alive"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:
         assert program.stdout is not None
         assert {program.stdout.readline() for _ in range(2)} == {b"child\n", b"open\n"}
-        with pytest.raises(kvql.OperationalError, match="is in use by process"):
-            kvql.connect(str(tmp_path / "store"))
+        assert lock_holder(str(tmp_path / "store"))[:2] == (True, program.pid)
 
 
 def test_a_connection_that_is_dropped_in_a_child_stays_open_in_the_parent(tmp_path: Path) -> None:

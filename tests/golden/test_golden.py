@@ -25,11 +25,11 @@ OPEN_AND_SHARE = """
 import sys
 from kvql.client import connect
 for folder in sys.stdin:
-    with connect(folder.strip(), share=True):
+    with connect(folder.strip()):
         print("open", flush=True)
         sys.stdin.readline()
 """
-"""Opens one folder after the other, and shares each as a shell does. An empty line closes the folder."""
+"""Opens one folder after the other. An empty line closes the folder."""
 
 
 def in_etcd(paths: list[Path]) -> list[tuple[Path, str]]:
@@ -94,8 +94,8 @@ def sharing() -> Iterator[subprocess.Popen[str]]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("path", LOCAL + SESSIONS, ids=name)
-def test_through_a_shell(path: Path, sharing: subprocess.Popen[str], tmp_path: Path) -> None:
-    """Another process has opened the folder, and shares it."""
+def test_beside_another_program(path: Path, sharing: subprocess.Popen[str], tmp_path: Path) -> None:
+    """Another process has opened the folder, too."""
     assert sharing.stdin is not None and sharing.stdout is not None
     print(tmp_path / "store", file=sharing.stdin, flush=True)
     assert sharing.stdout.readline() == "open\n"

@@ -1,4 +1,4 @@
-"""Several shells share a folder, and are killed, suspended and ended while all of them write.
+"""Several programs share a folder, and are killed, suspended and ended while all of them write.
 
 Each program transfers amounts between accounts, and counts its confirmed writes in a pair of its own. At the end, the
 sum of the accounts must be the same as before, and each counter must be right.
@@ -7,6 +7,7 @@ sum of the accounts must be the same as before, and each counter must be right.
 from __future__ import annotations
 
 import json
+import os
 import random
 import shutil
 import signal
@@ -16,14 +17,14 @@ import tempfile
 import time
 from typing import Any
 
+from kvql_server import local
+
 import kvql
 from kvql import errors
-from kvql.client import connect
 
 PROGRAMS: int = 4
 ACCOUNTS: int = 5
 BALANCE: int = 100
-_ALLOWED = {errors.CONFLICT, errors.CONNECTION_LOST, errors.CANNOT_CONNECT, errors.OUTCOME_UNKNOWN}
 
 
 def soak(seconds: float, seed: int) -> str:
@@ -43,7 +44,7 @@ def soak(seconds: float, seed: int) -> str:
     for _ in range(PROGRAMS):
         start()
     while time.monotonic() < ends:
-        time.sleep(rng.random())
+        time.sleep(rng.random() / 2)
         chosen = rng.choice(running)
         if rng.random() < 0.5:
             chosen.kill()
@@ -53,7 +54,7 @@ def soak(seconds: float, seed: int) -> str:
             kills += 1
         else:
             chosen.send_signal(signal.SIGSTOP)
-            time.sleep(rng.random() * 2)
+            time.sleep(rng.random() / 2)
             chosen.send_signal(signal.SIGCONT)
             pauses += 1
     reports = [json.loads(process.communicate(timeout=60)[0]) for process in running]
@@ -61,23 +62,23 @@ def soak(seconds: float, seed: int) -> str:
         pairs = dict(connection.execute("SHOW DATA").fetchall())
     total = sum(value for key, value in pairs.items() if key.startswith("account"))
     assert total == ACCOUNTS * BALANCE, f"the folder is kept: {folder}\n{pairs}"
-    for name, confirmed, unknown in reports:
+    for name, confirmed in reports:
         found = pairs.get(name, 0)
-        assert confirmed <= found <= confirmed + unknown, f"the folder is kept: {folder}\n{name}: {found}, {reports}"
+        assert found == confirmed, f"the folder is kept: {folder}\n{name}: {found}, {reports}"
     shutil.rmtree(folder)
     return f"{sum(pairs.values()) - total:,} counted writes, {kills} kills, {pauses} pauses, no write lost or repeated"
 
 
-def work(folder: str, name: str, seed: int, seconds: float) -> tuple[str, int, int]:
-    """Write until the time is over. Return the number of confirmed writes to the pair ``name``, and of unknown ones."""
+def work(folder: str, name: str, seed: int, seconds: float) -> tuple[str, int]:
+    """Write until the time is over. Return the number of confirmed writes to the pair ``name``."""
     rng, ends = random.Random(seed), time.monotonic() + seconds
     connection: Any = None
-    confirmed = unknown = 0
+    confirmed = 0
     while time.monotonic() < ends:
         counts = rng.random() < 0.5
         try:
             if connection is None:
-                connection = kvql.Connection(connect(folder, share=True), autocommit=True)
+                connection = kvql.connect(folder, autocommit=True)
             if counts:
                 connection.execute("UPSERT ? (coalesce(value, 0) + 1)", [name])
                 confirmed += 1
@@ -87,20 +88,19 @@ def work(folder: str, name: str, seed: int, seconds: float) -> tuple[str, int, i
                 connection.execute("UPDATE ? (value - 1)", [f"account{one}"])
                 connection.execute("UPDATE ? (value + 1)", [f"account{other}"])
                 connection.execute("COMMIT")
+            total = connection.execute("SELECT sum(value) WHERE key ^= 'account'").fetchone()
+            assert total == (ACCOUNTS * BALANCE,), "half a transfer"
+            if rng.random() < 0.01:
+                local._open[os.path.realpath(folder)].engine.shorten_log()
             if rng.random() < 0.02:
                 connection.close()
                 connection = None
         except kvql.Error as e:
-            if e.sqlstate not in _ALLOWED:
+            if e.sqlstate != errors.CONFLICT:
                 raise
-            unknown += counts and e.sqlstate == errors.OUTCOME_UNKNOWN
-            if e.sqlstate == errors.CANNOT_CONNECT:
-                time.sleep(0.05)  # the shell that has opened the folder is suspended
-            if connection is not None and connection.transaction_state != "none":
-                connection.rollback()
     if connection is not None:
         connection.close()
-    return name, confirmed, unknown
+    return name, confirmed
 
 
 if __name__ == "__main__":

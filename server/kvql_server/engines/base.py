@@ -31,6 +31,7 @@ import msgspec
 
 from kvql.values import Value
 from kvql_server.engines.errors import BadAddress as BadAddress
+from kvql_server.engines.errors import Busy as Busy
 from kvql_server.engines.errors import Closed as Closed
 from kvql_server.engines.errors import Compacted as Compacted
 from kvql_server.engines.errors import Corrupted as Corrupted

@@ -83,6 +83,7 @@ class Watchers:
             for waiting in list(self._waiting.values()):
                 for interest in list(waiting.interests.all):
                     waiting.expect(interest)
+                    interest.close()  # so that it can be used with a store that was read again
                 waiting.wake()
 
     async def watch(

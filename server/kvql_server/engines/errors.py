@@ -55,6 +55,13 @@ class Served(Locked):
         self.command = command
 
 
+class Busy(EngineError):
+    """Another program, with the id ``process``, has been writing for too long. Nothing was changed (SQLSTATE 55P03)."""
+
+    def __init__(self, message: str, process: int) -> None:
+        super().__init__(f"{message}: process {process} holds it")
+
+
 class Compacted(EngineError):
     """The requested earlier state is no longer kept. ``oldest`` is the oldest revision that can still be read."""
 

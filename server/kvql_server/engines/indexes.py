@@ -54,6 +54,7 @@ class Indexes:
         """While a large commit is being applied: for each unique index, the terms of its new pairs, with their keys."""
         self._checked: dict[Index, list[str | None]] = {}
         """The terms of the run that ``forbids`` has checked last."""
+        self._checked_run: base.PutRun | None = None
         self._unused: list[SortedTexts] = []
 
     def of(self, namespace: str) -> dict[Hashable, Index]:
@@ -215,6 +216,7 @@ class Indexes:
         """Return whether a unique index forbids one of many new pairs that are committed one by one. If not, call
         ``add_run`` before the next commit."""
         self._checked.clear()
+        self._checked_run = run
         for index in self.of(run.namespace).values():
             if index.enforced:
                 terms = self._checked[index] = list(map(index.term, run.keys, run.values))
@@ -225,6 +227,8 @@ class Indexes:
 
     def add_run(self, run: base.PutRun, revision: int) -> None:
         """Record that many new pairs were put, each by a commit of its own. ``revision`` is that of the last one."""
+        if run is not self._checked_run:  # another program has written this run
+            self._checked.clear()
         size = 0
         for index in self._of[run.namespace].values():
             terms = self._checked.pop(index, None) or list(map(index.term, run.keys, run.values))

@@ -5,6 +5,8 @@ Each function imports only the engine that it opens, because imports cost start-
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
@@ -28,6 +30,22 @@ class LockedEngine(base.Engine, Protocol):
     lock: Lock
 
 
+class Sharing(Protocol):
+    """The methods of an engine whose folder other programs use, too. ``hashtable.shared`` explains them."""
+
+    holds: bool
+    catalog: Sequence[tuple[str, str | None]]
+    on_catalog: Callable[[], None] | None
+
+    @property
+    def read_only(self) -> bool: ...
+    def follow(self) -> None: ...
+    def hold(self, pause: Callable[[float], None]) -> None: ...
+    def publish(self) -> None: ...
+    def release(self) -> None: ...
+    def writing(self) -> AbstractContextManager[bool]: ...
+
+
 def in_memory(clock: Clock) -> LockedEngine:
     from kvql_server.engines.hashtable.memory import MemoryEngine
 
@@ -44,6 +62,19 @@ def in_folder(path: str, clock: Clock, *, is_brief: bool = False, **options: Any
     engine = HashTableEngine.open(path, clock=clock, **options)
     engine.shortens_log = is_brief
     return engine
+
+
+def beside_others(path: str, clock: Clock, *, read_only: bool) -> base.Engine:
+    """Open the store in a folder that other programs may use, too. If its file system cannot do this, lock them out."""
+    from kvql_server.engines.disk.program_lock import CannotShare
+    from kvql_server.engines.hashtable.shared import SharedEngine
+
+    try:
+        return SharedEngine.join(path, clock, read_only=read_only)
+    except CannotShare:
+        if read_only:
+            raise base.Locked(f"the store in {path} is in use by another process; end it first") from None
+        return in_folder(path, clock, is_brief=True)
 
 
 def in_etcd(url: str, clock: Clock, **options: Any) -> LockedEngine:

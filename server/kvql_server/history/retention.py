@@ -82,9 +82,13 @@ def keep_in_copy(store: Store, catalog: Catalog) -> None:
         store.keep_history(storage, *limits.get(storage, (base.HISTORY_US, base.HISTORY_BYTES)))
 
 
-async def begin(engine: Engine, catalog: Catalog) -> None:
-    """Tell the engine how much history each existing or dropped namespace keeps. Call this once when the server
-    starts."""
+RANGES: Final = tuple((prefix, prefix_end(prefix)) for prefix in (NAMESPACE, DROPPED, STORAGE))
+"""The keys of the catalog that ``begin`` reads."""
+
+
+async def begin(engine: Engine, catalog: Catalog, *, again: bool = False) -> None:
+    """Tell the engine how much history each existing or dropped namespace keeps. Call this when the server starts, and
+    ``again`` after another program has changed the catalog."""
     transaction = Transaction(engine, "", tracked=False, read_only=True)
     try:
         namespaces = await catalog.namespaces(transaction)
@@ -94,10 +98,13 @@ async def begin(engine: Engine, catalog: Catalog) -> None:
         kept = await catalog.all_dropped(transaction)
         records += [(dropped.namespace.storage, dropped.namespace) for _, dropped in kept]
         for storage, record in records:
-            if HISTORY in record.options or HISTORY_BYTES in record.options:
+            if again or HISTORY in record.options or HISTORY_BYTES in record.options:
                 engine.keep_history(storage, *of(record))
             engine.indexes.declare(storage, [definition(index, record.fields) for index in record.indexes])
-        catalog.owners = {storage: record.owner for storage, record in records}
+        before, catalog.owners = catalog.owners, {storage: record.owner for storage, record in records}
+        for storage in before.keys() - catalog.owners.keys():
+            engine.forget(storage)
+            catalog.quotas.pop(storage, None)
         catalog.dropped_storages = {dropped.namespace.storage: DROPPED + key for key, dropped in kept}
         catalog.ends = [(dropped.until, DROPPED + key) for key, dropped in kept]
         heapify(catalog.ends)

@@ -1,7 +1,8 @@
 """Open a store in this process, without a server.
 
 If a program opens the same folder several times, all its stores share one storage engine, which is closed with the last
-store. Several threads may use one store, but each needs a session of its own. ``sharing`` lets other programs use it.
+store. Several threads may use one store, but each needs a session of its own.
+Other programs can open the same folder: see ``engines.hashtable.shared``.
 
 This module imports little: the code that carries out statements is loaded with the first session. So the first prompt
 of the shell appears sooner.
@@ -11,8 +12,10 @@ from __future__ import annotations
 
 import os
 import threading
-from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable
+from contextlib import nullcontext, suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, cast
 from urllib.parse import quote
 
 from kvql import errors
@@ -24,8 +27,7 @@ from kvql_server.system.clock import SystemClock
 if TYPE_CHECKING:
     from kvql_server.executor import Executor
     from kvql_server.local.session import LocalSession
-    from kvql_server.local.sharing import Sharing
-    from kvql_server.request.scheduler import Scheduler
+    from kvql_server.request.context import Lane
     from kvql_server.system.settings import Settings
 
 MEMORY: Final = ":memory:"
@@ -45,10 +47,12 @@ class Shared:
         self.lock = StoreLock()
         self.users = 0
         self.statements = 0
-        self.sharing: Sharing | None = None
-        """Lets other programs use the store, or None."""
-        self.scheduler: Scheduler | None = None
-        """Interrupts long queries if others wait for the store. None until another program has connected."""
+        self.sharing = cast(opening.Sharing, engine) if hasattr(engine, "follow") else None
+        """The same engine if other programs can use its folder, otherwise None."""
+        self.repeating: Lane | None = None
+        """The lane whose repeated transaction keeps other programs from writing until it ends, or None."""
+        self.is_inherited = False
+        """Whether this is a forked child's copy of its parent's store."""
         self._clock = clock
         if KEYS_VARIABLE in os.environ:
             settings()  # fail now if it is invalid
@@ -56,10 +60,33 @@ class Shared:
     @cached
     def executor(self) -> Executor:
         from kvql_server.executor import Executor, step
+        from kvql_server.history import retention
 
         executor = Executor(self.engine, self._clock, settings(), start_namespace=START_NAMESPACE)
         step(executor.start())
+        if self.sharing is not None:
+
+            def on_catalog() -> None:
+                step(retention.begin(self.engine, executor.catalog, again=True))
+                executor.watches.look_again_for(None)
+
+            self.sharing.catalog, self.sharing.on_catalog = retention.RANGES, on_catalog
         return executor
+
+    def release(self) -> None:
+        """Show this program's commits to the others, and let them write. The caller must hold the lock."""
+        if self.sharing is None or not self.sharing.holds:
+            return
+        try:
+            if self.repeating is not None and self.repeating.transaction is not None and self.engine.failed is None:
+                self.sharing.publish()
+            else:
+                self.repeating = None
+                self.sharing.release()
+        except base.EngineError as e:
+            from kvql_server.executor import engine_error
+
+            raise engine_error(e) from e
 
     def tick(self) -> None:
         """Run the store's maintenance, such as the removal of expired pairs. The caller must hold the lock."""
@@ -70,8 +97,12 @@ class Shared:
     def _remove_due(self) -> None:
         from kvql_server.executor import step
 
-        while step(self.executor.tick()):
-            pass
+        ends = self.executor.catalog.ends
+        if self.sharing is not None and not (ends and ends[0][0] <= self._clock.now()):
+            return
+        with nullcontext(True) if self.sharing is None else self.sharing.writing() as may_write:
+            while may_write and step(self.executor.tick()):
+                pass
 
     def erase(self) -> None:
         """Remove the values of purged namespaces from the files. The caller must hold the lock.
@@ -80,6 +111,7 @@ class Shared:
         """
         if self.engine.has_purged:
             self._remove_due()
+            self.release()
             self.engine.shorten_log()
 
     def sync(self, revision: int) -> None:
@@ -109,6 +141,7 @@ def settings() -> Settings:
 
 
 _open: dict[str, Shared] = {}
+"""The open stores, by their path. That of a read-only one is followed by a NUL character."""
 _open_lock = threading.Lock()
 
 
@@ -116,6 +149,8 @@ def _forget_after_fork() -> None:
     """Forget the storage engines of the parent process after a fork, because a child process must not write to their
     files."""
     global _open_lock
+    for shared in _open.values():
+        shared.is_inherited = True
     _open.clear()
     _open_lock = threading.Lock()
 
@@ -124,10 +159,9 @@ if hasattr(os, "register_at_fork"):  # this function does not exist on Windows, 
     os.register_at_fork(after_in_child=_forget_after_fork)
 
 
-def open_folder(target: str, *, share: bool = False) -> LocalStore:
+def open_folder(target: str, *, read_only: bool = False) -> LocalStore:
     """Open the store in the folder ``target``, or create it. ``:memory:`` creates a new store in memory. An address
-    such as ``redis://localhost`` opens a foreign store. With ``share``, other programs of the same user can use the
-    folder, too."""
+    such as ``redis://localhost`` opens a foreign store. A folder that cannot be written is always ``read_only``."""
     clock = SystemClock()
     if target == MEMORY:
         shared = Shared(opening.in_memory(clock), clock)
@@ -140,30 +174,24 @@ def open_folder(target: str, *, share: bool = False) -> LocalStore:
         foreign.users = 1
         return LocalStore(foreign, None)
     place = os.path.realpath(os.path.expanduser(target))
+    is_store = os.path.exists(os.path.join(place, "MANIFEST"))
+    read_only = read_only or (
+        is_store and not os.access(place, os.W_OK, effective_ids=os.access in os.supports_effective_ids)
+    )
+    key = place + "\0" * read_only
     with _open_lock:
-        found = _open.get(place)
+        found = _open.get(key)
         if found is None:
-            can_share = share and os.name == "posix"
-            found = _open_shared(place, clock) if can_share else Shared(_open_engine(place, clock), clock)
-            _open[place] = found
+            found = _open[key] = Shared(_open_engine(place, clock, read_only), clock)
         found.users += 1
-    return LocalStore(found, place)
+    store = LocalStore(found, key)
+    store.reopen = partial(open_folder, place, read_only=read_only)
+    return store
 
 
-def _open_shared(place: str, clock: SystemClock) -> Shared:
-    """Open a store that other programs can use, too."""
-    from kvql_server.local.sharing import Sharing, SharingFiles
-
-    files = SharingFiles()
-    shared = Shared(_open_engine(place, clock, files), clock)
-    if files.listener is not None:
-        shared.sharing = Sharing(shared, files.listener)
-    return shared
-
-
-def _open_engine(place: str, clock: SystemClock, files: Any = None) -> base.Engine:
+def _open_engine(place: str, clock: SystemClock, read_only: bool) -> base.Engine:
     try:
-        return opening.in_folder(place, clock, is_brief=True, files=files)
+        return opening.beside_others(place, clock, read_only=read_only)
     except ModuleNotFoundError as e:
         if e.name != "fcntl":
             raise
@@ -173,12 +201,7 @@ def _open_engine(place: str, clock: SystemClock, files: Any = None) -> base.Engi
             hint="use :memory:, or connect to a server: kvql://USER@HOST/NAMESPACE",
         ) from None
     except base.Locked as e:
-        import shlex
-
-        from kvql_server.system.programs import command
-
-        start = f"{shlex.quote(command('kvql-server'))} start --data {shlex.quote(place)}"
-        hint = f"to use it from several programs, open the store in a shell first, or start a server: {start}"
+        hint = None
         if isinstance(e, base.Served):
             hint = f"to connect, run: {e.command}" if e.command else "connect to the server as one of its users"
         raise errors.error(errors.CANNOT_CONNECT, str(e), hint=hint) from e
@@ -206,13 +229,19 @@ def _namespace_hint(place: str, outer: str) -> str | None:
 class LocalStore:
     """A store that this program has opened without a server. Call ``close`` after use."""
 
-    process: Final = None
+    reopen: Callable[[], LocalStore] | None = None
+    """Opens the same folder again, as a forked child must. None for other stores."""
 
     def __init__(self, shared: Shared, place: str | None) -> None:
         self._shared = shared
         self.foreign = shared.foreign
         self._place = place
         self._closed = False
+
+    @property
+    def is_writing(self) -> bool:
+        """Whether this process keeps other programs from writing."""
+        return self._shared.sharing is not None and self._shared.sharing.holds
 
     def session(self) -> LocalSession:
         """Return a new session. Each session has its own current namespace and transaction."""
@@ -231,8 +260,6 @@ class LocalStore:
                 return
             if self._place is not None and _open.get(self._place) is self._shared:
                 del _open[self._place]
-            if self._shared.sharing is not None:
-                self._shared.sharing.stop()
             with self._shared.lock:
                 try:
                     # import nothing here: a program may close the store while Python exits, as in a ``__del__``

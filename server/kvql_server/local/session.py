@@ -1,6 +1,6 @@
 """Carry out statements on a store in this process. The code is the same as on a server, but without an event loop.
 
-A lock lets one statement run at a time. If other programs use the store, too, a long query lets them run in between.
+A lock lets one statement run at a time. A statement that commits also keeps other programs from writing.
 Results are returned only when all commits that they show are durable.
 """
 
@@ -8,16 +8,20 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import chain
 from typing import Any, Final
 
 from kvql import errors
 from kvql.commands import COMMANDS
+from kvql.repeating import IS_REPEAT
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values.times import without_months
 from kvql_server.access.auth import LOCAL
-from kvql_server.executor import Lane, Pages, Watching, Work, step
+from kvql_server.engines import base
+from kvql_server.engines.opening import Sharing
+from kvql_server.executor import Lane, Pages, Watching, Work, engine_error, step
 from kvql_server.local import START_NAMESPACE, Shared
 from kvql_server.protocols import text
 from kvql_server.request.context import Changed
@@ -30,16 +34,18 @@ TICK_S: Final = 0.1
 """The interval, in seconds, at which a WATCH that waits for changes runs the store's maintenance. Without a server,
 this maintenance otherwise runs only together with statements."""
 _MAY_PURGE: Final = frozenset({"drop_namespace", "transaction", "text"})
-_LONG_QUERIES: Final = frozenset(name for name, command in COMMANDS.items() if command.query and command.long)
+POLL_S: Final = 0.02
+"""The interval, in seconds, at which a WATCH looks for commits of other programs."""
+_WRITES: Final = frozenset(name for name, command in COMMANDS.items() if command.writes)
+_WRITE_NOTHING: Final = (pb.MODE_EXPLAIN, pb.MODE_DRY_RUN)
+_ENDS: Final = (pb.TransactionCommand.COMMIT, pb.TransactionCommand.ROLLBACK)
 
 
 class LocalSession:
     """A session of a store in this process. It carries out requests with the rights of an administrator."""
 
-    def __init__(self, shared: Shared, *, in_pages: bool = False) -> None:
-        """Open a session. With ``in_pages``, the rows of a large result are an iterator over lists of rows."""
+    def __init__(self, shared: Shared) -> None:
         self._shared = shared
-        self._in_pages = in_pages
         if "executor" in vars(shared):
             self._executor = shared.executor
         else:
@@ -63,11 +69,10 @@ class LocalSession:
         work = self._work = work or self._executor.work(request.deadline_ms)
         work.on_commit = self._between
         command = request.WhichOneof("command")
-        if shared.scheduler is not None and command in _LONG_QUERIES:
-            work.scheduler = shared.scheduler
+        sharing = shared.sharing
         shared.lock.take(work)
         try:
-            self._tick()
+            self._enter(request, command, work)
             try:
                 if command == "text":
                     return self._settle(self._text(request, work), work)
@@ -78,7 +83,59 @@ class LocalSession:
                 if command in _MAY_PURGE:
                     shared.erase()
         finally:
-            shared.lock.release()
+            try:
+                if sharing is not None and sharing.holds:
+                    shared.release()
+            finally:
+                shared.lock.release()
+
+    def _enter(self, request: pb.Request, command: str | None, work: Work) -> None:
+        """Apply the commits of other programs. If the request may commit, keep them from writing until it has ended."""
+        shared, sharing = self._shared, self._shared.sharing
+        try:
+            shared.statements += 1
+            if shared.statements % TICK_STATEMENTS == 1:
+                shared.tick()
+            if sharing is None:
+                return
+            if (command in _WRITES or command == "transaction") and self._commits(request, command, sharing):
+                sharing.hold(partial(self._pause, work))
+                if command == "transaction" and request.transaction.action == pb.TransactionCommand.BEGIN:
+                    shared.repeating = shared.repeating or self._lane
+            else:
+                sharing.follow()
+        except (base.EngineError, errors.Error) as e:
+            is_cancelled = isinstance(e, errors.Error) and e.sqlstate == errors.CANCELLED
+            # leave the transaction as the executor does after an error, because the client relies on this
+            if command == "transaction" and request.transaction.action in _ENDS and not is_cancelled:
+                self._lane.rollback()
+            elif self._lane.transaction is not None:
+                self._lane.transaction.failed = True
+            if isinstance(e, errors.Error):
+                raise
+            raise _engine_error(e) from e
+
+    def _commits(self, request: pb.Request, command: str | None, sharing: Sharing) -> bool:
+        """Return whether a write or a statement such as COMMIT needs the lock. Raise 25006 for a read-only store."""
+        transaction, action = self._lane.transaction, request.transaction.action
+        if command != "transaction":
+            writes = request.mode not in _WRITE_NOTHING
+            commits = writes and transaction is None
+        elif transaction is not None:
+            writes = commits = action == pb.TransactionCommand.COMMIT and bool(transaction.writes)
+        elif action == pb.TransactionCommand.BEGIN:
+            writes, commits = False, IS_REPEAT.get() and not request.transaction.read_only and not sharing.read_only
+        else:
+            writes = commits = bool(request.idempotency_key or request.repeat_key)
+        if writes and sharing.read_only:
+            hint = "open it without read_only or --read-only, in a folder that you may write to"
+            raise errors.error(errors.READ_ONLY, "cannot write: the store was opened read-only", hint=hint)
+        return commits
+
+    def _pause(self, work: Work, seconds: float) -> None:
+        """Wait for another program. Other threads can use the store meanwhile."""
+        work.check()
+        self._shared.lock.rest(seconds)
 
     def watch(self, request: pb.Request, work: Work | None = None) -> tuple[Result, LocalWatch]:
         """Start a WATCH. Returns a result with the columns of the events, and an object that delivers the events."""
@@ -86,6 +143,7 @@ class LocalSession:
         work = self._work = work or self.work(request)
         shared.lock.take(work)
         try:
+            self._enter(request, "watch", work)
             result = step(self._executor.execute(request, self._lane, self._principal, work))
         finally:
             shared.lock.release()
@@ -93,24 +151,24 @@ class LocalSession:
         return result, LocalWatch(shared, result.rows.watcher, work)
 
     def _between(self, changed: Changed) -> None:
-        """Let other threads use the store between two commits of a statement with BATCHES."""
-        self._tick()
+        """Let other threads and programs use the store between two commits of a statement with BATCHES."""
+        work = self._work
+        assert work is not None and work.request is not None
+        self._shared.release()
         self._shared.lock.release()
         try:
-            if self.on_commit is not None and self._work is not None:
-                self._shared.sync(self._work.revision)
+            if self.on_commit is not None:
+                self._shared.sync(work.revision)
                 self.on_commit(*changed)
         finally:
             self._shared.lock.take()
-
-    def _tick(self) -> None:
-        self._shared.statements += 1
-        if self._shared.statements % TICK_STATEMENTS == 1:
-            self._shared.tick()
+        self._enter(work.request, work.request.WhichOneof("command"), work)
 
     def _text(self, request: pb.Request, work: Work) -> list[Result]:
         results: list[Result] = []
         for single in text.requests(request):
+            self._shared.release()
+            self._enter(single.request, single.request.WhichOneof("command"), work)
             results.append(step(text.carry_out(self._executor, single, self._lane, self._principal, work)))
         return results
 
@@ -120,8 +178,7 @@ class LocalSession:
                 result.rows.close()
                 raise errors.error(errors.NOT_SUPPORTED, "a watch in process is begun by watch()")
             if isinstance(result.rows, Pages):
-                pages = self._pages(result.rows, work)
-                rows: Any = pages if self._in_pages else chain.from_iterable(pages)
+                rows: Any = chain.from_iterable(self._pages(result.rows, work))
                 result.rows = rows
             elif result.rows and isinstance(result.rows, list):
                 result.rows = without_months(result.rows)
@@ -131,7 +188,7 @@ class LocalSession:
         """Yield the rows of a query in pages. The store is locked only while a page is computed, so other threads can
         use it in between."""
         try:
-            while True:
+            while not self._shared.is_inherited:
                 self._shared.lock.take(work)
                 try:
                     page = pages.next_page()
@@ -140,9 +197,15 @@ class LocalSession:
                 if page is None:
                     return
                 yield without_months(page)
+            raise errors.InterfaceError("the query began before this process was forked", sqlstate="08003")
         finally:
-            with self._shared.lock:
-                pages.close()
+            if not self._shared.is_inherited:
+                with self._shared.lock:
+                    pages.close()
+
+    @property
+    def in_transaction(self) -> bool:
+        return self._lane.transaction is not None
 
     def cancel(self) -> None:
         """Cancel the running statement, which then raises the error 57014. Signal handlers and other threads may call
@@ -154,6 +217,17 @@ class LocalSession:
         """Close the session: roll back its open transaction. Further calls do nothing."""
         with self._shared.lock:
             self._lane.rollback()
+            if self._shared.repeating is self._lane:
+                self._shared.release()
+
+
+def _engine_error(error: base.EngineError) -> errors.Error:
+    """Translate an error that occurred while the commits of other programs were read. It may name files."""
+    if isinstance(error, base.Corrupted):
+        return errors.error(errors.CORRUPTED, str(error))
+    if isinstance(error, base.Locked | base.Unusable | base.DiskFailed):
+        return errors.error(errors.CANNOT_CONNECT, str(error))
+    return engine_error(error)
 
 
 class LocalWatch:
@@ -173,6 +247,8 @@ class LocalWatch:
         while True:
             shared.lock.take(self._work)
             try:
+                if shared.sharing is not None:
+                    shared.sharing.follow()
                 if time.monotonic() - self._ticked_s > TICK_S:
                     shared.tick()
                     self._ticked_s = time.monotonic()
@@ -180,9 +256,11 @@ class LocalWatch:
                 if shown is not None:
                     shared.sync(self._work.revision)
                     return shown
+            except base.EngineError as e:
+                raise _engine_error(e) from e
             finally:
                 shared.lock.release()
-            await self._watcher.wait(TICK_S)
+            await self._watcher.wait(TICK_S if shared.sharing is None else POLL_S)
 
     def cancel(self) -> None:
         """End the watch with the error 57014. Signal handlers and other threads may call this."""

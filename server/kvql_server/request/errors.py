@@ -18,6 +18,9 @@ def engine_error(error: base.EngineError) -> Error:
             "writing the log failed; whether the last writes survive is unknown",
             hint="read the data after the server has restarted",
         )
+    if isinstance(error, base.Busy):
+        hint = "wait until its statement or transaction has ended, or continue the process if it is suspended"
+        return errors.error(errors.LOCK_NOT_AVAILABLE, str(error), hint=hint)
     if isinstance(error, base.Compacted):
         return errors.error(errors.COMPACTED, str(error))
     if isinstance(error, base.Closed):

@@ -75,9 +75,10 @@ def _reported(target: str) -> Iterator[Place]:
 def verify(target: str, repair: bool, hashed: bool, yes: bool) -> None:
     """Check every byte of a store. Changes nothing without --repair.
 
-    A store in a folder must be stopped. One in etcd (etcd://HOST:PORT/PREFIX) may be in use.
+    A server on a folder must be stopped. Programs may use the folder, and servers a store in etcd
+    (etcd://HOST:PORT/PREFIX).
     """
-    from kvql_server.engines.disk.os_files import OsSharedLock
+    from kvql_server.engines.disk.program_lock import ProgramLock
     from kvql_server.tools.examine import examine
 
     with _reported(target) as place:
@@ -92,10 +93,11 @@ def verify(target: str, repair: bool, hashed: bool, yes: bool) -> None:
                 done = _repair(place, done, yes=yes)
             if hashed:
                 _print_hash(place.reader, done)
+            has_changed = isinstance(lock, ProgramLock) and lock.has_changed()
         finally:
             if lock is not None:
                 lock.release()
-        if isinstance(lock, OsSharedLock) and lock.came:
+        if has_changed:
             fail(f"another process opened the store in {place.folder}; stop it, and run verify again", LOCKED)
     raise SystemExit(_code(done))
 

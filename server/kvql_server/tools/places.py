@@ -9,7 +9,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
 from kvql_server.engines.disk.files import Files, Lock, Reader
-from kvql_server.engines.disk.os_files import GATEWAYS, OsFiles, OsReader, OsSharedLock, lock_holder
+from kvql_server.engines.disk.os_files import GATEWAYS, OsFiles, OsReader, lock_holder
+from kvql_server.engines.disk.program_lock import ProgramLock
+from kvql_server.engines.disk.published import Published
 from kvql_server.system import gateway_reports
 from kvql_server.tools.examine import NoStore
 from kvql_server.tools.targets import EtcdTarget, FolderTarget, Target
@@ -31,8 +33,9 @@ class Place(Protocol):
     def in_use(self) -> bool:
         """Whether a server has opened the store."""
 
-    def lock(self, *, to_change: bool) -> Lock | OsSharedLock | None:
-        """Prevent other processes from changing the store. Return None if it can be read without a lock."""
+    def lock(self, *, to_change: bool) -> Lock | None:
+        """Keep servers from opening the store, and with ``to_change`` also programs. Return None if it can be read
+        without a lock. This may replace ``reader``."""
 
     def state(self) -> dict[str, Any]:
         """Return whether a server has opened the store, and which one."""
@@ -48,8 +51,18 @@ class _Folder:
     def in_use(self) -> bool:
         return lock_holder(self.folder).held
 
-    def lock(self, *, to_change: bool) -> Lock | OsSharedLock | None:
-        return self.files.lock(self.folder) if to_change else OsSharedLock(self.folder)
+    def lock(self, *, to_change: bool) -> Lock | None:
+        if to_change:
+            return self.files.lock(self.folder)
+        lock = ProgramLock(self.folder, read_only=True)
+        try:
+            if not lock.is_alone:
+                self.reader = Published(self.reader, lock)
+            lock.admit()
+        except BaseException:
+            lock.release()
+            raise
+        return lock
 
     def state(self) -> dict[str, Any]:
         holder = lock_holder(self.folder)
@@ -75,7 +88,7 @@ class _InEtcd:
     def in_use(self) -> bool:
         return bool(self._etcd.leader().token)
 
-    def lock(self, *, to_change: bool) -> Lock | OsSharedLock | None:
+    def lock(self, *, to_change: bool) -> Lock | None:
         if not to_change:
             return None
         self.reader = self.files  # it must see the changes
@@ -109,7 +122,12 @@ def opened(target: str) -> Iterator[Place]:
     if not is_url(target):
         if not os.path.isdir(target):
             raise NoStore(f"there is no folder {target}")
-        yield _Folder(target)
+        place = _Folder(target)
+        try:
+            yield place
+        finally:
+            if isinstance(place.reader, Published):
+                place.reader.close()
         return
     from kvql_server.engines import etcd
 

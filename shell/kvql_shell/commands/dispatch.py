@@ -97,8 +97,6 @@ class Shell:
         where = "store in" if target.parsed.kind in ("folder", "memory") else "connected to"
         opened = f"{where} {redact(target.text)}" if self.session.file is None else self.session.file.banner
         self.say(f"KVQL {kvql.__version__}, {opened}")
-        if (process := self.session.client.process) is not None:
-            self.say(f"it is open in another program, too (process {process})")
         self.say('type "help" for help, Ctrl-D to leave')
 
     def prompt(self) -> str:

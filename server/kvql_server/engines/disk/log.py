@@ -172,6 +172,15 @@ class Log:
             self.segment = segment
             self.begun = revision
 
+    def skip(self, size: int, revision: int) -> None:
+        """Record that another process has written and synced ``size`` more bytes, which end with this revision."""
+        with self._io_lock:
+            segment = self.segment
+            segment.end += size
+            segment.allocated = max(segment.allocated, segment.end)
+            self.synced_revision = self._written_revision = revision
+        self._on_synced(revision)
+
     async def synced(self, revision: int) -> None:
         """Wait until commits up to ``revision`` are on the disk, and no other server can have newer ones."""
         await self._written(revision)

@@ -59,6 +59,11 @@ class _Format(msgspec.Struct):
     format: int
 
 
+_decode_format: Final = msgspec.json.Decoder(_Format).decode
+_decode_manifest: Final = msgspec.json.Decoder(Manifest).decode
+"""They are made at once, because msgspec cannot resolve annotations while Python exits, as in a ``__del__``."""
+
+
 def encode(manifest: Manifest) -> bytes:
     body = msgspec.json.format(msgspec.json.encode(manifest), indent=1)
     return body + b"\n" + f"{crc32(body):08x}\n".encode()
@@ -72,12 +77,12 @@ def decode(data: bytes, path: str) -> Manifest:
     if tail != f"{crc32(body):08x}".encode():
         raise base.Corrupted(f"{path} is damaged: its checksum does not match; {SEE}")
     try:
-        version = msgspec.json.decode(body, type=_Format).format
+        version = _decode_format(body).format
         if version > FORMAT:
             raise base.NewerFormat(
                 f"{path} has format {version}, this release reads up to {FORMAT}; use a newer release"
             )
-        return msgspec.json.decode(body, type=Manifest)
+        return _decode_manifest(body)
     except (msgspec.DecodeError, RecursionError) as e:
         raise base.Corrupted(f"{path} is damaged: {e}; {SEE}") from None
 

@@ -116,6 +116,7 @@ class OsFile:
 
 
 LOCK: Final = "LOCK"
+SHARED: Final = "SHARED"
 _LOCK_BYTES_MAX: Final = 4096
 GATEWAYS: Final = "gateways.json"
 LOCK_AGAIN_S: Final = 0.05
@@ -124,7 +125,7 @@ locked the folder for a moment."""
 
 
 class OsLock:
-    """The lock that a process needs to write to a store: a ``flock`` on the file LOCK. Only one process can have it.
+    """The lock of a server or a repair: an exclusive ``flock`` on the file LOCK. Programs take a ``ProgramLock``.
 
     A lock by ``lockf`` would not be safe: it ends as soon as the process closes any other descriptor of the file.
     """
@@ -136,24 +137,17 @@ class OsLock:
         self._path = os.path.join(folder, LOCK)
         self._fd = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         _locks.add(self)
-        if not _flock(self._fd, fcntl.LOCK_EX):
-            time.sleep(LOCK_AGAIN_S)
-            if not _flock(self._fd, fcntl.LOCK_EX):
-                content = _content(self._fd)
-                self._close()
-                raise _locked(folder, *content)
+        try:
+            flock_or_refuse(self._fd, fcntl.LOCK_EX, folder)
+        except base.Locked:
+            self._close()
+            raise
         os.ftruncate(self._fd, 0)
         os.pwrite(self._fd, f"{os.getpid()}\n".encode(), 0)
         self._held = os.fstat(self._fd)
 
     def check(self) -> None:
-        try:
-            if os.path.samestat(os.stat(self._path), self._held):
-                return
-        except FileNotFoundError:
-            pass
-        reason = f"{self._path} was removed or replaced, and another process may have opened the store"
-        raise OSError(errno.ESTALE, reason)
+        check_same(self._path, self._held)
 
     def announce(self, url: str, command: str = "") -> None:
         os.pwrite(self._fd, f"{os.getpid()}\n{url}\n{command}\n".encode(), 0)
@@ -199,37 +193,6 @@ def _after_fork() -> None:
 os.register_at_fork(after_in_child=_after_fork)
 
 
-class OsSharedLock:
-    """The lock that a process needs to read the files of a store. Several can have it. It writes nothing to the folder.
-
-    If the file LOCK does not exist, there is nothing to lock. Check ``came`` after reading: it tells whether another
-    process has opened the store in the meantime.
-    """
-
-    def __init__(self, folder: str) -> None:
-        self._path = os.path.join(folder, LOCK)
-        self._fd = -1
-        self._absent = False
-        try:
-            self._fd = os.open(self._path, os.O_RDONLY | os.O_CLOEXEC)
-        except FileNotFoundError:
-            self._absent = True
-            return
-        if not _flock(self._fd, fcntl.LOCK_SH):
-            content = _content(self._fd)
-            os.close(self._fd)
-            raise _locked(folder, *content)
-
-    @property
-    def came(self) -> bool:
-        return self._absent and os.path.exists(self._path)
-
-    def release(self) -> None:
-        if self._fd >= 0:
-            os.close(self._fd)
-            self._fd = -1
-
-
 class Holder(NamedTuple):
     """Tells whether a process has opened a store (``held``), and which process it is."""
 
@@ -248,12 +211,32 @@ def lock_holder(folder: str) -> Holder:
         return Holder(False, None, None)
     try:
         process, url, _ = _content(fd)
-        return Holder(not _flock(fd, fcntl.LOCK_SH), process, url)
+        # programs take a shared lock, and create the file SHARED
+        how = fcntl.LOCK_EX if os.path.exists(os.path.join(folder, SHARED)) else fcntl.LOCK_SH
+        return Holder(not try_flock(fd, how), process, url)
     finally:
         os.close(fd)
 
 
-def _flock(fd: int, how: int) -> bool:
+def check_same(path: str, held: os.stat_result) -> None:
+    """Raise OSError if ``path`` is no longer the file that this process has locked."""
+    try:
+        if os.path.samestat(os.stat(path), held):
+            return
+    except FileNotFoundError:
+        pass
+    raise OSError(errno.ESTALE, f"{path} was removed or replaced, and another process may have opened the store")
+
+
+def flock_or_refuse(fd: int, how: int, folder: str) -> None:
+    """Lock a file of the store in ``folder``. Raises :class:`base.Locked` if another process prevents this."""
+    if not try_flock(fd, how):
+        time.sleep(LOCK_AGAIN_S)
+        if not try_flock(fd, how):
+            raise _locked(folder, *_content(fd))
+
+
+def try_flock(fd: int, how: int) -> bool:
     try:
         fcntl.flock(fd, how | fcntl.LOCK_NB)
     except BlockingIOError:

@@ -13,7 +13,8 @@ These are its modules, in the order in which a commit passes through them:
   segments. ``checkpoint_file``, ``checkpoint_history`` and ``checkpoint_columns`` define its bytes.
 
 When a store is opened, ``recovery`` reads MANIFEST, checkpoint and log, and repairs what a crash left behind. All
-access to the disk goes through ``disk.files``. ``memory`` is the same engine without files.
+access to the disk goes through ``disk.files``. ``memory`` is the same engine without files, and
+``shared`` the one for a folder that several programs use.
 """
 
 from kvql_server.engines.hashtable.engine import HashTableEngine

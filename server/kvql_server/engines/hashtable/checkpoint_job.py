@@ -96,6 +96,8 @@ class Job:
         self.error: str | None = None
         self.trimmed = 0
         """The number of times that the store had removed old history, when the checkpoint began."""
+        self.on_written: Callable[[], None] = lambda: None
+        """A function that is called when ``write`` has ended, with or without success."""
         self.pairs = 0
         self.bytes = 0
 
@@ -105,7 +107,10 @@ class Job:
         self._attempt(self._prepare)
 
     def write(self) -> None:
-        self._attempt(self._write)
+        try:
+            self._attempt(self._write)
+        finally:
+            self.on_written()
 
     def _attempt(self, step: Callable[[], None]) -> None:
         """Run a step of the checkpoint. If it raises an exception, log it, and store the reason in ``error``."""

@@ -59,7 +59,7 @@ class Checkpoints:
         """Begin a checkpoint if it is time for one, or start the next step of the one that is being written."""
         job = self._job
         if job is None:
-            if (self._clock.steady() >= self._next and self._is_stale()) or self.is_overdue():
+            if self.is_due():
                 self._job = Job(self._folder, self._log, self._store, gently=True)
                 self._job.start()
         elif not job.busy:
@@ -82,14 +82,38 @@ class Checkpoints:
         """
         if not self._is_stale():
             return None
-        job = Job(self._folder, self._log, self._store, gently=False)
+        job = self.begin(gently=False)
+        self.go_on(job, in_thread=False)
+        return job.error
+
+    def begin(self, *, gently: bool) -> Job:
+        """Create the new log file and take the snapshot, in the caller's thread. Then call :meth:`go_on`."""
+        job = Job(self._folder, self._log, self._store, gently=gently)
         job.prepare()
         while job.error is None and not self._begin(job):
             job.prepare()
+        return job
+
+    def go_on(self, job: Job, *, in_thread: bool) -> None:
+        """Write a checkpoint that has begun. If a thread does this, :meth:`drive` ends it later."""
+        if job.error is None and in_thread:
+            self._job = job
+            job.start()
+            return
         if job.error is None:
             job.write()
         self._end(job)
-        return job.error
+
+    def postpone(self) -> None:
+        """Begin the interval again, because another program has begun a checkpoint."""
+        self._next = self._overdue = self._clock.steady() + self._interval
+
+    @property
+    def is_running(self) -> bool:
+        return self._job is not None
+
+    def is_due(self) -> bool:
+        return (self._clock.steady() >= self._next and self._is_stale()) or self.is_overdue()
 
     def is_overdue(self) -> bool:
         """Return whether the files contain values whose history has ended, and the interval has passed since the last

@@ -8,7 +8,7 @@ import os
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from contextlib import suppress
 from time import monotonic
-from typing import Any, Final
+from typing import Any, Final, Self
 from zlib import crc32
 
 from kvql_server.engines import base
@@ -114,7 +114,7 @@ class HashTableEngine:
             raise
 
     @classmethod
-    def _recover(cls, source: Follower, lock: Lock, clock: Clock, sync: SyncMode, interval_s: float) -> HashTableEngine:
+    def _recover(cls, source: Follower, lock: Lock, clock: Clock, sync: SyncMode, interval_s: float) -> Self:
         state = source.recover()
         files, path, store = source.files, source.folder, source.store
         clock.advance_to(state.time)
