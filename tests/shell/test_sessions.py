@@ -64,7 +64,6 @@ def test_session(
     if "!first " in text:
         other = FirstShell(arguments, env, tmp_path)
         other.wait_for(begin)
-        begin = "it is open"
     t = Recording(arguments, env, tmp_path, *size)
     t.wait_for("ann@main >")
     start = t.text().index(begin)
@@ -73,7 +72,6 @@ def test_session(
     shown = re.sub(r"(in|for) \d+(\.\d)? s\b", r"\1 … s", t.text()[start:].replace("cancels^C", "cancels")) + "\n"
     shown = re.sub(r"^time: .*\n", "", shown, flags=re.MULTILINE)  # only entries that took long have this line
     shown = re.sub(r"^ \d\d:\d\d:\d\d ", " hh:mm:ss ", shown, flags=re.MULTILINE)
-    shown = re.sub(r"\(process \d+\)", "(process 1234)", shown)
     t.child.close(force=True)
     if "!first " in text:
         other.child.close(force=True)
