@@ -58,6 +58,7 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
         "CPU time, 1,000 small documents in a folder; sqlite3 with WAL, `synchronous = FULL`, and `json.loads` or "
         "`json.dumps`.",
     ),
+    "processes": (local.processes, "elapsed time, one key in one folder; sqlite3 with WAL and `synchronous = FULL`."),
     "reopen": (local.reopen, "folder to first answer; redis from process start to PING."),
     "memory": (local.memory, "resident memory after reopening; redis after loading."),
     "history": (
@@ -93,6 +94,7 @@ GOALS = {
     "shape": "3 µs for PUT, and 13 µs for SELECT.",
     "inprocess": "at most 1.5 times the time of sqlite3 for GET (0.67×), 3 times for SELECT (0.33×), and twice for "
     "UPSERT (0.5×).",
+    "processes": "0.4× against sqlite3.",
     "reopen": "at most 1.5 times the time of Redis (0.67×).",
     "memory": "at most 3 times the memory of Redis for integers (0.33×), and twice for texts (0.5×).",
     "families": "3× against SQLite for each repeated query, and at most twice the time of DuckDB (0.5×) in the mean. A "

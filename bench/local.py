@@ -1,9 +1,10 @@
-"""ROW=inprocess, reopen, memory: measure a store in the same process, without a network."""
+"""ROW=inprocess, processes, reopen, memory: measure a store in the same process, without a network."""
 
 from __future__ import annotations
 
 import itertools
 import json
+import os
 import random
 import sqlite3
 import subprocess
@@ -12,7 +13,7 @@ import tempfile
 import time
 from collections import deque
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import kvql
@@ -63,6 +64,46 @@ def inprocess() -> list[Figure]:
             figure(f"`{select}`", lambda key: execute(select, [key]).fetchone(), read),
             figure("a durable `UPSERT ? ?`", lambda key: execute("UPSERT ? ?", [key, document()]), write),
         ]
+
+
+INCREMENT = """
+import sqlite3, sys, time, kvql
+if sys.argv[1] == "kvql":
+    con, text = kvql.connect(sys.argv[2], autocommit=True), "UPSERT n (coalesce(value, 0) + 1)"
+else:
+    con = sqlite3.connect(sys.argv[2], isolation_level=None, timeout=60)
+    con.executescript("PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL")
+    con.execute("CREATE TABLE IF NOT EXISTS kv(k TEXT PRIMARY KEY, v) WITHOUT ROWID")
+    text = "INSERT INTO kv VALUES('n', 1) ON CONFLICT DO UPDATE SET v = v + 1"
+con.execute(text)
+print(flush=True)
+input()
+count, ends = 0, time.monotonic() + 1
+while time.monotonic() < ends:
+    con.execute(text)
+    count += 1
+print(count)
+con.close()
+"""
+
+
+def processes() -> list[Figure]:
+    """Let four processes increment one key for a second."""
+
+    def rate(database: str) -> float:
+        with tempfile.TemporaryDirectory() as name, ExitStack() as stack:
+            command, pipes = [sys.executable, "-c", INCREMENT, database, f"{name}/store"], []
+            for _ in range(4):
+                process = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+                assert process.stdin is not None and process.stdout is not None
+                process.stdout.readline()
+                pipes.append((process.stdin, process.stdout))
+            for start, _ in pipes:
+                os.write(start.fileno(), b"\n")
+            return sum(int(result.readline()) for _, result in pipes)
+
+    rounds = [{database: rate(database) for database in ("kvql", "sqlite3")} for _ in range(3)]
+    return [compare("durable increments by 4 processes", "operations/s", rounds, more_is_better=True)]
 
 
 # These scripts open stores. They run in separate processes, so that only their memory and start time are measured.
