@@ -58,7 +58,10 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
         "CPU time, 1,000 small documents in a folder; sqlite3 with WAL, `synchronous = FULL`, and `json.loads` or "
         "`json.dumps`.",
     ),
-    "processes": (local.processes, "elapsed time, one key in one folder; sqlite3 with WAL and `synchronous = FULL`."),
+    "processes": (
+        local.processes,
+        "elapsed time, one key in one folder; sqlite3 with WAL and `synchronous = FULL`. Slow syncs favour KVQL.",
+    ),
     "reopen": (local.reopen, "folder to first answer; redis from process start to PING."),
     "memory": (local.memory, "resident memory after reopening; redis after loading."),
     "history": (
