@@ -27,7 +27,7 @@ from kvql._async.watch import AsyncWatch
 from kvql.client.events import Event
 from kvql.client.lane import TransactionState, deadline_ms, ends_transaction, located
 from kvql.client.messages import Tally
-from kvql.client.opening import access_of, check_read_only, folder_of, place_of
+from kvql.client.opening import access_of, check_folder_options, folder_of, place_of
 from kvql.client.tasks import AsyncClient, Shared
 from kvql.compiler import Given
 from kvql.errors import Error
@@ -251,6 +251,7 @@ def connect(
     timeout: float = 10.0,
     files: str | os.PathLike[str] | None = None,
     read_only: bool = False,
+    sync: str = "always",
 ) -> _Opening:
     """Connect with ``async with kvql.aio.connect(url) as con`` or ``con = await kvql.aio.connect(url)``.
 
@@ -260,7 +261,7 @@ def connect(
 
     async def opening() -> Connection:
         parsed, folder = parse_target(target), folder_of(files)
-        check_read_only(parsed, read_only)
+        check_folder_options(parsed, read_only, sync)
         transport: Transport
         if parsed.remote:
             from kvql.transport.wire import WireTransport
@@ -271,7 +272,7 @@ def connect(
             from kvql.transport.local import LocalTransport
 
             transport = LocalTransport.open(
-                place_of(parsed, user, password), namespace or parsed.namespace, read_only=read_only
+                place_of(parsed, user, password), namespace or parsed.namespace, read_only=read_only, sync=sync
             )
         return Connection(Shared(transport, folder), transport.namespace, autocommit=autocommit)
 

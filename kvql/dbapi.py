@@ -63,6 +63,7 @@ def connect(
     timeout: float = 10.0,
     files: str | os.PathLike[str] | None = None,
     read_only: bool = False,
+    sync: str = "always",
 ) -> Connection:
     """Connect to a server (``kvql://ann@localhost:7443/shop``), or open a folder or ``:memory:`` in this process.
 
@@ -80,5 +81,6 @@ def connect(
         timeout=timeout,
         files=files,
         read_only=read_only,
+        sync=sync,
     )
     return Connection(client, autocommit=autocommit or parse_target(target).kind == "redis")

@@ -25,6 +25,7 @@ def connect(
     share: bool = False,
     files: str | os.PathLike[str] | None = None,
     read_only: bool = False,
+    sync: str = "always",
 ) -> Client:
     """Connect to a server, or open a folder or ``:memory:``. See ``kvql.transport.target`` for the forms of ``target``.
 
@@ -36,6 +37,8 @@ def connect(
     - ``share``: has no effect, because other programs can always use the same folder.
     - ``files``: the folder whose files IMPORT and EXPORT may use. Without it, they fail with 0A000.
     - ``read_only``: open a folder without changing any file. Writes fail with 25006.
+    - ``sync``: when the commits to a folder reach the disk: ``always`` before they are confirmed, at an ``interval`` of
+      a second, or with a ``checkpoint``. With the last two, no other program can open the folder.
 
     Raises 08001 if it cannot connect or does not trust the certificate, 28P01 if the login fails, and 0A000 if the
     package for stores in this process is not installed. Opening a folder may raise further errors.
@@ -43,17 +46,23 @@ def connect(
     from kvql.client.sync import Client  # imported only when a connection is opened, because protobuf is slow to load
 
     parsed, folder = parse_target(target), folder_of(files)
-    check_read_only(parsed, read_only)
+    check_folder_options(parsed, read_only, sync)
     if parsed.remote:
         access = access_of(parsed, user=user, password=password, ca=ca, insecure=insecure, timeout=timeout)
         client = Client.over_network(access, namespace or parsed.namespace or "")
     else:
-        client = Client.in_process(place_of(parsed, user, password), namespace or parsed.namespace, read_only=read_only)
+        client = Client.in_process(
+            place_of(parsed, user, password), namespace or parsed.namespace, read_only=read_only, sync=sync
+        )
     client.files = folder
     return client
 
 
-def check_read_only(target: Target, read_only: bool) -> None:
+def check_folder_options(target: Target, read_only: bool, sync: str) -> None:
+    if sync not in ("always", "interval", "checkpoint"):
+        raise errors.error(errors.INVALID, f"invalid sync={sync!r}", hint='pass "always", "interval" or "checkpoint"')
+    if sync != "always" and target.kind not in ("folder", "memory"):
+        raise errors.error(errors.NOT_SUPPORTED, "sync is only for folders", hint="start the server with --sync")
     if read_only and target.kind != "folder":
         hint = "on a server, log in as a user who may only read"
         raise errors.error(errors.NOT_SUPPORTED, "only a folder can be opened read-only", hint=hint)

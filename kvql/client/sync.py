@@ -45,12 +45,18 @@ class Client(BaseClient):
 
     @classmethod
     def in_process(
-        cls, place: str, namespace: str | None = None, *, share: bool = False, read_only: bool = False
+        cls,
+        place: str,
+        namespace: str | None = None,
+        *,
+        share: bool = False,
+        read_only: bool = False,
+        sync: str = "always",
     ) -> Client:
         """Open a folder or ``:memory:`` in this process. ``share`` has no effect."""
         from kvql.transport.local import LocalTransport
 
-        return cls(LocalTransport.open(place, namespace, read_only=read_only), step)
+        return cls(LocalTransport.open(place, namespace, read_only=read_only, sync=sync), step)
 
     @classmethod
     def over_network(cls, access: Access, namespace: str = "") -> Client:

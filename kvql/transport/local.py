@@ -52,7 +52,7 @@ class LocalStore(Protocol):
 
 
 class Opener(Protocol):
-    def __call__(self, target: str, *, read_only: bool) -> LocalStore: ...
+    def __call__(self, target: str, *, read_only: bool, sync: str) -> LocalStore: ...
 
 
 def opener() -> Opener:
@@ -97,8 +97,10 @@ class LocalTransport:
         forks.OPEN.add(self)
 
     @classmethod
-    def open(cls, target: str, namespace: str | None = None, *, read_only: bool = False) -> LocalTransport:
-        store = opener()(target, read_only=read_only)
+    def open(
+        cls, target: str, namespace: str | None = None, *, read_only: bool = False, sync: str = "always"
+    ) -> LocalTransport:
+        store = opener()(target, read_only=read_only, sync=sync)
         try:
             return cls(store, namespace)
         except BaseException:

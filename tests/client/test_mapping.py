@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import os
 import random
 import subprocess
 import sys
@@ -190,3 +192,16 @@ def test_a_user_who_may_only_read(server: Server) -> None:
 def test_a_star_import_leaves_the_open_of_python() -> None:
     code = "import io; from kvql import *; print(open is io.open, Store.__name__)"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True).stdout == "True Store\n"
+
+
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="this system has no fork")
+def test_forked_workers_share_a_store(target: dict[str, Any]) -> None:
+    code = """
+import json, multiprocessing, sys, kvql
+def count(_):
+    return store.incr("n")
+with kvql.open(**json.loads(sys.argv[1])) as store, multiprocessing.get_context("fork").Pool(3) as workers:
+    print(sorted(workers.map(count, range(30), 1)) == list(range(1, 31)), store["n"])
+"""
+    done = subprocess.run([sys.executable, "-c", code, json.dumps(target)], capture_output=True, text=True)
+    assert done.stdout == "True 30\n", done.stderr

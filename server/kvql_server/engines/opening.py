@@ -30,6 +30,12 @@ class LockedEngine(base.Engine, Protocol):
     lock: Lock
 
 
+class Flushing(Protocol):
+    """An engine in a folder."""
+
+    def flush(self) -> None: ...
+
+
 class Sharing(Protocol):
     """The methods of an engine whose folder other programs use, too. ``hashtable.shared`` explains them."""
 

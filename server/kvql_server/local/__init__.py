@@ -10,6 +10,7 @@ of the shell appears sooner.
 
 from __future__ import annotations
 
+import atexit
 import os
 import threading
 from collections.abc import Callable
@@ -41,6 +42,7 @@ class Shared:
 
     foreign: Any = None
     """The foreign store behind the engine, or None."""
+    sync_mode = "always"
 
     def __init__(self, engine: base.Engine, clock: SystemClock) -> None:
         self.engine = engine
@@ -159,7 +161,15 @@ if hasattr(os, "register_at_fork"):  # this function does not exist on Windows, 
     os.register_at_fork(after_in_child=_forget_after_fork)
 
 
-def open_folder(target: str, *, read_only: bool = False) -> LocalStore:
+@atexit.register
+def _flush_at_exit() -> None:
+    """Write the last commits of stores that sync late and were not closed."""
+    for shared in list(_open.values()):
+        if shared.sync_mode != "always":
+            cast(opening.Flushing, shared.engine).flush()
+
+
+def open_folder(target: str, *, read_only: bool = False, sync: str = "always") -> LocalStore:
     """Open the store in the folder ``target``, or create it. ``:memory:`` creates a new store in memory. An address
     such as ``redis://localhost`` opens a foreign store. A folder that cannot be written is always ``read_only``."""
     clock = SystemClock()
@@ -178,19 +188,26 @@ def open_folder(target: str, *, read_only: bool = False) -> LocalStore:
     read_only = read_only or (
         is_store and not os.access(place, os.W_OK, effective_ids=os.access in os.supports_effective_ids)
     )
+    sync = "always" if read_only else sync
     key = place + "\0" * read_only
     with _open_lock:
         found = _open.get(key)
         if found is None:
-            found = _open[key] = Shared(_open_engine(place, clock, read_only), clock)
+            found = _open[key] = Shared(_open_engine(place, clock, read_only, sync), clock)
+            found.sync_mode = sync
+        elif found.sync_mode != sync:
+            message = f"this program has opened the store in {place} with sync={found.sync_mode!r}"
+            raise errors.error(errors.CANNOT_CONNECT, message, hint="pass the same sync to all its connections")
         found.users += 1
     store = LocalStore(found, key)
-    store.reopen = partial(open_folder, place, read_only=read_only)
+    store.reopen = partial(open_folder, place, read_only=read_only, sync=sync)
     return store
 
 
-def _open_engine(place: str, clock: SystemClock, read_only: bool) -> base.Engine:
+def _open_engine(place: str, clock: SystemClock, read_only: bool, sync: str) -> base.Engine:
     try:
+        if sync != "always":  # lock other programs out, because they follow only commits that are on the disk
+            return opening.in_folder(place, clock, is_brief=True, sync=sync)
         return opening.beside_others(place, clock, read_only=read_only)
     except ModuleNotFoundError as e:
         if e.name != "fcntl":

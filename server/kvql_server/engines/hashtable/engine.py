@@ -374,6 +374,10 @@ class HashTableEngine:
     def sync(self, revision: int) -> None:
         self._log.sync(revision)
 
+    def flush(self) -> None:
+        """Make all commits durable, whatever the sync mode is. Any thread may call this."""
+        self._log.flush()
+
     def upkeep(self) -> Iterator[None]:
         self._check_lock()
         if self._closed or self.failed is not None:
