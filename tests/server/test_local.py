@@ -132,6 +132,9 @@ def test_count_reads_only_its_own_namespace() -> None:
                 asked.append(f"{namespace} {key}")
                 return await self._inner.get(namespace, key)
 
+            def changed(self, namespace: str) -> None:
+                """Report no revision, so that the catalog is read again."""
+
             async def count(self, namespace: str, pause: Any) -> int:
                 asked.append(namespace)
                 return await self._inner.count(namespace, pause)
