@@ -214,7 +214,8 @@ def _numbers(a: Any, b: Any) -> tuple[Any, Any]:
 
 def _exact(compute: Callable[[Context], Decimal]) -> Decimal:
     try:
-        return check_decimal(compute(EXACT))
+        result = check_decimal(compute(EXACT))
+        return result or result.copy_abs()  # as in PostgreSQL, no result is a negative zero
     except DecimalException:
         raise errors.error(errors.OVERFLOW, f"a decimal has at most {DECIMAL_DIGITS_MAX:,} digits") from None
 
