@@ -23,7 +23,7 @@ from tests.golden import harness
 from tests.rights.examples import COMMAND_OF, EXAMPLES
 from tests.server import nested_sources
 
-OTHERS = {"key.size", "key.expires_at", "key.ttl", "now()", "show namespaces", "describe", "explain"}
+OTHERS = {"key.size", "key.expires_at", "key.ttl", "now()", "gen_random_uuid", "show namespaces", "describe", "explain"}
 """Words of statements whose answers differ on a Redis: sizes, times, settings of namespaces, and access paths."""
 
 
