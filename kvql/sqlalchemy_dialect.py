@@ -188,7 +188,7 @@ class KvqlDialect(default.DefaultDialect):
     statement_compiler = _Statements
     execution_ctx_cls = _Execution
     ddl_compiler = _Definitions
-    colspecs = {types.DateTime: _DateTime, types.Date: _Date, types.Time: _Time, types.JSON: _Json}  # noqa: RUF012
+    colspecs = {types.DateTime: _DateTime, types.Date: _Date, types.Time: _Time, types.JSON: _Json}  # noqa: RUF012 - as in SQLAlchemy
     supports_statement_cache = supports_native_boolean = supports_native_decimal = supports_multivalues_insert = True
     insert_returning = update_returning = delete_returning = True
     supports_alter = supports_empty_insert = postfetch_lastrowid = False

@@ -156,7 +156,7 @@ class AsyncCursor:
             for index, parsed in enumerate(statements):  # noqa: B007 - the handler reads the index
                 if parsed.error is not None:
                     raise parsed.error
-            for index, parsed in enumerate(statements):  # noqa: B007
+            for index, parsed in enumerate(statements):  # noqa: B007 - the handler reads the index
                 await self.execute(parsed.text, timeout=timeout)
         except Error as e:
             e.statement = index
