@@ -153,7 +153,10 @@ class _Kvql:
     def first(self, text: str) -> float:
         """Return the time of a query when there are no columns."""
         for store in self._stores:
-            store.frames.drop_all()
+            for table in store.tables.values():
+                store.frames.drop(table)
+            for _ in store.frames.tidy(0):
+                pass
         return self.once(text)[0]
 
     @contextmanager

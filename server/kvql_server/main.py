@@ -89,7 +89,7 @@ def start(file: str | None, print_port: bool, **flags: Any) -> None:
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
     # the first write to each page of 2 MB would block all requests, in a virtual machine for up to 10 ms
     os.environ.setdefault("NUMPY_MADVISE_HUGEPAGE", "0")
-    opening.import_columns_in_thread("kvql_server.query.columnar")
+    opening.import_columns_in_thread("kvql_server.operators.columnar")
     try:
         code = event_loop.runner()(serving.serve(settings, print_port=print_port))
     except StartError as e:

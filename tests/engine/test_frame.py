@@ -3,21 +3,36 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator
+import types
+from collections.abc import Generator, Iterator
 from itertools import chain, islice
 
-import numpy as np
 import pytest
-from kvql_server.engines.base import Delete, Put, PutRun, Write
+from kvql_server.engines.base import Delete, Put, PutRun, Write, at_once
 from kvql_server.engines.columns import frame
 from kvql_server.engines.entries import Meta, visible
 from kvql_server.engines.hashtable.backlog import Backlog
+from kvql_server.engines.hashtable.snapshots import Snapshot
 from kvql_server.engines.hashtable.store import Store
+from kvql_server.executor import step
 
 from tests.soak import columns
 
 META = Meta(0, "", "")
 EXPIRES = 50
+
+
+@types.coroutine
+def _pause() -> Iterator[None]:
+    yield
+
+
+def _view(snapshot: Snapshot, rows: frame.Frame) -> Generator[None, None, frame.View | None]:
+    return (yield from snapshot.view(rows, {}, _pause).__await__())
+
+
+def _pairs(view: frame.View) -> list[tuple[str, int]]:
+    return [(view.frame.keys[row], view.frame.entries[row].value) for chunk in view.chunks for row in chunk]
 
 
 class Random:
@@ -65,18 +80,12 @@ class Random:
         expected = {key: entry.value for key, entry in found if entry is not None}
         for _ in range(self._random.randrange(3)):
             yield
-        rows = self._store.frames.of(table, snapshot.revision)
-        if rows is not None:
-            with rows.in_use():
-                for _ in rows.catch_up(snapshot.revision):
-                    yield
-                if rows.revision <= snapshot.revision:
-                    view = frame.View(rows, time)
-                    yield
-                    alive = np.flatnonzero(view.alive).tolist()
-                    assert sorted(view.keys[row] for row in alive) == sorted(expected)
-                    assert {view.keys[row]: view.entries[row].value for row in alive} == expected
-                    self.compared += 1
+        rows = snapshot.frame("t")
+        view = None if rows is None else (yield from _view(snapshot, rows))
+        if view is not None:
+            yield
+            assert _pairs(view) == sorted(expected.items())
+            self.compared += 1
         snapshot.close()
 
     def run(self, steps: int) -> None:
@@ -102,7 +111,7 @@ class Random:
 @pytest.mark.parametrize("seeds", range(10))
 def test_rows_are_the_pairs_of_a_snapshot(seeds: int) -> None:
     compared = 0
-    with columns.forced({**columns.SMALL, frame: {"CHANGES": 5, "STEP": 3, "_CHECKED": 10, "_COPIED": 9, "_FREED": 7}}):
+    with columns.forced({frame: {"CHANGES": 5, "STEP": 9, "CHUNK_ROWS": 8}}):
         for seed in range(10 * seeds, 10 * seeds + 10):
             steps = Random(seed)
             steps.run(400)
@@ -115,14 +124,13 @@ def test_a_frame_with_many_dead_rows_is_dropped() -> None:
     store = Store()
     store.apply([Put("t", "k", 0, None)], META, 1)
     with columns.forced({frame: {"_STALE": 100}}):
-        rows = store.frames.of(store.tables["t"], store.revision)
+        rows = store.frames.of(store.tables["t"], store.revision, "", None)
         for number in range(2, 200):
             store.apply([Put("t", "k", number, None)], META, number)
-            for _ in rows.catch_up(store.revision):
+            for _ in rows.catch_up():
                 pass
         assert len(rows.keys) > 100
-        with rows.in_use():
-            assert store.frames.of(store.tables["t"], store.revision) is not rows
+        assert store.frames.of(store.tables["t"], store.revision, "", None) is not rows
 
 
 def test_a_pair_is_created_and_removed_before_the_first_rows_are_made() -> None:
@@ -130,12 +138,9 @@ def test_a_pair_is_created_and_removed_before_the_first_rows_are_made() -> None:
     store.apply([Put("t", f"k{number}", number, None) for number in range(3)], META, 1)
     with columns.forced({}):
         snapshot = store.newest(0)
-        rows = store.frames.of(store.tables["t"], 1)
+        rows = snapshot.frame("t")
         store.apply([Put("t", "new", 3, None)], META, 2)
         store.apply([Delete("t", "new")], META, 3)
-        for revision in (1, 3):
-            for _ in rows.catch_up(revision):
-                pass
-            alive = np.flatnonzero(frame.View(rows, 0).alive)
-            assert [rows.keys[row] for row in alive] == ["k0", "k1", "k2"]
-        snapshot.close()
+        for one in (snapshot, store.newest(0)):
+            assert _pairs(step(one.view(rows, {}, at_once))) == [("k0", 0), ("k1", 1), ("k2", 2)]
+            one.close()

@@ -177,12 +177,10 @@ def test_without_values_the_result_is_null(name: str) -> None:
 def test_count_of_rows() -> None:
     made = make("count", False)
     assert made.result() == 0
-    made.add_count(4096)
+    made.add_many([True] * 4096)
     made.add(None)
     made.add(0)
     assert made.result() == 4097
-    with pytest.raises(TypeError):
-        make("sum", False).add_count(1)
 
 
 @pytest.mark.parametrize(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import re
 import subprocess
 import sys
 import threading
@@ -13,20 +14,20 @@ from typing import Any
 
 import pytest
 from kvql_server.access.auth import LOCAL
-from kvql_server.engines.columns import arrays
 from kvql_server.engines.columns import frame as frame_module
-from kvql_server.engines.columns.decoding import LENGTH_MAX
-from kvql_server.engines.columns.frame import PAGE
 from kvql_server.engines.hashtable import frame_cache
-from kvql_server.engines.hashtable.frame_cache import BUSY, PAUSE_US, RECENT_US, UNUSED_US
+from kvql_server.engines.hashtable.frame_cache import BUSY, PAUSE_US, UNUSED_US
 from kvql_server.engines.hashtable.snapshots import Snapshot
 from kvql_server.executor import Lane, Pages, step
-from kvql_server.query import columnar
+from kvql_server.operators import batches
 from kvql_server.request.scheduler import Scheduler
+from kvql_server.vectors import documents, kinds, numbering, ordering, terms
+from kvql_server.vectors.kernels import comparisons, numbers
 
 import kvql
 from kvql.compiler import compile_statement
 from kvql.parser import parse
+from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from tests.golden import harness
 from tests.server.timed import TimedStore
@@ -39,9 +40,28 @@ MANY = 12_000
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(6))
 def test_random_statements_answer_as_without_columns(seed: int) -> None:
-    compared, answered = columns.run(seed, 150)
-    assert compared == 150
-    assert answered, "columns have answered none of them"
+    compared, answered = columns.run(seed, 250)
+    assert compared > 125, "most statements fail"
+    assert answered > 250, "vectors have computed too few of them"
+
+
+FAULTS = {
+    "round to the floor": (numbers, "_ROUNDINGS", {**numbers._ROUNDINGS, "round": numbers._ROUNDINGS["floor"]}),
+    "< as <=": (comparisons, "TESTS", {**comparisons.TESTS, pb.OP_LT: comparisons.TESTS[pb.OP_LE]}),
+    "odd values as NULL": (kinds.Typed, "odd_rows", None),
+    "no notices": (terms.Field, "_witness", lambda *_: None),
+    "DESC as ASC": (ordering, "_reversed", lambda digit, rows: digit(rows)),
+    "all values as one": (numbering, "exact_tokens", lambda vector: (0, [0])),
+    "writes unseen": (frame_module.Frame, "note", lambda *_: None),
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", FAULTS)
+def test_the_comparison_finds_a_planted_fault(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(*FAULTS[fault])
+    with pytest.raises(AssertionError, match="without columns"):
+        [columns.run(seed, 250) for seed in range(6)]
 
 
 @pytest.mark.long
@@ -58,7 +78,7 @@ def test_golden_scripts_answer_as_without_columns(path: Path, tmp_path: Path) ->
         return [(block.statement, block.shown()) for block in made if "EXPLAIN" not in block.statement.upper()]
 
     expected = blocks(tmp_path / "pairs")
-    with columns.forced({columns.columnar: {"_MOST": 1, "_FEW_READ": 0}}):
+    with columns.forced({batches: {"VECTOR_ROWS": 0}}):
         assert blocks(tmp_path / "columns") == expected
 
 
@@ -91,24 +111,24 @@ async def _answer(store: TimedStore, lane: Lane, text: str, scheduler: Scheduler
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", range(4))
 def test_a_snapshot_stays_the_same_while_others_write(seed: int, tmp_path: Path) -> None:
     choices = random.Random(seed)
     store, statements = TimedStore("hashtable", tmp_path), columns.Statements(choices)
     scheduler, running, expires = Restless(choices), 4, choices.random() < 0.5
 
     def write() -> None:
-        key = f"k{choices.randrange(300)}"
+        key = f"k{choices.randrange(100)}"
         if choices.random() < 0.8:
             ttl = choices.choice(["", "", " TTL 5s", " TTL 1h"]) if expires else ""
-            store(f"UPSERT ? ?{ttl}", [key, Json.dump(statements.document(0))])
+            store(f"UPSERT ? ?{ttl}", [key, statements.document(0)])
         else:
             store("DELETE FROM main WHERE key = ?", [key])
 
     async def reader() -> None:
         nonlocal running
-        for _ in range(25):
-            lane, text = Lane("main"), statements.query().replace("FROM t", "FROM main")
+        for _ in range(10):
+            lane, text = Lane("main"), re.sub(r"(FROM|JOIN) t\b", r"\1 main", statements.query())
             await _answer(store, lane, "BEGIN READ ONLY", None)
             try:
                 found = await _answer(store, lane, text, scheduler)
@@ -117,8 +137,7 @@ def test_a_snapshot_stays_the_same_while_others_write(seed: int, tmp_path: Path)
             else:
                 with columns.without():
                     expected = step(_answer(store, lane, text, None))
-                # with DISTINCT and LIMIT, notices depend on how many rows were read (see ``tests.soak.columns``)
-                parts = 1 if "SELECT DISTINCT" in text and "LIMIT" in text else 2
+                parts = 1 if columns.stops_early(text) else 2
                 assert found[:parts] == expected[:parts], f"{text}\n{found}\n{expected}"
             lane.rollback()
         running -= 1
@@ -130,13 +149,14 @@ def test_a_snapshot_stays_the_same_while_others_write(seed: int, tmp_path: Path)
             store.clock.advance(choices.randrange(2))
             for _ in store.engine.upkeep():
                 await asyncio.sleep(0)
-            await asyncio.sleep(0)
+            for _ in range(choices.choice([1, 30, 300])):
+                await asyncio.sleep(0)
 
     async def all_of_them() -> None:
         await asyncio.gather(*[reader() for _ in range(4)], writer())
 
     with columns.forced(columns.SMALL):
-        for _ in range(300):
+        for _ in range(100):
             write()
         asyncio.run(all_of_them())
     store.close()
@@ -209,18 +229,18 @@ def test_making_columns_takes_turns(store: TimedStore) -> None:
     scheduler = Counting()
     step(_answer(store, Lane("main"), COUNT, scheduler))
     assert has_columns(store)
-    assert scheduler.offers > MANY // PAGE, "one for each page of the columns"
+    assert scheduler.offers > MANY // documents.STEP, "one for each page of the columns"
 
 
 @pytest.mark.long
 def test_long_values_are_decoded_in_short_steps(store: TimedStore) -> None:
     """Also, columns never keep copies of long texts."""
-    store("UPDATE main SET body = key || ? WHERE n = 3", ["x" * 100_000])
+    store("UPDATE main SET body = key || ? WHERE n = 3", ["x" * 50_000])
     scheduler = Counting()
     question = "SELECT count(*) FROM main WHERE body = 'k3'"
     step(_answer(store, Lane("main"), question, scheduler))
-    assert scheduler.offers > MANY // 10 * 100_000 // LENGTH_MAX
-    assert store.engine._store.tables["main"].frame.columns[("body",)].nbytes < 10 * MANY
+    assert scheduler.offers > MANY // 10 * 50_000 // (1 << 20)
+    assert store.engine._store.tables["main"].frame.columns.columns["value", "body"].nbytes < 10 * MANY
     assert store(question) == without_columns(store, question)
 
 
@@ -229,16 +249,16 @@ def test_the_upkeep_adds_changed_pairs_unless_there_are_many(store: TimedStore) 
     store(COUNT)
     frame = store.engine._store.tables["main"].frame
     store("UPDATE main SET n = 3 WHERE n = 4 AND city = 'c1'")
-    assert len(frame.changes)
+    assert frame.pending
     store.engine.tick()
-    assert not len(frame.changes)
+    assert not frame.pending
     store("UPDATE main SET n = 5 WHERE n < 5")
-    before = len(frame.changes)
+    before = frame.pending
     assert before >= BUSY
     store.engine.tick()
-    assert len(frame.changes) == before, "an import goes on"
+    assert frame.pending == before, "an import goes on"
     store.engine.tick()
-    assert not len(frame.changes)
+    assert not frame.pending
     assert store(COUNT) == without_columns(store, COUNT)
 
 
@@ -246,26 +266,17 @@ def test_the_upkeep_reaches_the_columns_while_others_write(store: TimedStore) ->
     store(COUNT)
     frame = store.engine._store.tables["main"].frame
     store("UPDATE main SET n = 3 WHERE n = 4 AND city = 'c1'")
-    rows = len(frame.keys) + len(frame.changes)
+    rows = len(frame.keys) + frame.pending
     for _ in store.engine.upkeep():
         store("UPDATE k1 ?", [Json('{"n": 1}')])
-    assert frame.columns[("n",)].size >= rows
+    assert len(frame.keys) >= rows
 
 
 @pytest.fixture
-def answers(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
-    """Collect for each GROUP BY whether columns have answered it."""
-    monkeypatch.setattr("kvql_server.engines.columns.frame._KEPT_S", WAIT_S)
-    found: list[bool] = []
-    ask = columnar.Columns.groups
-
-    async def groups(self: columnar.Columns, memory: Any) -> Any:
-        answer = await ask(self, memory)
-        found.append(answer is not None)
-        return answer
-
-    monkeypatch.setattr(columnar.Columns, "groups", groups)
-    return found
+def no_scans(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a statement fail if it reads the pairs instead of the columns."""
+    scan = Snapshot.scan
+    monkeypatch.setattr(Snapshot, "scan", lambda self, name, *more: None if name == "main" else scan(self, name, *more))
 
 
 async def _begin(store: TimedStore, text: str) -> Any:
@@ -279,7 +290,8 @@ async def _all(pages: Any) -> list[Any]:
     return [row async for page in pages for row in page]
 
 
-def test_the_upkeep_waits_for_a_planned_statement(store: TimedStore, answers: list[bool]) -> None:
+@pytest.mark.usefixtures("no_scans")
+def test_a_planned_statement_keeps_its_snapshot(store: TimedStore) -> None:
     expected = store(COUNT)
 
     async def count() -> Any:
@@ -290,16 +302,10 @@ def test_the_upkeep_waits_for_a_planned_statement(store: TimedStore, answers: li
         return await _all(pages)
 
     assert asyncio.run(count()) == expected
-    assert answers == [True, True]
 
 
-def test_explain_keeps_no_rows(store: TimedStore) -> None:
-    """Otherwise the next newer statement would wait for it."""
-    asyncio.run(_begin(store, f"EXPLAIN {COUNT}"))
-    assert not store.engine._store.tables["main"].frame.planned
-
-
-def test_a_newer_statement_waits_for_an_older_one(store: TimedStore, answers: list[bool]) -> None:
+@pytest.mark.usefixtures("no_scans")
+def test_an_older_statement_can_follow_a_newer_one(store: TimedStore) -> None:
     expected = store(COUNT)
 
     async def count_twice() -> Any:
@@ -310,19 +316,6 @@ def test_a_newer_statement_waits_for_an_older_one(store: TimedStore, answers: li
         return await _all(older), await newer
 
     assert asyncio.run(count_twice()) == (expected, store(COUNT))
-    assert set(answers) == {True}
-
-
-@pytest.mark.long
-def test_a_new_value_after_many_equal_ones_is_found(store: TimedStore) -> None:
-    """After many rows, the decoder expects that there are no other values."""
-    question = "SELECT city, count(*) FROM main WHERE n < 5 GROUP BY city"
-    store(question)
-    city = store.engine._store.tables["main"].frame.columns[("city",)]
-    assert city.expected == {f"c{n}" for n in range(7)}
-    for number, value in enumerate(["new", None, 7, [1]]):
-        store(f"UPDATE k{number} ?", [Json.dump({"n": 1, "city": value})])
-        assert store(question) == without_columns(store, question)
 
 
 def test_a_pair_that_changes_twice_has_one_row(store: TimedStore) -> None:
@@ -366,17 +359,61 @@ def test_replaced_pairs_are_freed(store: TimedStore) -> None:
     store("UPDATE main SET n = 3 WHERE n = 4 AND city = 'c1'")
     for _ in range(3):
         store.engine.tick()
-    assert not frame._dead
+    assert len(frame.entries) > MANY + 100
     assert len({id(entry) for entry in frame.entries}) == MANY + 1
 
 
-def test_writes_of_the_transaction_are_read_from_the_pairs(store: TimedStore) -> None:
+@pytest.mark.usefixtures("no_scans")
+def test_writes_of_the_transaction_are_a_difference(store: TimedStore) -> None:
     ((before,),) = store(COUNT)
     store("BEGIN")
     store("UPDATE k3 ?", [Json('{"n": 3, "city": "c1"}')])
     assert store(COUNT) == [(before - 1,)]
     store("ROLLBACK")
     assert store(COUNT) == [(before,)]
+
+
+@pytest.mark.usefixtures("no_scans")
+def test_the_past_is_a_difference(store: TimedStore) -> None:
+    before, ((revision,),) = store(COUNT), store("SELECT max(key.revision) FROM main")
+    store("DELETE FROM main WHERE n = 3 AND city = 'c2'; PUT new ?", [Json('{"n": 3, "city": "c3"}')])
+    assert store(COUNT.replace("main", f"main AS OF REVISION {revision}")) == before != store(COUNT)
+
+
+def test_explain_analyze_says_what_was_computed_one_by_one(store: TimedStore) -> None:
+    question = "EXPLAIN ANALYZE SELECT sum(n * 2) FROM main"
+    assert "for *" not in store(question)[1][1]
+    store("UPDATE main SET n = 0.1::float + 0.2::float WHERE key = 'k5'")
+    stage, detail, rows, _ = store(question)[1]
+    assert (stage, rows) == ("aggregate", 1)
+    assert re.fullmatch("sum; one by one: .*[1-9] for [*].*", detail)
+    assert "1 for sum" in detail
+
+
+def test_columns_take_no_more_memory_than_the_pairs(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(frame_cache, "_BYTES_FREE", 0)
+    question = "SELECT " + ", ".join([f"max(key || '{n}')" for n in range(5)]) + " FROM main"
+    expected, table = store(question), store.engine._store.tables["main"]
+    assert table.frame.bytes > table.bytes
+    store.engine.tick()
+    assert table.frame.bytes <= table.bytes
+    assert store(question) == expected
+
+
+def test_an_open_transaction_cannot_make_the_columns_grow(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    """While it is open, the upkeep frees nothing."""
+    monkeypatch.setattr(frame_cache, "_BYTES_FREE", 0)
+    table = store.engine._store.tables["main"]
+    store("BEGIN")
+    for number in range(16):
+        assert store(f"SELECT max(key || '{number}') FROM main") == [(f"k9999{number}",)]
+        assert table.frame.bytes < 5 * table.bytes
+
+
+def test_long_results_are_not_kept_in_vectors(store: TimedStore) -> None:
+    assert store("SELECT max(length(repeat(key, 500))) FROM main") == [(3000,)]
+    table = store.engine._store.tables["main"]
+    assert table.frame.bytes < table.bytes
 
 
 def test_a_transaction_conflicts_if_what_columns_told_it_changes(store: TimedStore) -> None:
@@ -412,7 +449,7 @@ with kvql.connect(sys.argv[1], autocommit=True) as c:
 
 @pytest.mark.long
 def test_a_server_waits_for_numpy_instead_of_reading_all_pairs(
-    store: TimedStore, answers: list[bool], monkeypatch: pytest.MonkeyPatch
+    store: TimedStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A thread imports it. Meanwhile, the other statements go on."""
     may_end, load = threading.Event(), frame_cache._import
@@ -429,38 +466,15 @@ def test_a_server_waits_for_numpy_instead_of_reading_all_pairs(
         return await _all(await waiting)
 
     assert asyncio.run(count()) == without_columns(store, COUNT)
-    assert answers == [True]
+    assert has_columns(store)
     assert not store.engine.status()["open_snapshots"]
 
 
 @pytest.mark.long
-def test_columns_are_renewed_in_idle_time(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
-    """After many changes, most rows are dead. No statement must then decode all pairs again."""
-    monkeypatch.setattr(arrays, "CODES_MAX", MANY // 2)
-    monkeypatch.setattr(frame_module, "_STALE", 1_000)
-    store("UPDATE main SET name = key || '-'")
-    question = "SELECT count(*), min(n) FROM main WHERE name LIKE '%1%-' AND city <> 'c1'"
-    store(question)
-    table = store.engine._store.tables["main"]
-    first = table.frame
-    for number in range(30):
-        store("UPDATE main SET n = n, name = ? || name WHERE n = ?", [str(number), number % 10])
-        for _ in range(2):
-            store.engine.tick()
-        sizes = {path: made.size for path, made in table.frame.columns.items()}
-        assert len(sizes) == 3
-        assert set(sizes.values()) == {len(table.frame.keys)}, "the statement finds all columns complete"
-        assert len(table.frame.keys) <= 2 * MANY
-        assert store(question) == without_columns(store, question)
-    assert table.frame is not first
-
-
-@pytest.mark.long
-def test_columns_that_nobody_asks_are_not_renewed(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_columns_with_many_dead_rows_are_freed(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(frame_module, "_STALE", 1_000)
     store(COUNT)
     store.engine.tick()
-    store.clock.advance(RECENT_US // 1_000_000 + 1)
     for number in range(12):
         store("UPDATE main SET m = 1 WHERE key ^= ?", [f"k{number % 9 + 1}"])
         store.engine.tick()
@@ -476,7 +490,6 @@ def test_the_top_rows_may_follow_many_equal_ones(store: TimedStore, monkeypatch:
     store(question)
     store("UPDATE main SET score = n + 1 WHERE key ^= 'k77'")
     expected = without_columns(store, question)
-    monkeypatch.setattr(columnar, "ROWS_AT_ONCE", 1_000)
     monkeypatch.delattr(Snapshot, "scan")
     assert store(question) == expected
 

@@ -23,7 +23,7 @@ Times are microseconds since 1970 UTC. Keys are ordered by code point, as Python
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, Protocol, TypeAlias
 
@@ -51,7 +51,7 @@ from kvql_server.engines.index_guards import NoDuplicates as NoDuplicates
 
 if TYPE_CHECKING:
     from kvql.result import Notice
-    from kvql_server.engines.columns.frame import Frame
+    from kvql_server.engines.columns.frame import Frame, View
     from kvql_server.engines.index_entries import Found, Search
     from kvql_server.engines.indexes import Indexes
     from kvql_server.engines.interests import Interest
@@ -349,8 +349,13 @@ class Snapshot(Protocol):
         A :class:`Removed` stands for each removal. Entries that the engine no longer keeps are left out.
         """
 
-    def frame(self, namespace: str) -> Frame | None:
-        """Return the columns of the namespace, or None if it has none. Raises ``NotLoaded`` if it will soon have."""
+    def frame(self, namespace: str, start: str = "", end: str | None = None, *, always: bool = False) -> Frame | None:
+        """Return the rows of the namespace for a scan of [start, end) on columns, or None if it must read the pairs.
+        With ``always``, the scan may be small. Raises ``NotLoaded`` if there will soon be a frame."""
+
+    async def view(self, frame: Frame, others: Mapping[str, Any], pause: Pause) -> View | None:
+        """Return the rows of a frame that are the pairs of this snapshot, or None if it is faster to read the pairs.
+        ``others`` has other entries for some keys, and None for pairs to leave out."""
 
     def will_read(self, columns: Collection[str], notes: list[Notice] | None) -> None:
         """Say which columns of pairs the statement reads, besides those of earlier calls; the engine may leave out the
@@ -369,7 +374,10 @@ class WholeSnapshot:
 
     __slots__ = ()
 
-    def frame(self, namespace: str) -> Frame | None:
+    def frame(self, namespace: str, start: str = "", end: str | None = None, *, always: bool = False) -> Frame | None:
+        return None
+
+    async def view(self, frame: Frame, others: Mapping[str, Any], pause: Pause) -> View | None:
         return None
 
     def will_read(self, columns: Collection[str], notes: list[Notice] | None) -> None: ...

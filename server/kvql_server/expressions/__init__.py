@@ -7,23 +7,14 @@ code, and what is known about its value before any row is read, such as its type
 column or field a name means.
 
 The module ``conditions`` translates comparisons and logic, and ``values`` all other operators and functions. The module
-``meetings`` converts the constants of comparisons, ``fields`` reads fields of JSON values, and ``grouping`` collects
-the aggregates of a query. The module ``generated`` creates functions from the Python code, which process many pairs at
+``meetings`` converts the constants of comparisons, and ``fields`` reads fields of JSON values. The module
+``generated`` creates functions from the Python code, which process many pairs at
 once. These functions call those in ``runtime`` and ``library``.
 """
 
 from kvql_server.expressions.builder import Builder
 from kvql_server.expressions.conditions import condition_of, like_path
-from kvql_server.expressions.generated import (
-    change_function,
-    constants,
-    group_function,
-    notices,
-    of_pair,
-    page_function,
-    test_function,
-)
-from kvql_server.expressions.grouping import Grouping, check_grouped
+from kvql_server.expressions.generated import change_function, constants, notices, of_pair, page_function, test_function
 from kvql_server.expressions.items import Item
 from kvql_server.expressions.runtime import compiled_like
 from kvql_server.expressions.scope import Scope, projected
@@ -31,16 +22,13 @@ from kvql_server.expressions.steps import costs, has_aggregate
 
 __all__ = [
     "Builder",
-    "Grouping",
     "Item",
     "Scope",
     "change_function",
-    "check_grouped",
     "compiled_like",
     "condition_of",
     "constants",
     "costs",
-    "group_function",
     "has_aggregate",
     "like_path",
     "notices",

@@ -5,9 +5,8 @@ and the rest comes from templates. So expressions of the same form have the same
 (see ``generated``).
 
 In the generated code, ``k`` is the key of a pair, and ``e`` is its entry (its value and metadata). Some statements read
-two entries of a pair, such as OLD and NEW. They are ``e`` and ``o``; ``Scope.qualifiers`` says which is which. In a
-query with GROUP BY, ``k`` has the values of the group, and ``e`` the results of the aggregates. A deeply nested operand
-becomes a function of its own, because Python's compiler allows only a limited depth.
+two entries of a pair, such as OLD and NEW. They are ``e`` and ``o``; ``Scope.qualifiers`` says which is which. A deeply
+nested operand becomes a function of its own, because Python's compiler allows only a limited depth.
 """
 
 from __future__ import annotations
@@ -27,7 +26,6 @@ from kvql.values import NESTING_MAX, Type, from_micros, type_of
 from kvql_server.expressions import conditions, quantifiers, runtime, values
 from kvql_server.expressions.constants import Constants, Known
 from kvql_server.expressions.fields import MISSING, Decoder, FieldPath, present
-from kvql_server.expressions.grouping import Grouping
 from kvql_server.expressions.items import (
     CALLS_MAX,
     DEPTH_MAX,
@@ -44,7 +42,7 @@ from kvql_server.expressions.library.aggregates import AGGREGATES
 from kvql_server.expressions.library.functions import FUNCTIONS, date_trunc
 from kvql_server.expressions.library.readings import OF_FIELD, OF_VALUE
 from kvql_server.expressions.scope import Columns, Found, Scope, source_of
-from kvql_server.expressions.steps import QUERIES, WINDOW_FUNCTIONS, inside_aggregates, operands, result_steps
+from kvql_server.expressions.steps import QUERIES, WINDOW_FUNCTIONS, operands, result_steps
 from kvql_server.expressions.weights import COMPARISONS, is_heavy, long
 
 Handler = Callable[["Builder", pb.Step, list[Item]], Item]
@@ -91,7 +89,6 @@ class Builder:
         """Maps the Python code of each operand to the position of the operand in the statement, counted from 1. If an
         error occurs while a row is computed, this shows which operand has caused it."""
         self.clause = "an expression"
-        self.grouping: Grouping | None = None
         self.skipped = operators.Skipped()
         self.variables: dict[str, Any] = {**runtime.NAMES, "ttl_of": runtime.ttl_of(now), "skipped": self.skipped}
         self._check = check
@@ -150,11 +147,6 @@ class Builder:
         self._steps_left = steps_max
         self._count = 0
         self._expanding = False
-        self._inside: frozenset[int] = frozenset()
-        """The indexes of those steps (operators and operands) that are inside the arguments of aggregates. They refer
-        to single rows, not to groups."""
-        self.about_rows = False
-        """Whether the whole expression refers to single rows, as in GROUP BY and the arguments of aggregates."""
 
     # ── names and constants ───────────────────────────────────────────────────────────────────────────────────
 
@@ -252,16 +244,13 @@ class Builder:
         if self._steps_left < 0:
             raise errors.error(errors.TOO_COMPLEX, "the expression is too long", hint="split the statement")
         constants = decode_values(expression.constants, intervals=True)
-        outer, self._inside = self._inside, self._inside
-        if self.grouping is not None and not self.about_rows:
-            self._inside = inside_aggregates(expression)
         stack: list[Item] = []
         at = 0
         try:
             for at, step in enumerate(steps):
                 self.step = 0 if base is None else base + at + 1
                 self.is_new_value = at in self._new_values
-                item = self.translate(step, at, expression.names, constants, stack)
+                item = self.translate(step, expression.names, constants, stack)
                 if base is not None and item.code:
                     self.remember(item, base + at + 1)
                 stack.append(item)
@@ -269,8 +258,6 @@ class Builder:
             if base is not None and not e.item and e.span is None:
                 e.item, e.part = base + at + 1, pb.PART_STEP
             raise
-        finally:
-            self._inside = outer
         if self.clause in ("SET", "ON CONFLICT") and len(steps) == 1:
             self._may_be_text(stack)
         return self.whole(stack)
@@ -301,8 +288,8 @@ class Builder:
             if self.clause in _CONDITIONS or test not in self.places:
                 self.places[test] = step
 
-    def translate(self, step: pb.Step, at: int, names: Sequence[str], constants: list[Any], stack: list[Item]) -> Item:
-        """Translate the step with the index ``at``, and remove its operands from the stack."""
+    def translate(self, step: pb.Step, names: Sequence[str], constants: list[Any], stack: list[Item]) -> Item:
+        """Translate a step, and remove its operands from the stack."""
         count = operands(step)
         if count > len(stack):
             raise malformed("an operand is missing")
@@ -329,17 +316,15 @@ class Builder:
         elif any(child.rows for child in (children[:-1] if op == pb.OP_ANY else children)):
             raise malformed("the rows of a subquery are not a value")
         elif op == pb.OP_COLUMN:
-            item = self._column(names_of(names, step.argument, step.arity or 1), at)
+            item = self._column(names_of(names, step.argument, step.arity or 1))
         elif op == pb.OP_CALL:
-            item = self._call(names_of(names, step.argument, 1)[0].lower(), step, children, at)
+            item = self._call(names_of(names, step.argument, 1)[0].lower(), step, children)
         else:
             if any(child.is_star for child in children):
                 raise malformed("* is not a value")
             if op in _BESIDE_TEXT:
                 self._may_be_text(children[1:])
             item = self._operator(step, names, children)
-        if self.grouping is not None:
-            item = self._grouped(item, step, at, names, children)
         self.heavy = self.heavy or is_heavy(op, item, children)
         item = self._shallow(item)
         if not item.is_constant:
@@ -427,28 +412,22 @@ class Builder:
 
     # ── columns ───────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _column(self, parts: list[str], at: int) -> Item:
+    def _column(self, parts: list[str]) -> Item:
         alias = None if self._expanding else self.scope.alias(parts)
         if alias is not None:
-            all_inside = self.about_rows
-            self._expanding, self.about_rows = True, all_inside or at in self._inside
+            self._expanding = True
             try:
                 return self.program(alias)
             finally:
-                self._expanding, self.about_rows = False, all_inside
+                self._expanding = False
         if self.given and (given := self.given.get(tuple(parts))) is not None:
             return copy(given)
-        found = self.scope.find(parts)
-        item = self.column(found, self.scope.columns, at, is_bare=len(parts) == 1)
-        if self.grouping is not None and not found.clock:
-            item.loose = (".".join(parts), self.base + at + 1)
-            item.identity = self.grouping.intern(("column", found.column, found.entry, found.path))
-        return item
+        return self.column(self.scope.find(parts), self.scope.columns, is_bare=len(parts) == 1)
 
-    def column(self, found: Found, columns: Columns, at: int = 0, *, is_bare: bool) -> Item:
+    def column(self, found: Found, columns: Columns, *, is_bare: bool) -> Item:
         """Return the Python code that reads a column or a field of a pair."""
         if found.clock:
-            return self._clock(found, at)
+            return self._clock(found)
         self.columns.add(found.column)
         code, kind = source_of(columns, found)
         if found.path:
@@ -461,19 +440,16 @@ class Builder:
         item.is_bare = is_bare and bool(found.path)
         return item
 
-    def _clock(self, found: Found, at: int) -> Item:
+    def _clock(self, found: Found) -> Item:
         """Return the Python code for a name of the current time, such as ``current_date``."""
         now = self.constants.derive(from_micros, self.constants.now)
         time = self.known(self.constants.derive(_MIDNIGHT, now) if found.clock == "current_date" else now)
-        identity = 0 if self.grouping is None else self.grouping.intern(("clock", found.entry, found.clock))
-        time.identity = identity
-        is_of_group = self.grouping is not None and not self.about_rows and at not in self._inside
-        if not found.path or is_of_group:
+        if not found.path:
             return time
         self.columns.add(found.column)
         value, name = source_of(self.scope.columns, found)[0], self.bind(found.path[0])
         code, types = f"field_or({value}, {name}, {time.code})", OF_FIELD | {Type.TIMESTAMP}
-        return Item(code, code.count("("), raw=f"index({value}, {name})", may_be=types, identity=identity)
+        return Item(code, code.count("("), raw=f"index({value}, {name})", may_be=types)
 
     def path_item(self, value: str, steps: tuple[str | int, ...]) -> Item:
         """Return the Python code that reads a field of a JSON value. ``value`` is the code that computes the JSON
@@ -493,9 +469,13 @@ class Builder:
 
     # ── calls ─────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _call(self, name: str, step: pb.Step, children: list[Item], at: int) -> Item:
+    def _call(self, name: str, step: pb.Step, children: list[Item]) -> Item:
         if name in AGGREGATES:
-            return self._aggregate(name, step, children, at)
+            raise errors.error(
+                errors.GROUPING,
+                f"aggregate functions are not allowed in {self.clause}",
+                hint="use HAVING for conditions on aggregates" if self.clause == "WHERE" else None,
+            )
         if name in ROW_FUNCTIONS:
             hint = f"write it after FROM, or in a subquery: EXISTS (SELECT 1 FROM {name}(…) AS item WHERE …)"
             raise errors.error(
@@ -515,38 +495,6 @@ class Builder:
             return self.known(self.constants.derive(from_micros, self.constants.now))
         item = values.call(self, name, children)
         return self.folded(item, children) if children else item
-
-    def _aggregate(self, name: str, step: pb.Step, children: list[Item], at: int) -> Item:
-        arguments = list(children)
-        condition = arguments.pop() if step.flags & FILTER else None
-        if self.grouping is None:
-            raise errors.error(
-                errors.GROUPING,
-                f"aggregate functions are not allowed in {self.clause}",
-                hint="use HAVING for conditions on aggregates" if self.clause == "WHERE" else None,
-            )
-        number = self.base + at + 1
-        return self.grouping.aggregate(name, bool(step.flags & DISTINCT), arguments, condition, number)
-
-    def _grouped(self, item: Item, step: pb.Step, at: int, names: Sequence[str], children: list[Item]) -> Item:
-        """Return the Python code of an operand for a query with GROUP BY. If the operand is one of the GROUP BY
-        expressions, this code reads its value from the group, instead of computing it again."""
-        grouping = self.grouping
-        assert grouping is not None
-        if not item.identity:
-            name = names[step.argument] if step.op in (pb.OP_CALL, pb.OP_CAST, pb.OP_FIELD) else ""
-            own = (type(item.value).__name__, str(item.value)) if step.op == pb.OP_CONSTANT else ()
-            identity = (step.op, step.flags, step.arity, name.lower(), *own, *[c.identity for c in children])
-            item.identity = grouping.intern(identity)
-        is_aggregate = item.aggregated
-        item.aggregated = item.aggregated or any(child.aggregated for child in children)
-        if not self.about_rows and at not in self._inside:
-            known = grouping.known(item)
-            if known is not None:
-                return known
-        if item.loose is None and not item.is_constant and not is_aggregate:
-            item.loose = next((c.loose for c in children if c.loose is not None), None)
-        return item
 
 
 def _after(check: Callable[[], None], function: Callable[..., Any], *arguments: Any) -> Any:

@@ -191,7 +191,7 @@ def starts_with(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
 def _searched(builder: Builder, operand: Item, operator: str, pattern: Item) -> None:
     """Remember a text search in a form that also searches values of other types, such as ``value::text LIKE 'a%'``. If
     the search skips values that are not TEXT, a hint suggests this form."""
-    if not operand.is_key:  # a key is always TEXT, so a search in keys skips no rows
+    if not operand.names_key:  # a key is always TEXT, so a search in keys skips no rows
         text = shorten(pattern.value) if pattern.kind is str else "…"
         builder.searched = f"{name_of(operand) or 'value'}::text {operator} {text}"
 

@@ -21,6 +21,8 @@ from kvql.values import INTEGER_MAX, INTEGER_MIN, Json, check_decimal
 from kvql_server.expressions.library.ordering import json_python, narrow_decoder
 
 NAMES_KEPT_MAX: Final = 200
+LOOKS_MAX: Final = 1000
+"""The number of JSON values without a field in which similar names are collected."""
 _SHORT: Final = 100
 _DECODED_WHOLE: Final = 100
 """The number of JSON values that a statement decodes as a whole, before it decodes only the fields that it needs."""
@@ -131,7 +133,7 @@ class FieldPath:
         self.steps = steps
         self._decode = decode
         decode.add(steps)
-        self.looks = looks
+        self.looks = LOOKS_MAX if looks else 0
         self.name = ""
         """The name of the variable that holds this object in the generated Python code."""
         self.asked = False
@@ -147,6 +149,7 @@ class FieldPath:
         """Return the value that the field has in this JSON value, or MISSING if the field is absent."""
         self.asked = True
         if type(value) is not Json:
+            self.looks -= self.looks > 0
             return MISSING
         at = self._decode(value)
         for step in self.steps:
@@ -163,6 +166,7 @@ class FieldPath:
         suggests the most similar one."""
         if not self.looks:
             return
+        self.looks -= 1
         at = json_python(value)
         for depth, step in enumerate(self.steps):
             if type(at) is dict and step not in at:

@@ -130,16 +130,6 @@ def change_function(builder: Builder, row: str) -> Callable[[Iterable[tuple[str,
     return made
 
 
-def group_function(builder: Builder, row: str, condition: str) -> Callable[[Iterable[tuple[Row, Row]]], Rows]:
-    """Create a function that computes a result for each group of a query that satisfies HAVING. It takes each group as
-    a tuple: the values of the GROUP BY expressions, and the results of the aggregates. ``row`` is the Python code of
-    the result, and ``condition`` that of HAVING."""
-    tail = f" if {condition}" if condition else ""
-    source = f"def rows(groups):\n return [{row} for k, e in groups{tail}]\n"
-    made: Callable[[Iterable[tuple[Row, Row]]], Rows] = builder.run(source, "rows")
-    return made
-
-
 # ── expressions that name no column ───────────────────────────────────────────────────────────────────────────────
 
 

@@ -70,14 +70,7 @@ class Item:
     is_bare: bool = False
     """Whether the operand is a single name that refers to a field. The user may have meant a text and forgotten the
     quotes."""
-    identity: int = 0
-    """In a query with GROUP BY: a number that is the same for equal expressions."""
-    loose: tuple[str, int] | None = None
-    """In a query with GROUP BY: a column that the operand reads although it is neither in GROUP BY nor inside an
-    aggregate, which is an error. The tuple has its name and its position in the statement."""
     is_star: bool = False
-    aggregated: bool = False
-    """Whether the operand contains an aggregate, such as ``sum(value)``."""
     may_be: Types | None = None
     """The types that the operand can have, if ``type`` does not say it."""
     is_given: bool = False

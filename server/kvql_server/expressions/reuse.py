@@ -73,7 +73,9 @@ class Reusable:
                 self._functions.append((name, value.__code__))
             elif type(value) is not FieldPath:
                 self._fixed[name] = value
-        self._paths = [(at, path.name, path.steps, path.looks, path.may_be_text) for at, path in builder.paths.items()]
+        self._paths = [
+            (at, path.name, path.steps, path.looks > 0, path.may_be_text) for at, path in builder.paths.items()
+        ]
         self._state = {name: value for name, value in vars(builder).items() if name not in _OF_EXECUTION}
         self._state["scope"] = Scope(
             scope.namespace, scope.fields, strangers=scope.strangers, history=scope.history, renamed=scope.renamed

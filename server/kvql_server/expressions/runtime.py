@@ -135,3 +135,10 @@ def weight(value: Any) -> int:
     if kind is Json:
         return 110 + len(value.text)
     return 40
+
+
+def length_of(cell: Any) -> int:
+    """Return the length of a value, or of that in the entry of a pair. Short types count as 16."""
+    value = getattr(cell, "value", cell)
+    kind = type(value)
+    return len(value.text) if kind is Json else len(value) if kind is str or kind is bytes else 16

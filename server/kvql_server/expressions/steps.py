@@ -3,7 +3,7 @@ to compute, and which steps belong to aggregates."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import Final
 
@@ -124,3 +124,22 @@ def inside_aggregates(expression: pb.Expression) -> frozenset[int]:
                 found.pop()
             found.append(range(start, at))
     return frozenset(chain.from_iterable(found))
+
+
+def expressions_of(command: pb.SelectCommand) -> Iterator[pb.Expression]:
+    """Yield the expressions of a query in the order in which their steps are numbered."""
+    yield from [one.expression for one in command.projections]
+    yield from (command.where, *command.group_by, command.having)
+    yield from [one.expression for one in command.order_by]
+    yield from [join.condition for join in command.joins]
+    yield from [expression for source in command.sources for expression in source.expressions]
+    yield from (*command.distinct_on, command.as_of.revision, command.as_of.timestamp)
+
+
+def listed(command: pb.SelectCommand) -> list[pb.Expression]:
+    """Return the expressions after SELECT and ORDER BY."""
+    return [*[one.expression for one in command.projections], *[one.expression for one in command.order_by]]
+
+
+def steps_of(command: pb.SelectCommand) -> int:
+    return sum([len(expression.steps) for expression in expressions_of(command)])

@@ -71,6 +71,22 @@ class Members:
             elif order > ends[2]:
                 ends[2:] = order, value
 
+    def add_many(self, values: list[Any]) -> None:
+        """Add values that differ from each other, and from all before."""
+        if not values or set(map(type, values)) not in ({int}, {str}):
+            for value in values:
+                self.add(value)
+            return
+        ends = {min(values), max(values)}
+        self.values += [value for value in values if value not in ends]
+        for value in sorted(ends):
+            self.add(value)
+        self._keys.update(values)
+
+    @property
+    def has_null(self) -> bool:
+        return None in self._keys
+
     def add_row(self, row: Sequence[Any]) -> None:
         key = tuple(map(group_key, row))
         if key not in self._keys:
@@ -117,7 +133,7 @@ class Members:
                     if self._notice is None:
                         message = f"keys are TEXT, but the subquery after IN returns {type_of(ends[1]).name}"
                         self._notice = Notice(message, "cast its values: key IN (SELECT id::text …)")
-                        notices += [self._notice] * (self._notice not in notices)
+                    notices += [self._notice] * (self._notice not in notices)
                     return None
         return found
 

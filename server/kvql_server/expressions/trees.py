@@ -184,9 +184,9 @@ def terms_of(node: Node, op: int = pb.OP_AND) -> list[Node]:
     return [one for one in walk([node], lambda one: one.op == op) if one.op != op]
 
 
-def translated(builder: Builder, root: Node, keys: Slot | None = None) -> Item:
+def translated(builder: Builder, root: Node, keys: Slot | None = None, items: dict[Node, Item] | None = None) -> Item:
     """Translate a tree without subqueries and aggregates to Python code. The result knows for which values of the slot
-    ``keys`` it can be TRUE."""
+    ``keys`` it can be TRUE. ``items`` gets the code of each node."""
     stack: list[Item] = []
     for node, _ in upwards(root, bool):
         builder.step, builder.steps = node.at, builder.steps + 1
@@ -198,13 +198,20 @@ def translated(builder: Builder, root: Node, keys: Slot | None = None) -> Item:
                 item = builder.constant(node.value)
                 item.is_given = True
             else:
-                item = builder.translate(node.step, 0, _Repeated(node.name), [], stack)
+                item = applied(node, builder, stack)
         except Error as e:
             raise blamed(e, node) from None
         if node.at and item.code:
             builder.remember(item, node.at)
+        if items is not None:
+            items[node] = item
         stack.append(item)
     return builder.whole(stack)
+
+
+def applied(node: Node, builder: Builder, stack: list[Item]) -> Item:
+    """Translate the operator of a node, and remove its operands from the stack."""
+    return builder.translate(node.step, _Repeated(node.name), [], stack)
 
 
 def _named(builder: Builder, reference: Reference) -> Item:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 from datetime import datetime, timedelta
-from typing import Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kvql import errors
 from kvql.errors import Error
@@ -31,6 +31,9 @@ from kvql_server.request import time_slices
 from kvql_server.request.context import SUBQUERIES_MAX, Call
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.interfaces import SharedSnapshot
+
+if TYPE_CHECKING:
+    from kvql_server.engines.columns.frame import Frame, View
 
 _AS_COMMITTED: Final = -(2**63)
 """AS OF REVISION compares expiry times with this time instead of the current time. It is so early that no pair counts
@@ -80,7 +83,7 @@ class AsOf:
     def __init__(
         self, snapshot: Snapshot, storage: str, since: int, record: Namespace, reach: Reach | None = None
     ) -> None:
-        self._snapshot = Visible(snapshot, reach)
+        self._snapshot, self._whole = Visible(snapshot, reach), snapshot
         self._storage = storage
         self._shared = SharedSnapshot(snapshot)
         self._since = since
@@ -103,6 +106,13 @@ class AsOf:
         try:
             async for page in self._snapshot.scan(self._storage, start, end, order):
                 yield page if not since else Page.of(pair for pair in page if pair[1].revision > since)
+        except Compacted as e:
+            raise self._compacted(namespace, e) from None
+
+    async def view(self, namespace: str, frame: Frame, pause: base.Pause) -> View | None:
+        """Return the rows of a frame that are the pairs, also those that the user may not read."""
+        try:
+            return None if self._since else await self._whole.view(frame, {}, pause)
         except Compacted as e:
             raise self._compacted(namespace, e) from None
 

@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 from kvql.errors import Error
 from kvql_server.expressions.library.aggregates import Accumulator, make
 from kvql_server.expressions.trees import Node, Slot, blamed
-from kvql_server.operators.base import Batches, Operator
+from kvql_server.operators.base import Batches, Operator, columnar, peeked
 from kvql_server.operators.batches import Batch
 from kvql_server.operators.sorting import SortKey, sort_keys
 from kvql_server.operators.sources import Given
@@ -75,52 +75,61 @@ class Aggregate(Operator):
     ) -> None:
         super().__init__(source.context, [source], [*keys, *[slot for call in calls for slot in call.reads]])
         self.name = "aggregate" if is_whole else "group"
-        self._keys, self._calls, self._carried = keys, calls, list(dict.fromkeys([*keys, *carried]))
+        self.keys, self.calls, self.carried = keys, calls, list(dict.fromkeys([*keys, *carried]))
         self._is_whole, self._outer = is_whole, outer
         self.size = (outer.size if outer else 1) if is_whole else max(1, self.size / 10)
 
     def need(self, wanted: frozenset[Slot]) -> None:
-        self.wanted, self._carried = wanted, [slot for slot in self._carried if slot in wanted]
-        self.inputs[0].need(self.reads.union(self._carried))
+        self.wanted, self.carried = wanted, [slot for slot in self.carried if slot in wanted]
+        self.inputs[0].need(self.reads.union(self.carried))
+
+    def first_rows(self) -> Sequence[Batch]:
+        """Return a row for each group that exists even without rows."""
+        return () if not self._is_whole else [Batch({}, 1)] if self._outer is None else self._outer.rows
 
     async def run(self) -> Batches:
         self.memory.free()
+        is_columnar, stream = await peeked(self.inputs[0].batches())
+        is_columnar = is_columnar or any(batch.is_columnar for batch in self.first_rows())
+        async for batch in columnar().grouping.aggregated(self, stream) if is_columnar else self._by_rows(stream):
+            yield batch
+        self.memory.free()
+
+    async def _by_rows(self, stream: Batches) -> Batches:
         groups: dict[Hashable, list[Any]] = {}
         """For each group: its carried values, and then the state of each call."""
-        if self._is_whole:
-            for batch in [Batch({}, 1)] if self._outer is None else self._outer.rows:
-                self._groups_of(batch, groups)
-        async for whole in self.inputs[0].batches():
+        for batch in self.first_rows():
+            self._groups_of(batch, groups)
+        async for whole in stream:
             async for batch in whole.pieces(self.reads, self.work):
                 await self._add(batch, self._groups_of(batch, groups))
-        states, slots = list(groups.values())[::-1], [*self._carried, *[call.result for call in self._calls]]
+        states, slots = list(groups.values())[::-1], [*self.carried, *[call.result for call in self.calls]]
         groups.clear()
         while states:
             rows = []
             for _ in range(min(len(states), PIECE_ROWS)):
                 await self.work.turn()
                 values, *own = states.pop()
-                rows.append([*values, *[await self._result(*both) for both in zip(self._calls, own, strict=True)]])
+                rows.append([*values, *[await self._result(*both) for both in zip(self.calls, own, strict=True)]])
             yield Batch.of(slots, rows)
-        self.memory.free()
 
     def _groups_of(self, batch: Batch, groups: dict[Hashable, list[Any]]) -> list[tuple[list[Any], Sequence[int]]]:
         """Return the groups that a batch has, each with the numbers of its rows. Add the new ones to ``groups``."""
         found: dict[Hashable, Any] = {}
-        if self._keys:
-            for at, key in enumerate(batch.keys(self._keys)):
+        if self.keys:
+            for at, key in enumerate(batch.keys(self.keys)):
                 found.setdefault(key, []).append(at)
         else:
             found[()] = range(batch.size)
         if new := [key for key in found if key not in groups]:
-            first = batch.take([found[key][0] for key in new], self._carried)
-            self.memory.take(first.weight(self._carried) + len(new) * _GROUP_BYTES * (1 + len(self._calls)))
-            for key, values in zip(new, first.rows(self._carried), strict=True):
-                groups[key] = [values, *[[] if one.order else make(one.name, one.is_distinct) for one in self._calls]]
+            first = batch.take([found[key][0] for key in new], self.carried)
+            self.memory.take(first.weight(self.carried) + len(new) * _GROUP_BYTES * (1 + len(self.calls)))
+            for key, values in zip(new, first.rows(self.carried), strict=True):
+                groups[key] = [values, *[[] if one.order else make(one.name, one.is_distinct) for one in self.calls]]
         return [(groups[key], rows) for key, rows in found.items()]
 
     async def _add(self, batch: Batch, groups: list[tuple[list[Any], Sequence[int]]]) -> None:
-        for place, call in enumerate(self._calls, 1):
+        for place, call in enumerate(self.calls, 1):
             await self.work.turn()
             values, passes = call.values(batch), None if call.condition is None else batch[call.condition]
             if call.order:

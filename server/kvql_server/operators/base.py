@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import time
 from abc import ABC, abstractmethod
+from collections import Counter
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from importlib import import_module
 from typing import Any, Final, TypeAlias
 
 from kvql import errors
@@ -26,6 +28,24 @@ DEPTH_MAX: Final = 350
 """The maximum number of operators that wait for each other. Each is a call in Python, which allows 1,000."""
 
 
+def columnar() -> Any:
+    """Return the package ``columnar``. It imports numpy, so call this only for a columnar batch."""
+    return import_module("kvql_server.operators.columnar")
+
+
+async def peeked(stream: Batches) -> tuple[bool, Batches]:
+    """Return whether the first batch is columnar, and all batches."""
+    first = await anext(stream, None)
+
+    async def again() -> Batches:
+        if first is not None:
+            yield first
+            async for batch in stream:
+                yield batch
+
+    return first is not None and first.is_columnar, again()
+
+
 class Context:
     """The objects that all operators of one statement share."""
 
@@ -35,8 +55,17 @@ class Context:
         self.builder = Builder(Scope(""), transaction.time, call.settings.expression_steps_max, call.places)
         self.memory = Memory(call.settings.query_bytes_max, call.work.held)
         self.nodes = Nodes()
+        self.spent: Any = None
+        """Counts the memory of results in vectors, as soon as there are any."""
+        self.scans: list[Any] = []
+        """The scans that must still be prepared."""
         self.explains = call.request.mode in (pb.MODE_EXPLAIN, pb.MODE_EXPLAIN_ANALYZE)
         transaction.will_read(self.builder.columns, self.builder.notes)
+
+    def prepare(self) -> None:
+        """Finish the plan, in the engine's thread."""
+        while self.scans:
+            self.scans.pop().prepare()
 
     def slot(self, types: Types = ANY, kind: Type | None = None, name: str = "") -> Slot:
         return Slot(self.builder.name("s"), types, kind or only(types), name)
@@ -51,6 +80,12 @@ class Context:
         item = translated(self.builder, node)
         return self.slot(item.types, item.type, name_of(item))
 
+    def fields_of(self, slot: Slot, head: str) -> list[tuple[Any, ...]]:
+        """Return the paths to the fields that the statement reads in a slot, each after ``head``."""
+        paths = [steps for code, steps in self.builder.paths if code.lstrip("(").startswith(slot.code)]
+        parents = {steps[:end] for steps in paths for end in range(len(steps))}
+        return [(head, *steps) for steps in dict.fromkeys(paths) if steps not in parents]
+
     def text(self, nodes: Iterable[Node], between: str = ", ") -> str:
         """Return expressions as text for EXPLAIN. For other statements, return an empty text."""
         return between.join([sql.text(flat(node)) for node in nodes]) if self.explains else ""
@@ -64,6 +99,8 @@ class Operator(ABC):
     detail = ""
     keeps_order = False
     """Whether the rows stay in the order of the first input."""
+    may_stop = False
+    """Whether a later operator may need only the first rows."""
 
     def __init__(self, context: Context, inputs: Sequence[Operator], reads: Iterable[Slot] = ()) -> None:
         self.context = context
@@ -81,6 +118,8 @@ class Operator(ABC):
         if self.depth > DEPTH_MAX:
             hint = "use fewer joins and subqueries, or store a part of the result with INSERT … SELECT"
             raise errors.error(errors.TOO_COMPLEX, "the query is too complex", hint=hint)
+        self.slow = Counter[str]()
+        """For columnar batches: how often code for single rows has run, by the reason."""
         self._returned = 0
         self._time_s: float | None = None
 
@@ -128,8 +167,17 @@ class Operator(ABC):
                     before += own
                     yield stage, own
         if self.name:
-            stage = Stage("  " * level + self.name, self.detail, rows=self._returned, time_s=self._time_s)
+            detail = "; ".join(filter(None, [self.detail, self._slowness()]))
+            stage = Stage("  " * level + self.name, detail, rows=self._returned, time_s=self._time_s)
             yield stage, max(0.0, (self._time_s or 0.0) - before)
+
+    def _slowness(self) -> str:
+        """Say what was computed without vectors, here and in the operators before that have no name."""
+        slow, last = +self.slow, self
+        while last.inputs and not (last := last.inputs[0]).name:
+            slow += last.slow
+        shown = ", ".join([f"{count:,} for {reason}" for reason, count in slow.most_common()])
+        return shown and f"one by one: {shown}"
 
     def stages(self) -> list[Stage]:
         """Return the plan for EXPLAIN. The second input of an operator stands before it, indented."""
@@ -140,16 +188,17 @@ class Operator(ABC):
             out.append(stage)
         return out
 
-    async def gathered(self, source: Operator, slots: Iterable[Slot] | None) -> Batch:
-        """Return all rows of ``source`` as one batch, and count their memory. Without ``slots``, it has the columns
-        that this or a later operator reads."""
+    async def gathered(self, stream: Batches, slots: Iterable[Slot] | None) -> Batch:
+        """Return all rows as one batch of lists, and count their memory. Without ``slots``, it has the columns that
+        this or a later operator reads."""
         columns: dict[Slot, Any] = {slot: [] for slot in slots or ()}
         size = 0
-        async for batch in source.batches():
+        async for whole in stream:
             if slots is None and not size:
-                columns = {slot: [] for slot in batch.columns if slot in self.wanted or slot in self.reads}
-            self.memory.take(batch.weight(columns))
-            for slot, column in columns.items():
-                column += batch[slot]
-            size += batch.size
+                columns = {slot: [] for slot in whole.columns if slot in self.wanted or slot in self.reads}
+            async for batch in whole.listed(columns, self.work):
+                self.memory.take(batch.weight(columns))
+                for slot, column in columns.items():
+                    column += batch[slot]
+                size += batch.size
         return Batch(columns, size)

@@ -5,28 +5,31 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Collection, Hashable, Iterable, Sequence
 from typing import Any, Final
 
-from kvql.values import Json
 from kvql_server.expressions.library.ordering import group_key
-from kvql_server.expressions.runtime import weight
+from kvql_server.expressions.runtime import length_of, weight
 from kvql_server.expressions.trees import Slot
 from kvql_server.request.context import PIECE_ROWS, Work
+from kvql_server.vectors.base import Vector
 
 BATCH_ROWS: Final = 2048
 """The number of rows in a batch that an operator makes."""
+VECTOR_ROWS = 32
+"""For fewer rows, lists are faster than vectors."""
 _PIECE_CHARACTERS: Final = 32_768
 _SAMPLE: Final = 16
 _OWN_KEYS: Final = frozenset({int, str, type(None)})
-_SHORT: Final = 16
 
 
 class Batch:
-    """Rows as columns. Nobody may change a column, because batches share them."""
+    """Rows as columns. Nobody may change a column, because batches share them. In a *columnar* batch, a column can be
+    a ``Vector``, and there can be many more rows."""
 
-    __slots__ = ("columns", "size")
+    __slots__ = ("columns", "is_columnar", "size")
 
-    def __init__(self, columns: dict[Slot, Sequence[Any]], size: int) -> None:
+    def __init__(self, columns: dict[Slot, Sequence[Any]], size: int, *, is_columnar: bool = False) -> None:
         self.columns = columns
         self.size = size
+        self.is_columnar = is_columnar
 
     @classmethod
     def of(cls, slots: Sequence[Slot], rows: Sequence[Sequence[Any]]) -> Batch:
@@ -36,21 +39,41 @@ class Batch:
     def __getitem__(self, slot: Slot) -> Sequence[Any]:
         return self.columns[slot]
 
-    def take(self, rows: Sequence[int], wanted: Collection[Slot]) -> Batch:
-        """Return the rows with these numbers, and of their columns those in ``wanted``."""
-        kept = [(slot, column) for slot, column in self.columns.items() if slot in wanted]
-        return Batch({slot: [column[at] for at in rows] for slot, column in kept}, len(rows))
+    def take(self, rows: Any, wanted: Collection[Slot]) -> Batch:
+        """Return the rows whose numbers a list or an array has, and of their columns those in ``wanted``."""
+        columns: dict[Slot, Sequence[Any]] = {}
+        listed = rows if type(rows) is list else None
+        for slot, column in self.columns.items():
+            if slot not in wanted:
+                continue
+            if (self.is_columnar or listed is None) and isinstance(column, Vector):
+                columns[slot] = column.take(rows) if len(rows) else ()
+            else:
+                listed = rows.tolist() if listed is None else listed
+                columns[slot] = [column[at] for at in listed]
+        return Batch(columns, len(rows), is_columnar=self.is_columnar or type(rows) is not list)
 
     def part(self, start: int, end: int) -> Batch:
         if start == 0 and end >= self.size:
             return self
-        return Batch({slot: column[start:end] for slot, column in self.columns.items()}, min(end, self.size) - start)
+        columns = {slot: column[start:end] for slot, column in self.columns.items()}
+        return Batch(columns, min(end, self.size) - start, is_columnar=self.is_columnar)
 
     def beside(self, columns: dict[Slot, Sequence[Any]]) -> Batch:
-        return Batch(self.columns | columns, self.size)
+        is_columnar = self.is_columnar or any(isinstance(one, Vector) for one in columns.values())
+        return Batch(self.columns | columns, self.size, is_columnar=is_columnar)
 
     def renamed(self, old: Sequence[Slot], new: Sequence[Slot]) -> Batch:
-        return Batch({slot: self.columns[given] for given, slot in zip(old, new, strict=True)}, self.size)
+        columns = {slot: self.columns[given] for given, slot in zip(old, new, strict=True)}
+        return Batch(columns, self.size, is_columnar=self.is_columnar)
+
+    def as_lists(self, slots: Iterable[Slot], *, is_columnar: bool = True) -> Batch:
+        """Return a batch in which these slots have lists. Do this only for few rows."""
+        if not self.is_columnar:
+            return self
+        return Batch(
+            self.columns | {slot: list(self.columns[slot]) for slot in slots}, self.size, is_columnar=is_columnar
+        )
 
     def rows(self, slots: Sequence[Slot]) -> list[tuple[Any, ...]]:
         return list(zip(*[self.columns[slot] for slot in slots], strict=True)) if slots else [()] * self.size
@@ -63,25 +86,41 @@ class Batch:
 
     def weight(self, slots: Collection[Slot]) -> int:
         """Estimate the bytes that these columns take."""
-        samples = [column[:: 1 + self.size // _SAMPLE] for slot, column in self.columns.items() if slot in slots]
-        return self.size * (8 + sum([sum(map(weight, sample)) // len(sample) for sample in samples if sample]))
+        columns = [column for slot, column in self.columns.items() if slot in slots]
+        vectors = [one.nbytes for one in columns if isinstance(one, Vector)] if self.is_columnar else []
+        samples = [one[:: 1 + self.size // _SAMPLE] for one in columns if not (vectors and isinstance(one, Vector))]
+        return sum(vectors) + self.size * (8 + sum([sum(map(weight, one)) // len(one) for one in samples if one]))
 
     def lengths(self, slots: Iterable[Slot]) -> Sequence[int]:
         """Return for each row the length of the values in these slots."""
-        each = [list(map(_length, self.columns[slot])) for slot in slots]
+        each = [list(map(length_of, self.columns[slot])) for slot in slots]
         return each[0] if len(each) == 1 else list(map(sum, zip(*each, strict=True))) if each else [0] * self.size
+
+    async def listed(self, slots: Collection[Slot], work: Work) -> AsyncIterator[Batch]:
+        """Yield the rows with lists in these slots. A columnar batch is split, and has no other slots then."""
+        if not self.is_columnar:
+            yield self
+            return
+        step = PIECE_ROWS if work.yields else BATCH_ROWS
+        for start in range(0, self.size, step):
+            await work.turn()
+            columns: dict[Slot, Sequence[Any]] = {
+                slot: list(self.columns[slot][start : start + step]) for slot in slots
+            }
+            yield Batch(columns, min(step, self.size - start))
 
     async def pieces(self, slots: Iterable[Slot], work: Work) -> AsyncIterator[Batch]:
         """Split the batch so that the values of these slots can be hashed or compared in less than a millisecond for
-        each piece. Other requests can run between two pieces."""
+        each piece, in which they are lists. Other requests can run between two pieces."""
         await work.turn()
+        slots = list(slots)
         if not work.yields:
             for start in range(0, self.size, 2 * BATCH_ROWS):
-                yield self.part(start, start + 2 * BATCH_ROWS)
+                await work.turn()
+                yield self.part(start, start + 2 * BATCH_ROWS).as_lists(slots)
             return
-        slots = list(slots)
         for start in range(0, self.size, PIECE_ROWS):
-            waiting = [self.part(start, start + PIECE_ROWS)]
+            waiting = [self.part(start, start + PIECE_ROWS).as_lists(slots)]
             while waiting:
                 await work.turn()
                 piece = waiting.pop()
@@ -89,12 +128,6 @@ class Batch:
                     waiting += [piece.part(piece.size // 2, piece.size), piece.part(0, piece.size // 2)]
                 else:
                     yield piece
-
-
-def _length(cell: Any) -> int:
-    value = getattr(cell, "value", cell)  # a cell can be the entry of a pair
-    kind = type(value)
-    return len(value.text) if kind is Json else len(value) if kind is str or kind is bytes else _SHORT
 
 
 ONE_ROW: Final = Batch({}, 1)

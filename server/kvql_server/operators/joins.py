@@ -10,7 +10,7 @@ from abc import abstractmethod
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Hashable, Iterable, Iterator, Sequence
 from itertools import count, islice, repeat, zip_longest
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias, cast
 
 from kvql import errors
 from kvql.errors import Error
@@ -20,17 +20,21 @@ from kvql.values.limits import KEY_BYTES_MAX
 from kvql_server.expressions import text as sql
 from kvql_server.expressions.library.readings import time_in
 from kvql_server.expressions.trees import Node, Slot, blamed, flat
-from kvql_server.operators.base import Batches, Operator
+from kvql_server.operators.base import Batches, Operator, columnar, peeked
 from kvql_server.operators.batches import BATCH_ROWS, Batch
 from kvql_server.operators.rows import KEY_BYTES
 from kvql_server.operators.sources import Given, Scan
 from kvql_server.query.explain import counted
 from kvql_server.request.context import PIECE_ROWS
+from kvql_server.vectors.base import Constant
 
-Partners: TypeAlias = AsyncIterator[tuple[list[int], Batch]]
-"""Numbers of rows in ascending order, each as often as it has partners, and a batch with these partners."""
+Partners: TypeAlias = AsyncIterator[tuple[Any, Batch]]
+"""A list or an array of numbers of rows in ascending order, each as often as it has partners, and a batch with these
+partners."""
 PAIRS_MAX: Final = 1_000_000_000
 """The maximum number of combinations of rows that a join without an equality may try."""
+_LOOK_UP_COST: Final = 100
+"""How many pairs can be put into a hash table of vectors in the time that it takes to look up one."""
 _PAIRS_FREE: Final = 1_000_000
 """The number of combinations before the limit is checked, so that a query with LIMIT can end."""
 
@@ -77,7 +81,7 @@ class Join(Operator):
     @abstractmethod
     def partners(self, batch: Batch) -> Partners: ...
 
-    def matched(self, partners: Batch) -> None:
+    async def matched(self, partners: Batch) -> None:
         """Take note of partners that have passed the test."""
 
     async def run(self) -> Batches:
@@ -85,23 +89,30 @@ class Join(Operator):
             done = 0
             async for rows, partners in self.partners(batch):
                 await self.work.turn()
-                if rows and self._test is not None:
-                    passed = await self._passed(self._test, batch.take(rows, self._carried).beside(partners.columns))
-                    rows, partners = [rows[at] for at in passed], partners.take(passed, partners.columns)
-                if not rows:
+                if len(rows) and self._test is not None:
+                    rows, partners = await self._passed(self._test, batch, rows, partners)
+                if not len(rows):
                     continue
-                self.matched(partners)
-                if self._is_outer:
+                await self.matched(partners)
+                if self._is_outer and type(rows) is list:
                     rows, partners = _with_unmatched(rows, partners, done)
-                    done = rows[-1] + 1
+                elif self._is_outer:
+                    rows, partners = await columnar().joining.with_unmatched(rows, partners, done, self.work)
+                done = int(rows[-1]) + 1
                 yield batch.take(rows, self.wanted).beside(partners.columns)
             if self._is_outer and done < batch.size:
                 yield with_nulls(batch.part(done, batch.size), self.added)
 
-    @staticmethod
-    async def _passed(test: Test, both: Batch) -> list[int]:
-        test.given.rows = [both.beside({test.number: range(both.size)})]
-        return [at async for batch in test.last.batches() for at in batch[test.number]]
+    async def _passed(self, test: Test, batch: Batch, rows: Any, partners: Batch) -> tuple[Any, Batch]:
+        """Return the rows and partners that pass the test."""
+        both = batch.take(rows, self._carried).beside(partners.columns)
+        if type(rows) is list:
+            test.given.rows = [both.beside({test.number: range(both.size)})]
+            passed = [at async for batch in test.last.batches() for at in batch[test.number]]
+            return [rows[at] for at in passed], partners.take(passed, partners.columns)
+        test.given.rows = [both.beside({test.number: columnar().joining.numbered(both.size)})]
+        passed = await columnar().joining.passed(test.last.batches(), test.number, self.work)
+        return rows[passed], partners.take(passed, partners.columns)
 
     def _listed(self, found: Iterable[Sequence[int]], source: Batch) -> Iterator[tuple[list[int], Batch]]:
         """Yield partners in batches. ``found`` has for each row the numbers of its partners in ``source``."""
@@ -123,7 +134,7 @@ class Join(Operator):
 
 
 def with_nulls(batch: Batch, slots: Iterable[Slot]) -> Batch:
-    return batch.beside(dict.fromkeys(slots, (None,) * batch.size))
+    return batch.beside(dict.fromkeys(slots, Constant(None, batch.size) if batch.is_columnar else [None] * batch.size))
 
 
 def _with_unmatched(rows: list[int], partners: Batch, done: int) -> tuple[list[int], Batch]:
@@ -160,6 +171,8 @@ class HashJoin(Join):
         self._on = on
         self._rows: Batch | None = None
         self._table: dict[Hashable, list[int]] = {}
+        self._vectors: Any = None
+        """Takes the place of ``_table`` if one of the inputs is columnar."""
         self._probed = 0
         self._unmatched: tuple[Slot, Sequence[Slot]] | None = None
         self._is_matched = bytearray()
@@ -178,14 +191,22 @@ class HashJoin(Join):
             batch = batch.beside({slot: [(type(v) is str and time_in(v)) or v for v in batch[slot]]})
         return batch.keys(slots)
 
-    async def _built(self) -> Batch:
+    async def _built(self, *, for_vectors: bool = False) -> Batch:
         if self._rows is not None:
             return self._rows
         self.memory.free()
         number = None if self._unmatched is None else self._unmatched[0]
         hashed = [one.right for one in self._on]
         kept = [slot for slot in self.added if slot in self._carried and slot is not number]
-        rows = await self.gathered(self.inputs[1], [*kept, *hashed])
+        is_columnar, stream = await peeked(self.inputs[1].batches())
+        if is_columnar or for_vectors:
+            vectors = self._vectors = columnar().joining.HashTable(self, [one.reads_times for one in self._on])
+            await vectors.fill(stream, hashed, kept)
+            if number is not None:
+                vectors.rows = vectors.rows.beside({number: columnar().joining.numbered(vectors.rows.size)})
+            self._rows = vectors.rows
+            return cast("Batch", vectors.rows)
+        self._vectors, rows = None, await self.gathered(stream, [*kept, *hashed])
         table, start = dict[Hashable, list[int]](), 0
         if hashed:
             async for batch in rows.pieces(hashed, self.work):
@@ -198,18 +219,25 @@ class HashJoin(Join):
         return self._rows
 
     async def partners(self, batch: Batch) -> Partners:
-        rows = await self._built()
+        rows = await self._built(for_vectors=batch.is_columnar)
         if self._unmatched is not None and not self._is_matched:
             self._is_matched = bytearray(rows.size)
-        found: list[Sequence[int]] = [range(rows.size)] * batch.size
-        if self._on:
-            found.clear()
-            async for piece in batch.pieces([one.left for one in self._on], self.work):
-                found += map(self._table.get, self._keys(piece, 0), repeat(()))
         before, self._probed = self._probed, self._probed + batch.size
-        for some in self._listed(found, rows):
-            if not self._on and some[0] and (before + some[0][-1]) * rows.size > _PAIRS_FREE:
+        slots = [one.left for one in self._on]
+        async for some in (
+            self._found(batch, slots) if self._vectors is None else self._vectors.partners(batch, slots, rows.columns)
+        ):
+            if not self._on and len(some[0]) and (before + some[0][-1]) * rows.size > _PAIRS_FREE:
                 self._check_size(rows.size)
+            yield some
+
+    async def _found(self, batch: Batch, slots: Sequence[Slot]) -> Partners:
+        rows = await self._built()
+        found: list[Sequence[int]] = [] if slots else [range(rows.size)] * batch.size
+        if slots:
+            async for piece in batch.pieces(slots, self.work):
+                found += map(self._table.get, self._keys(piece, 0), repeat(()))
+        for some in self._listed(found, rows):
             yield some
 
     def _check_size(self, partners: int) -> None:
@@ -223,8 +251,10 @@ class HashJoin(Join):
                 hint="add a condition with = between its sources, or narrow them with WHERE",
             )
 
-    def matched(self, partners: Batch) -> None:
-        if self._unmatched is not None:
+    async def matched(self, partners: Batch) -> None:
+        if self._unmatched is not None and partners.is_columnar:
+            await columnar().joining.mark(self._is_matched, partners[self._unmatched[0]], self.work)
+        elif self._unmatched is not None:
             for at in partners[self._unmatched[0]]:
                 self._is_matched[at] = 1
 
@@ -254,22 +284,47 @@ class KeyJoin(Join):
         self._scan, self._source, self._keys, self._node = scan, name, keys, node
         self._others: Counter[Type] = Counter()
         self._notices: list[Notice] = []
+        self._probed = 0
+        self._vectors: Any = None
+        """A hash table of all pairs, as soon as it is faster to make one than to look up the keys."""
 
     async def partners(self, batch: Batch) -> Partners:
+        scan, table = self._scan, self._scan.table
+        self._probed += batch.size
+        is_worth = self._probed * _LOOK_UP_COST > table.size and table.may_guard_all(self._probed)
+        if self._vectors is None and batch.is_columnar and is_worth:
+            stream = await scan.by_vectors(always=True)
+            self._vectors = stream is not None and columnar().joining.HashTable(self, [False])
+            if stream is not None:
+                await self._vectors.fill(stream, [scan.keys], [slot for slot in self.added if slot in self._carried])
+        if not self._vectors:
+            self.slow["a look-up"] += batch.size * batch.is_columnar
+            async for some in self._looked_up(batch):
+                yield some
+            return
+        others = await columnar().joining.not_texts(batch[self._keys], self.work)
+        for start in range(0, len(others), PIECE_ROWS):
+            await self.work.turn()
+            self._note(others[start : start + PIECE_ROWS])
+        async for some in self._vectors.partners(batch, [self._keys], self.added):
+            yield some
+
+    async def _looked_up(self, batch: Batch) -> Partners:
         scan, column = self._scan, batch[self._keys]
         for start in range(0, batch.size, PIECE_ROWS):
-            keys = column[start : start + PIECE_ROWS]
+            keys = list(column[start : start + PIECE_ROWS])
             # a longer text cannot be a key, and to guard many long texts would take much memory
             wanted = list(dict.fromkeys([key for key in keys if type(key) is str and len(key) <= KEY_BYTES_MAX]))
             found = dict(zip(wanted, await scan.table.get_many(scan.table.namespace, wanted), strict=True))
             rows = [at for at, key in enumerate(keys, start) if type(key) is str and found.get(key) is not None]
             if len(rows) < len(keys):
-                self._note([type_of(key) for key in keys if type(key) is not str and key is not None])
-            present = [column[at] for at in rows]
+                self._note(keys)
+            present = [keys[at - start] for at in rows]
             yield rows, Batch({scan.keys: present, scan.entries: [found[key] for key in present]}, len(rows))
 
-    def _note(self, types: list[Type]) -> None:
+    def _note(self, keys: Iterable[Any]) -> None:
         """Keep a notice about values that are not TEXT: the user may have expected that 7 finds the key '7'."""
+        types = [type_of(key) for key in keys if type(key) is not str and key is not None]
         if not types:
             return
         self._others.update(types)
@@ -303,7 +358,7 @@ class Expand(Join):
     def __init__(self, left: Operator, functions: Sequence[Producer], ordinality: Slot | None = None) -> None:
         added = [slot for one in functions for slot in one.added] + ([ordinality] if ordinality else [])
         super().__init__([left], added, [slot for one in functions for slot in one.arguments])
-        self._functions, self._counts = functions, ordinality is not None
+        self._functions, self._ordinality, self._counts = functions, ordinality, ordinality is not None
         self.size *= 4
 
     def _rows(self, function: Producer, arguments: tuple[Any, ...]) -> Iterable[Any]:
@@ -325,10 +380,39 @@ class Expand(Join):
         return ((*row, number) for row, number in zip(rows, count(1))) if self._counts else iter(rows)
 
     async def partners(self, batch: Batch) -> Partners:
+        try:
+            found = await self._by_vectors(batch) if batch.is_columnar and len(self._functions) == 1 else None
+            for some in found or ():
+                yield some
+            if found is None:
+                self.slow[self._functions[0].node.name] += batch.size * batch.is_columnar
+                async for some in self._by_rows(batch):
+                    yield some
+        except Error as e:
+            raise blamed(e, self._functions[0].node) from None
+
+    async def _by_vectors(self, batch: Batch) -> Iterable[tuple[Any, Batch]] | None:
+        [function], joining, work = self._functions, columnar().joining, self.work
+        columns, item = [batch[slot] for slot in function.arguments], function.added[0]
+        if function.node.name in ("unnest", "json_array_elements", "jsonb_array_elements"):
+            wishes = self.context.fields_of(item, "") or [("",)] * (item in self._carried)
+            if (found := await joining.items_of(columns[0], item, self._ordinality, wishes, work)) is not None:
+                for start in range(0, len(found[1]), PIECE_ROWS):
+                    await work.turn()
+                    for value in found[1][start : start + PIECE_ROWS]:
+                        self._rows(function, (value,))  # for the notice
+                return cast("Iterable[tuple[Any, Batch]] | None", found[0])
+        return cast(
+            "Iterable[tuple[Any, Batch]] | None",
+            await joining.of_different(function.call, columns, function.added, self._ordinality, work),
+        )
+
+    async def _by_rows(self, whole: Batch) -> Partners:
         numbers: list[int] = []
         rows: list[tuple[Any, ...]] = []
-        try:
-            for at, arguments in enumerate(zip(*[batch.rows(one.arguments) for one in self._functions], strict=True)):
+        at = 0
+        async for batch in whole.listed(self.reads, self.work):
+            for arguments in zip(*[batch.rows(one.arguments) for one in self._functions], strict=True):
                 await self.work.turn()
                 more = self._of_row(arguments)
                 while True:
@@ -338,8 +422,7 @@ class Expand(Join):
                         break
                     yield numbers, Batch.of(self.added, rows)
                     numbers, rows = [], []
-        except Error as e:
-            raise blamed(e, self._functions[0].node) from None
+                at += 1
         yield numbers, Batch.of(self.added, rows)
 
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from kvql_server.expressions.meetings import name_of
 from kvql_server.expressions.trees import Node, Slot
-from kvql_server.operators.base import Batches, Context, Operator
+from kvql_server.operators.base import Batches, Context, Operator, columnar, peeked
 from kvql_server.operators.batches import Batch
 from kvql_server.operators.evaluation import Evaluator
 from kvql_server.query.pipeline import Memory
@@ -22,13 +22,16 @@ class Filter(Operator):
 
     def __init__(self, source: Operator, condition: Evaluator) -> None:
         super().__init__(source.context, [source], condition.slots)
-        self._condition = condition
+        self.condition, self.slow = condition, condition.slow
         condition.prepare_test()
 
     async def run(self) -> Batches:
         async for batch in self.inputs[0].batches():
-            if rows := await self._condition.passing(batch):
+            rows, error = await self.condition.passing(batch)
+            if len(rows):
                 yield batch if len(rows) == batch.size else batch.take(rows, self.wanted)
+            if error is not None:
+                raise error
 
 
 class Compute(Operator):
@@ -41,13 +44,14 @@ class Compute(Operator):
         self._nodes, self._evaluator = nodes, Evaluator(self.context, nodes)
         self.added = [self.context.slot(item.types, item.type, name_of(item)) for item in self._evaluator.items]
         self._computed: list[Slot] = []
+        self.slow = self._evaluator.slow
 
     def need(self, wanted: frozenset[Slot]) -> None:
         used = [at for at, slot in enumerate(self.added) if slot in wanted]
         self.reads = frozenset[Slot]().union(*[self._nodes[at].slots for at in used])
         self._computed = [self.added[at] for at in used]
         if used:
-            self._evaluator.prepare_values([self._evaluator.items[at] for at in used], self.reads)
+            self._evaluator.prepare_values(used)
         super().need(wanted)
 
     def run(self) -> Batches:
@@ -82,6 +86,8 @@ class Limit(Operator):
         self._start, self._end, self._each = offset, float("inf") if limit is None else offset + limit, each
         self.detail = " ".join([f"limit {limit}"] * (limit is not None) + [f"offset {offset}"] * bool(offset))
         self.size = self.size if each else min(self.size, self._end)
+        if limit is not None and each is None:
+            source.stream()[0].may_stop = True
 
     async def run(self) -> Batches:
         start, end, seen, counts = self._start, self._end, 0, Counter[int]()
@@ -95,13 +101,14 @@ class Limit(Operator):
                 if seen >= end:
                     return
                 continue
-            rows = []
-            for at, value in enumerate(batch[self._each]):
-                counts[value] += 1
-                if start < counts[value] <= end:
-                    rows.append(at)
-            if rows:
-                yield batch.take(rows, self.wanted)
+            async for piece in batch.pieces([self._each], self.work):
+                rows = []
+                for at, value in enumerate(piece[self._each]):
+                    counts[value] += 1
+                    if start < counts[value] <= end:
+                        rows.append(at)
+                if rows:
+                    yield piece.take(rows, self.wanted)
 
 
 class Seen:
@@ -133,7 +140,11 @@ class Distinct(Operator):
     async def run(self) -> Batches:
         self.memory.free()
         seen = Seen(self._slots, self.memory)
-        async for whole in self.inputs[0].batches():
+        is_columnar, stream = await peeked(self.inputs[0].batches())
+        if is_columnar:
+            async for batch in columnar().grouping.distinct(self, stream, self._slots):
+                yield batch
+        async for whole in stream:
             async for batch in whole.pieces(self._slots, self.work):
                 if rows := seen.new(batch):
                     yield batch.take(rows, self.wanted)
@@ -183,12 +194,20 @@ class Subtract(Combine):
         self.memory.free()
         (first, slots), (second, others) = self.sides
         left = Counter[Hashable]()
-        async for whole in second.batches():
+        is_columnar, subtracted = await peeked(second.batches())
+        has_vectors, stream = await peeked(first.batches())
+        if (is_columnar or has_vectors) and not self._counts:
+            sides = (stream, slots), (subtracted, others)
+            async for batch in columnar().grouping.subtracted(
+                self, sides, self.added, keeps_matches=self._keeps_matches
+            ):
+                yield batch
+        async for whole in subtracted:
             async for batch in whole.pieces(others, self.work):
                 before = len(left)
                 left.update(batch.keys(others))
                 self.memory.take((len(left) - before) * (KEY_BYTES + batch.weight(others) // batch.size))
-        async for whole in first.batches():
+        async for whole in stream:
             async for batch in whole.renamed(slots, self.added).pieces(self.added, self.work):
                 rows = []
                 for at, key in enumerate(batch.keys(self.added)):

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from kvql_server.expressions.library.ordering import Descending, order_key
 from kvql_server.expressions.trees import Slot
-from kvql_server.operators.base import Batches, Operator
+from kvql_server.operators.base import Batches, Operator, columnar, peeked
 from kvql_server.operators.batches import Batch
 from kvql_server.query import pipeline
 
@@ -41,23 +41,28 @@ class Sort(Operator):
         self, source: Operator, keys: Sequence[SortKey], count: int | None = None, *, reverses_ties: bool = False
     ) -> None:
         super().__init__(source.context, [source], [key.slot for key in keys])
-        self._keys, self._count, self._reverses_ties = keys, count, reverses_ties
+        self.keys, self.count, self.reverses_ties = keys, count, reverses_ties
 
     async def run(self) -> Batches:
         self.memory.free()
-        reverse, slots = self._keys[0].descending, list[Slot]()
-        sign = 1 if self._reverses_ties or not reverse else -1
+        is_columnar, stream = await peeked(self.inputs[0].batches())
+        async for batch in columnar().sorting.ordered(self, stream) if is_columnar else self._by_rows(stream):
+            yield batch
+        self.memory.free()
+
+    async def _by_rows(self, stream: Batches) -> Batches:
+        reverse, slots = self.keys[0].descending, list[Slot]()
+        sign = 1 if self.reverses_ties or not reverse else -1
 
         async def rows() -> AsyncIterator[list[Any]]:
             seen = 0
-            async for whole in self.inputs[0].batches():
+            async for whole in stream:
                 slots[:] = slots or [slot for slot in whole.columns if slot in self.wanted]
                 async for batch in whole.pieces(self.reads, self.work):
                     numbers = range(sign * seen, sign * (seen + batch.size), sign)
-                    yield list(zip(sort_keys(batch, self._keys, reverse, numbers), batch.rows(slots), strict=True))
+                    yield list(zip(sort_keys(batch, self.keys, reverse, numbers), batch.rows(slots), strict=True))
                     seen += batch.size
 
-        async for some in pipeline.ordered(rows(), reverse, self.memory, self.work, self._count):
+        async for some in pipeline.ordered(rows(), reverse, self.memory, self.work, self.count):
             if some:
                 yield Batch.of(slots, some)
-        self.memory.free()

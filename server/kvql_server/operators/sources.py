@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.values.limits import KEY_BYTES_MAX
 from kvql_server.engines.base import Order, Page
 from kvql_server.expressions import access_path
+from kvql_server.expressions.fields import shown
 from kvql_server.expressions.trees import Slot
 from kvql_server.history import as_of
-from kvql_server.operators.base import Batches, Context, Operator
+from kvql_server.operators.base import Batches, Context, Operator, columnar
 from kvql_server.operators.batches import ONE_ROW, Batch
 from kvql_server.operators.rows import Combine, Seen, Side
 from kvql_server.operators.tables import Table
 from kvql_server.query.explain import described
 from kvql_server.query.index_choice import Lookup
+
+if TYPE_CHECKING:
+    from kvql_server.engines.columns.frame import Frame, View
 
 ROUNDS_MAX: Final = 100_000
 """The maximum number of times that the second query of WITH RECURSIVE runs."""
@@ -26,6 +30,8 @@ class Scan(Operator):
     """Reads the pairs of a namespace whose keys are in ``path``, or those that an index finds."""
 
     name = "read"
+    is_read = False
+    """False if the scan is replaced, for example by look-ups."""
 
     def __init__(self, context: Context, table: Table, keys: Slot, entries: Slot) -> None:
         super().__init__(context, [])
@@ -36,6 +42,9 @@ class Scan(Operator):
         self.order: Order = "key"
         self.chosen: Callable[[], Awaitable[Sequence[Any] | None]] | None = None
         """A function that returns the values of a subquery. Only these can be keys of the result."""
+        self._frame: Frame | None = None
+        self._view: View | None = None
+        context.scans.append(self)
 
     @property
     def is_whole(self) -> bool:
@@ -43,7 +52,13 @@ class Scan(Operator):
 
     def need(self, wanted: frozenset[Slot]) -> None:
         super().need(wanted)
+        self.is_read = True
+
+    def prepare(self) -> None:
+        """Choose between pairs and columns. Call this in the engine's thread, when the plan is complete."""
         table = self.table
+        if self.is_read and self.lookup is None and self.chosen is None:
+            self._frame = table.frame(self.path)
         if not self.context.explains:
             return
         if self.lookup is not None:
@@ -53,22 +68,61 @@ class Scan(Operator):
         else:
             size = table.scan_size if self.path.keys is None else ""
             self.detail = described(self.path, table.shown, self.order) + size
+        if self._frame is not None:
+            names = ", ".join(sorted([shown(path[1:]) for path in self.context.fields_of(self.entries, "value")]))
+            where = f"of namespace {table.shown}" if self.is_whole and self.order == "key" else f"in {self.detail}"
+            self.detail = " ".join(filter(None, ["columns", names, where]))
 
-    async def _pages(self) -> AsyncIterator[Page]:
-        path = self.path
+    async def _pages(self, path: access_path.Path) -> AsyncIterator[Page]:
         values = None if self.chosen is None else await self.chosen()
         if values is not None and len(values) <= _CHOSEN_MAX:
             keys = [key for key in values if key is not None and len(key) <= KEY_BYTES_MAX and path.holds(key)]
             path = access_path.point(*keys)
         return self.table.read(path, self.order, self.lookup)
 
+    async def by_vectors(self, path: access_path.Path | None = None, *, always: bool = False) -> Batches | None:
+        """Return the pairs in columnar batches, or None if they must be read."""
+        frame = self.table.frame(self.path, always=True) if always else self._frame
+        if frame is None:
+            return None
+        view = (None if path else self._view) or await self.table.view(frame, path or self.path, self.work.turn)
+        if view is None:
+            self.slow["pairs that differ too much from the columns"] += self.table.size
+            return None
+        self._view = None if path else view
+        wishes = self.context.fields_of(self.entries, "value")
+
+        async def batches() -> Batches:
+            reverse = self.order == "reverse"
+            for batch in columnar().batches.of_view(view, self.keys, self.entries, wishes, reverse=reverse):
+                await self.work.turn()
+                self.work.page_done()
+                yield batch
+
+        return batches()
+
     async def run(self) -> Batches:
-        async for page in await self._pages():
-            await self.work.turn()
-            if len(page):
-                yield Batch({self.keys: page.keys, self.entries: page.entries}, len(page))
+        # to make the columns takes as long as to read all pairs, and the first ones may be enough
+        is_early = self.may_stop and self._frame is not None and not self._frame.is_filled
+        stream, count = None if is_early else await self.by_vectors(), 0
+        if stream is None:
+            async for page in await self._pages(self.path):
+                await self.work.turn()
+                self.work.page_done()
+                if len(page):
+                    yield Batch({self.keys: page.keys, self.entries: page.entries}, len(page))
+                    if is_early and (count := count + len(page)) >= _EARLY_PAIRS:
+                        is_early, last = False, page.keys[-1]
+                        path, is_reverse = self.path, self.order == "reverse"
+                        rest = path._replace(end=last) if is_reverse else path._replace(start=last + "\0")
+                        if (stream := await self.by_vectors(rest)) is not None:
+                            break
+        if stream is not None:
+            async for batch in stream:
+                yield batch
 
 
+_EARLY_PAIRS: Final = 4096
 _CHOSEN_MAX: Final = 10_000
 """The maximum number of keys from a subquery that are looked up. To sort more would block other requests."""
 

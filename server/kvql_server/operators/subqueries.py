@@ -9,18 +9,19 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
 from decimal import Decimal
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql_server.expressions.library.aggregates import make
 from kvql_server.expressions.subquery_results import Failure, Members
 from kvql_server.expressions.trees import Slot
-from kvql_server.operators.base import Batches, Operator
+from kvql_server.operators.base import Batches, Operator, columnar, peeked
 from kvql_server.operators.batches import ONE_ROW, Batch
 from kvql_server.operators.joins import Join, Partners
 from kvql_server.operators.rows import KEY_BYTES
 from kvql_server.operators.sources import Given
+from kvql_server.vectors.base import Constant
 
 LATERAL: Final = pb.OP_UNSPECIFIED
 """The use of a subquery after FROM, beside the operators for those in expressions."""
@@ -38,10 +39,13 @@ class Subquery:
     ) -> None:
         self.last, self.columns, self.use = last, () if use == pb.OP_EXISTS else columns, use
         self.depends = last.depends - {outer}
-        self._at, self._outer, self._number = at, outer, number
+        self.at, self._outer, self.number = at, outer, number
         self._work, self._memory = last.work, last.context.memory.part()
         self._results: dict[Hashable, Any] = {}
+        self._known: Any = None
+        """Takes the place of ``_results`` for columnar batches."""
         self._kept_bytes = 0
+        last.stream()[0].may_stop |= use == pb.OP_EXISTS
         last.need(frozenset([*self.columns, *([number] if number else [])]))
 
     def slot(self) -> Slot:
@@ -55,7 +59,7 @@ class Subquery:
         return slot
 
     def forget(self) -> None:
-        self._results, self._kept_bytes = {}, 0
+        self._results, self._known, self._kept_bytes = {}, None, 0
         self._memory.free()
 
     async def only(self) -> Any:
@@ -66,6 +70,13 @@ class Subquery:
         """Return the result for each row of a batch. ``slots`` are the outer values that the subquery reads."""
         if slots and self._kept_bytes > _KEPT_BYTES_MAX:
             self.forget()
+        if batch.is_columnar and not slots:
+            return Constant(await self.only(), batch.size)
+        if batch.is_columnar and self.number is not None and self.use in _ROWS_NEEDED:
+            self._known = self._known or columnar().subqueries.Known(self)
+            return cast("Sequence[Any]", await self._known.results(batch, slots))
+        if batch.is_columnar:
+            return [one async for piece in batch.listed(slots, self._work) for one in await self.results(piece, slots)]
         keys: list[Hashable] = []
         async for piece in batch.pieces(slots, self._work):
             keys += zip(*[map(_exact, piece[slot]) for slot in slots], strict=True) if slots else [()] * piece.size
@@ -73,20 +84,27 @@ class Subquery:
         new = {key: at for at, key in enumerate(keys) if key not in known}
         rows = list(new.values())
         found: list[Any] = []
-        for some in [rows] if self._number is not None and rows else [[at] for at in rows]:
+        for some in [rows] if self.number is not None and rows else [[at] for at in rows]:
             found += await self._run(batch.take(some, slots), slots)
         known.update(zip(new, found, strict=True))
         return [known[key] for key in keys]
 
-    async def _run(self, outer: Batch, slots: Sequence[Slot]) -> list[Any]:
-        number, needed = self._number, _ROWS_NEEDED.get(self.use)
+    def give(self, outer: Batch, slots: Sequence[Slot], numbers: Sequence[int]) -> None:
+        """Set the outer values for the next run."""
         if self._outer is not None:
             given = outer.renamed(slots, self._outer.added)
-            self._outer.rows = [given if number is None else given.beside({number: range(outer.size)})]
-        self._take(outer.weight(slots) + KEY_BYTES * outer.size)
+            self._outer.rows = [given if self.number is None else given.beside({self.number: numbers})]
+
+    async def _run(self, outer: Batch, slots: Sequence[Slot]) -> list[Any]:
+        number, needed = self.number, _ROWS_NEEDED.get(self.use)
+        self.give(outer, slots, range(outer.size))
+        self.take(outer.weight(slots) + KEY_BYTES * outer.size)
+        is_columnar, stream = await peeked(self.last.batches())
+        if is_columnar and number is None and self.use == pb.OP_ROWS and len(self.columns) == 1:
+            return [await columnar().subqueries.members(self, stream)]
         found: list[list[tuple[Any, ...]]] = [[] for _ in range(outer.size)]
-        open_ = outer.size
-        async for batch in self.last.batches():
+        open_, read = outer.size, [*self.columns, *([number] if number else [])]
+        async for batch in (piece async for whole in stream async for piece in whole.listed(read, self._work)):
             kept = 0
             for at, row in zip(
                 bytes(batch.size) if number is None else batch[number], batch.rows(self.columns), strict=True
@@ -96,12 +114,12 @@ class Subquery:
                     rows.append(row)
                     kept += 1
                     open_ -= len(rows) == needed
-            self._take(kept * (KEY_BYTES + batch.weight(self.columns) // batch.size))
+            self.take(kept * (KEY_BYTES + batch.weight(self.columns) // batch.size))
             if not open_:
                 break
         return [await self._result(rows) for rows in found]
 
-    def _take(self, size: int) -> None:
+    def take(self, size: int) -> None:
         self._kept_bytes += size
         self._memory.take(size)
 
@@ -109,7 +127,7 @@ class Subquery:
         if self.use == pb.OP_EXISTS:
             return bool(rows)
         if self.use == pb.OP_SUBQUERY:
-            return Failure(self._at) if len(rows) > 1 else rows[0][0] if rows else None
+            return Failure(self.at) if len(rows) > 1 else rows[0][0] if rows else None
         if self.use == pb.OP_ARRAY_OF:
             array = make("array_agg", False)
             async for some in self._work.pieces(rows):
@@ -131,7 +149,7 @@ def _exact(value: Any) -> Hashable:
     """Return a key that is the same only for values that a query cannot tell apart, unlike 1 and 1.0."""
     kind = type(value)
     if kind is str or kind is int:
-        return value  # type: ignore[no-any-return]
+        return cast("Hashable", value)
     return kind, value.text if kind is Json else repr(value) if kind is Decimal or kind is float else value
 
 

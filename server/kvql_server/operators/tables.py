@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from kvql_server.access.catalog import Namespace
-from kvql_server.engines.base import Entry, Order, Page
+from kvql_server.engines.base import Entry, Order, Page, Pause
 from kvql_server.expressions.access_path import Path
 from kvql_server.history import as_of
 from kvql_server.query import indexed, pairs
 from kvql_server.query.index_choice import Lookup
 from kvql_server.transaction import Transaction
+
+if TYPE_CHECKING:
+    from kvql_server.engines.columns.frame import Frame, View
 
 GUARDED_MAX: Final = 10_000
 """The maximum number of keys that a source guards one by one. If it looks up more, its transaction conflicts with every
@@ -41,6 +44,26 @@ class Table:
         if lookup is not None and path.keys is None and transaction.decided(self.namespace) == self._decided:
             return indexed.read(transaction, self.namespace, path, order, lookup)
         return pairs.read(self, self.namespace, path, order)
+
+    def frame(self, path: Path, *, always: bool = False) -> Frame | None:
+        """Return the rows for a scan on columns, or None if it must read the pairs."""
+        if self.is_history or path.keys is not None:
+            return None
+        return self._transaction.frame(self.namespace, path.start, path.end, always=always)
+
+    async def view(self, frame: Frame, path: Path, pause: Pause) -> View | None:
+        """Return the rows of a frame that are the pairs in a range of keys, or None if the pairs must be read."""
+        transaction = self._transaction
+        if self._decided is not None:
+            transaction.guard(self.namespace, path.start, path.end)
+            view = await transaction.view(frame, self._decided, pause)
+        else:
+            view = await self.reader.view(self.namespace, frame, pause) if isinstance(self.reader, as_of.AsOf) else None
+        return None if view is None else view.within(transaction.readable(self.namespace, path.start, path.end))
+
+    def may_guard_all(self, looked_up: int) -> bool:
+        """Return whether a source that has looked up so many keys may read all pairs instead."""
+        return not self.is_current or not self._transaction.is_tracked or looked_up > GUARDED_MAX
 
     def scan(
         self, namespace: str, start: str = "", end: str | None = None, order: Order = "key"

@@ -17,7 +17,7 @@ from kvql_server.expressions.library.readings import time_in
 from kvql_server.expressions.runtime import weight
 from kvql_server.expressions.trees import Slot, blamed
 from kvql_server.operators.aggregation import Call
-from kvql_server.operators.base import Batches, Operator
+from kvql_server.operators.base import Batches, Operator, columnar, peeked
 from kvql_server.operators.batches import BATCH_ROWS, Batch
 from kvql_server.operators.sorting import SortKey
 from kvql_server.query.pipeline import Memory
@@ -105,7 +105,29 @@ class Window(Operator):
 
     async def run(self) -> Batches:
         self.memory.free()
-        batch = await self.gathered(self.inputs[0], None)
+        is_columnar, stream = await peeked(self.inputs[0].batches())
+        async for batch in self._by_vectors(stream) if is_columnar else self._by_rows(stream):
+            yield batch
+        self.memory.free()
+
+    async def _by_vectors(self, stream: Batches) -> Batches:
+        package, work = columnar(), self.work
+        batch = await package.batches.gathered(self, stream)
+        layout = await package.windows.Layout.of(batch, self._partition, [key.slot for key in self._order], work)
+        self.memory.take(50 * batch.size)
+        for call, frame in [both for both in self._calls if both[0].result in self.wanted]:
+            column = await package.windows.column_of(call, frame, batch, layout, work)
+            if column is None:
+                self.slow[call.name] += batch.size
+                slots = [*call.reads, *[key.slot for key in self._order[:1]]]
+                lists = await self.gathered(batch.listed(slots, work), slots)
+                column = await self._column(call, frame, lists, await work.aside(layout.partitions))
+            batch = batch.beside({call.result: column})
+        async for part in package.batches.in_chunks(batch, work):
+            yield part
+
+    async def _by_rows(self, stream: Batches) -> Batches:
+        batch = await self.gathered(stream, None)
         partitions = await self._partitions(batch)
         for call, frame in self._calls:
             if call.result in self.wanted:
@@ -113,7 +135,6 @@ class Window(Operator):
         for start in range(0, batch.size, BATCH_ROWS):
             await self.work.turn()
             yield batch.part(start, start + BATCH_ROWS)
-        self.memory.free()
 
     async def _partitions(self, batch: Batch) -> list[list[int]]:
         """Return the ``peers`` of each partition."""

@@ -13,6 +13,7 @@ from kvql.names import ROW_FUNCTIONS
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.expressions import Scope
 from kvql_server.expressions.items import malformed, names_of
+from kvql_server.expressions.library import functions
 from kvql_server.expressions.library.aggregates import AGGREGATES
 from kvql_server.expressions.steps import NAMED, QUERIES, inside_aggregates, operands
 from kvql_server.expressions.trees import AGGREGATE, ROWS, SUBQUERY, VOLATILE, WINDOW, Node, blamed, walk
@@ -20,7 +21,6 @@ from kvql_server.operators.base import Context
 from kvql_server.operators.subqueries import Subquery
 from kvql_server.planning.names import Names
 
-VOLATILE_FUNCTIONS = {"random", "gen_random_uuid"}
 _SIGNS: Final[dict[int, Any]] = {pb.OP_ADD: pb.OP_PLUS, pb.OP_SUBTRACT: pb.OP_NEGATE}
 _ALL: Final = Node(pb.Step())
 """Stands for the keyword in ``SELECT ALL - x``, which the parser has read as a field."""
@@ -167,7 +167,7 @@ def _kind(call: Node) -> int:
         return WINDOW
     if call.name in AGGREGATES:
         return AGGREGATE
-    return ROWS if call.name in ROW_FUNCTIONS else VOLATILE if call.name in VOLATILE_FUNCTIONS else 0
+    return ROWS if call.name in ROW_FUNCTIONS else VOLATILE if call.name in functions.VOLATILE else 0
 
 
 def refuse(nodes: Sequence[Node], kinds: int, clause: str) -> None:

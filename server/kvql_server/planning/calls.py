@@ -11,7 +11,6 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
-from kvql_server.expressions.grouping import check_arguments
 from kvql_server.expressions.items import DESCENDING, DISTINCT, FILTER, NULLS_FIRST, NULLS_LAST, WITHIN_GROUP, malformed
 from kvql_server.expressions.library import casts
 from kvql_server.expressions.library.aggregates import AGGREGATES, SORTED, result_type
@@ -41,7 +40,6 @@ def group(flow: Flow, keys: Sequence[Node] | None, later: Sequence[Node], names:
     # the key of a pair decides about all its columns
     whole = [one for one in names.members if isinstance(one, Pairs) and not one.table.is_history]
     carried = [*nest.slots, *[one.entries for one in whole if any(key.plain is one.keys for key in keys or ())]]
-    _check_grouped(later, grouped, frozenset(carried))
     for node in nodes:
         if any(child.contains & AGGREGATE for child in node.children):
             raise blamed(errors.error(errors.GROUPING, "aggregate function calls cannot be nested"), node)
@@ -52,6 +50,7 @@ def group(flow: Flow, keys: Sequence[Node] | None, later: Sequence[Node], names:
             raise blamed(errors.error(errors.NOT_SUPPORTED, message, hint=hint), node)
     flow.expand(keys or ())
     slots = flow.slots([*(keys or ()), *[value for node in nodes for value in _inputs(flow, node)]])[: len(keys or ())]
+    _check_grouped(later, grouped, frozenset(carried))
     calls, scan = [_call(flow, node) for node in nodes], flow.last
     number = [nest.number] if nest.number and nest.imports else []
     if keys is None and isinstance(scan, Scan) and scan.is_whole and not any(call.reads for call in calls):
@@ -79,6 +78,18 @@ def _check_grouped(nodes: Sequence[Node], grouped: set[int], carried: frozenset[
             )
 
 
+def _check_arguments(name: str, count: int, stars: int, *, is_distinct: bool) -> None:
+    """Raise error 42883 unless an aggregate takes ``count`` arguments, of which ``stars`` are ``*``."""
+    least, most = AGGREGATES[name]
+    if stars and (name != "count" or count > 1 or is_distinct):
+        raise errors.error(errors.UNKNOWN_FUNCTION, f"{name}(*) does not exist", hint="only count(*) does")
+    if not least <= count - stars <= most or (is_distinct and not count):
+        wanted = f"{least}" if least == most else f"{least} or {most}"
+        raise errors.error(
+            errors.UNKNOWN_FUNCTION, f"function {name} takes {wanted} {'argument' if most == 1 else 'arguments'}"
+        )
+
+
 def _parts(flow: Flow, node: Node) -> tuple[list[Node], Node | None, list[Node]]:
     """Return the arguments of a call, the condition of its FILTER, and the OP_SORT nodes of its ORDER BY."""
     step, nodes = node.step, flow.context.nodes
@@ -87,7 +98,8 @@ def _parts(flow: Flow, node: Node) -> tuple[list[Node], Node | None, list[Node]]
     if any(one.op != pb.OP_SORT for one in order):
         raise malformed("a call has an unknown clause")
     is_within, is_distinct = bool(step.flags & WITHIN_GROUP), bool(step.flags & DISTINCT)
-    if node.name == "median" and len(arguments) == 1 and not order:
+    sorts_items = is_distinct and node.name in ("array_agg", "json_agg", "jsonb_agg") and not node.kind & WINDOW
+    if (node.name == "median" or sorts_items) and len(arguments) == 1 and not order:
         order = [nodes.operator(pb.OP_SORT, arguments)]
     elif is_within is not (node.name in SORTED) or (is_within and len(order) != 1):
         what = "needs WITHIN GROUP (ORDER BY x)" if node.name in SORTED else "cannot have WITHIN GROUP"
@@ -96,7 +108,7 @@ def _parts(flow: Flow, node: Node) -> tuple[list[Node], Node | None, list[Node]]
         arguments.insert(0, order[0].children[0])
     stars = len([one for one in arguments if one.op == pb.OP_STAR])
     if node.name in AGGREGATES:
-        check_arguments(node.name, len(arguments), stars, is_distinct=is_distinct)
+        _check_arguments(node.name, len(arguments), stars, is_distinct=is_distinct)
     elif node.name not in WINDOW_FUNCTIONS:
         raise errors.error(
             errors.WINDOWING, f"OVER specified, but {node.name} is not a window function or an aggregate"

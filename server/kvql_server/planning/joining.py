@@ -133,7 +133,7 @@ class Joiner:
         for unit in units:
             if unit.attach is None and unit.source is not self._nest.outer:
                 own = waiting if unit.on is None else unit.on
-                unit.filters = _taken(own, unit.slots, lambda one: bool(one.slots))
+                unit.filters = _taken(own, unit.slots, lambda one: bool(one.slots) or len(units) == 1)
         return waiting
 
     def _read(self, unit: Unit) -> Flow:

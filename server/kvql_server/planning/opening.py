@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import ExitStack
 from itertools import accumulate
 from typing import Final, NamedTuple
@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 from kvql import errors
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.expressions.steps import steps_of
 from kvql_server.history import as_of
 from kvql_server.operators.tables import Table
 from kvql_server.request.context import SUBQUERIES_MAX, Call
@@ -62,25 +63,6 @@ def sources_of(command: pb.SelectCommand) -> Sequence[pb.Source]:
 
 def too_many() -> Error:
     return errors.error(errors.TOO_COMPLEX, f"FROM has at most {SOURCES_MAX} sources")
-
-
-def expressions_of(command: pb.SelectCommand) -> Iterator[pb.Expression]:
-    """Yield the expressions of a query in the order in which their steps are numbered."""
-    yield from [one.expression for one in command.projections]
-    yield from (command.where, *command.group_by, command.having)
-    yield from [one.expression for one in command.order_by]
-    yield from [join.condition for join in command.joins]
-    yield from [expression for source in command.sources for expression in source.expressions]
-    yield from (*command.distinct_on, command.as_of.revision, command.as_of.timestamp)
-
-
-def listed(command: pb.SelectCommand) -> list[pb.Expression]:
-    """Return the expressions after SELECT and ORDER BY."""
-    return [*[one.expression for one in command.projections], *[one.expression for one in command.order_by]]
-
-
-def steps_of(command: pb.SelectCommand) -> int:
-    return sum([len(expression.steps) for expression in expressions_of(command)])
 
 
 async def opened(

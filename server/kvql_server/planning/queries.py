@@ -10,13 +10,14 @@ from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.expressions.items import malformed
 from kvql_server.expressions.library.readings import ANY
+from kvql_server.expressions.steps import expressions_of
 from kvql_server.operators.base import Context
 from kvql_server.operators.rows import Append, Distinct, Subtract
 from kvql_server.operators.sources import Given, Named, Recursion, Shared
 from kvql_server.operators.subqueries import Subquery
 from kvql_server.planning.binding import Binder, Planned
 from kvql_server.planning.names import Names, Nest, Pairs
-from kvql_server.planning.opening import STATEMENT, Query, expressions_of
+from kvql_server.planning.opening import STATEMENT, Query
 from kvql_server.planning.selects import Select
 from kvql_server.planning.sources import SET_OPERATIONS, Plan, renamed
 from kvql_server.request.context import Call

@@ -16,7 +16,7 @@ from kvql_server.access.catalog import Field
 from kvql_server.expressions import Scope, has_aggregate
 from kvql_server.expressions.items import PLACE, names_of
 from kvql_server.expressions.library.aggregates import AGGREGATES
-from kvql_server.expressions.steps import STARS
+from kvql_server.expressions.steps import STARS, expressions_of, listed
 from kvql_server.expressions.trees import AGGREGATE, ROWS, WINDOW, Node, Slot, blamed, terms_of
 from kvql_server.operators.rows import Distinct, Limit, Pass
 from kvql_server.operators.sorting import Sort, SortKey
@@ -26,7 +26,7 @@ from kvql_server.planning.binding import Aliases, refuse
 from kvql_server.planning.flow import Flow
 from kvql_server.planning.joining import Group, Joiner
 from kvql_server.planning.names import Named, Names, Nest, Pairs
-from kvql_server.planning.opening import Query, expressions_of, listed
+from kvql_server.planning.opening import Query
 from kvql_server.planning.sources import From, Plan, Queries
 
 _NOT_FOR_ROWS: Final = AGGREGATE | WINDOW | ROWS
@@ -90,10 +90,13 @@ class Select:
         group = Group(self._group.units, [*self._group.conditions, *where])
         flow = Joiner(self._context, nest, asks_engine=asks_engine).plan(group, has_outer=bool(nest.imports))
         each = [nest.number] if nest.number and nest.imports else []
+        ties: list[SortKey] = []
         if self._is_grouped:
             calls.group(flow, keys, [*later, *having], self._names)
-            if keys and is_ordered:
-                flow.last = Sort(flow.last, [SortKey(flow.known[key.identity]) for key in keys])
+            ties = [SortKey(flow.known[key.identity]) for key in keys or ()] if is_ordered else []
+            is_sorted_later = orders and not command.distinct and not any(one.contains & WINDOW for one in later)
+            if ties and not is_sorted_later:
+                flow.last, ties = Sort(flow.last, ties), []
                 flow.last.name = ""
             flow.filter([term for one in having for term in terms_of(one)], "having")
         calls.add_windows(flow, later, each)
@@ -107,7 +110,7 @@ class Select:
         )
         if command.distinct:
             flow.last = Distinct(flow.last, [*each, *columns])
-        self._sort(flow, orders, ordered, has_limit=not each and not firsts)
+        self._sort(flow, orders, ordered, ties, has_limit=not each and not firsts)
         if firsts:
             flow.last = Distinct(flow.last, [*each, *first])
             flow.last.detail = "on " + self._context.text(firsts)
@@ -138,9 +141,12 @@ class Select:
                 raise blamed(e, Node(step, at=base + 1)) from None
             self._binder.count(len(columns))
             self._items += [(name, replace(node, at=base + 1)) for name, node in columns]
-            members = [names.member(qualifier)] if qualifier else names.members
-            self._has_documents |= any(member is not None and member.has_documents for member in members)
-        declared = [Field(name, "") for member in names.members for name in member.columns] if aliased else []
+            meant = [names.member(qualifier)] if qualifier else names.members
+            self._has_documents |= any(member is not None and member.has_documents for member in meant)
+        members = [
+            member for member in names.members if aliased and not (isinstance(member, Pairs) and member.has_documents)
+        ]
+        declared = [Field(name, "") for member in members for name in member.columns]
         scope = Scope("" if names.members else None, declared, aliases=aliased)
         return Aliases(scope, nodes, self._binder.count)
 
@@ -179,7 +185,7 @@ class Select:
                     raise
                 keys.append(node)
         refuse(keys, AGGREGATE | WINDOW, "GROUP BY")
-        return keys or None
+        return keys
 
     def _listed(self, expression: pb.Expression, base: int, clause: str) -> Node:
         """Bind an expression of ORDER BY or DISTINCT ON."""
@@ -192,7 +198,10 @@ class Select:
             raise errors.error(errors.INVALID_REFERENCE, message, item=base + len(expression.steps), part=pb.PART_STEP)
         return node
 
-    def _sort(self, flow: Flow, orders: Sequence[_Order], slots: Sequence[Slot], *, has_limit: bool) -> None:
+    def _sort(
+        self, flow: Flow, orders: Sequence[_Order], slots: Sequence[Slot], ties: Sequence[SortKey], *, has_limit: bool
+    ) -> None:
+        """Sort the rows. ``ties`` decide between groups that are equal in ORDER BY."""
         if not orders:
             return
         command, scan = self._command, flow.last.stream()[0]
@@ -205,7 +214,9 @@ class Select:
                 return
         keys = [SortKey(slot, order.descending, order.nulls_first) for slot, order in zip(slots, orders, strict=True)]
         count = command.limit + command.offset if has_limit and command.HasField("limit") else 0
-        flow.last = Sort(flow.last, keys, count or None, reverses_ties=not self._is_grouped and isinstance(scan, Scan))
+        flow.last = Sort(
+            flow.last, [*keys, *ties], count or None, reverses_ties=not self._is_grouped and isinstance(scan, Scan)
+        )
         if self._context.explains:
             shown = ", ".join([self._context.text([one.node]) + _direction(one) for one in orders])
             flow.last.detail = f"{count} by {shown}" if count else shown

@@ -3,18 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
-from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import Entry, Order, Page, Snapshot
-from kvql_server.expressions import Builder
 from kvql_server.expressions.access_path import Path
 from kvql_server.model.key_ranges import Range, Reach
-from kvql_server.request.context import Work
-from kvql_server.transaction import Transaction
-
-if TYPE_CHECKING:
-    from kvql_server.query.columnar import Columns
 
 
 class Pairs(Protocol):
@@ -40,24 +33,6 @@ async def read(pairs: Pairs, namespace: str, path: Path, order: Order = "key") -
         some = keys[at : at + 4096]
         entries = await pairs.get_many(namespace, some)
         yield Page.of((key, entry) for key, entry in zip(some, entries, strict=True) if entry is not None)
-
-
-def columns(
-    transaction: Transaction, namespace: str, where: pb.Expression | None, builder: Builder, work: Work
-) -> Columns | None:
-    """Return the columns that can answer a statement on all pairs of a namespace, or None if it must read the pairs.
-    ``where`` is its condition, which ``builder`` has translated."""
-    frame = transaction.frame(namespace)
-    if frame is None:
-        return None
-    # these import numpy, so do it only for large namespaces
-    from kvql_server.query.columnar import Columns
-    from kvql_server.query.masks import Unusual
-
-    try:
-        return Columns(transaction, namespace, frame, where, builder, work)
-    except Unusual:
-        return None
 
 
 class Visible:

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import chain, islice
-from typing import Any, TypeGuard
+from typing import TYPE_CHECKING, Any, TypeGuard
 
 from kvql import errors
 from kvql.values import encoded_size
@@ -37,6 +37,9 @@ from kvql_server.transaction.foreign_use import ForeignUse
 from kvql_server.transaction.index_use import IndexUse
 from kvql_server.transaction.interfaces import Decided, SharedSnapshot, Space, Work, merge
 from kvql_server.transaction.write_set import PAGE_WRITES, Mark, PutNew, WriteSet
+
+if TYPE_CHECKING:
+    from kvql_server.engines.columns.frame import Frame, View
 
 
 class Transaction(IndexUse, ForeignUse):
@@ -286,6 +289,23 @@ class Transaction(IndexUse, ForeignUse):
             return
         async for page in merge(pages, own, pending, order):
             yield page
+
+    async def view(self, frame: Frame, decided: Decided, pause: base.Pause) -> View | None:
+        """Return the rows of a frame that are the pairs with the writes in ``decided``, or None if the pairs must be
+        read. The caller must guard them, and leave out those that the user may not read."""
+        if decided.cleared:
+            return None
+        own: dict[str, Entry | None] = {}
+        for number, (key, write) in enumerate(decided.writes.items(), 1):
+            own[key] = await self._pending(write, False) if self._lives(write) else None
+            if not number % PAGE_WRITES:
+                await pause()
+        return await self._snapshot.view(frame, own, pause)
+
+    @property
+    def is_tracked(self) -> bool:
+        """Whether the commit fails if a pair has changed that is read now."""
+        return self._tracked
 
     async def count(self, namespace: str, pause: base.Pause = base.at_once) -> int:
         """Return the number of pairs in the namespace, as this transaction sees it. Calls ``pause`` from time to time,

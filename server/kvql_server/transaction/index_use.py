@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
-from typing import Any
+from typing import TYPE_CHECKING
 
 from kvql_server.engines import base
 from kvql_server.engines.base import Conflict, Duplicate, Engine, Entry, IndexUnchanged, NoDuplicates, Put, Snapshot
@@ -15,6 +15,9 @@ from kvql_server.model.key_ranges import Range, Reach
 from kvql_server.transaction.conflicts import duplicate_error
 from kvql_server.transaction.interfaces import Work
 from kvql_server.transaction.write_set import PAGE_WRITES, WriteSet
+
+if TYPE_CHECKING:
+    from kvql_server.engines.columns.frame import Frame
 
 
 class _Uses:
@@ -59,14 +62,10 @@ class IndexUse:
             self._uses = _Uses(Check(self._engine.indexes, self.writes.write, self.writes.cleared, self.time))
         return self._uses
 
-    def frame(self, namespace: str) -> Any:
-        """Return the columns (``Frame``) of the namespace, or None if they may differ from what this transaction sees,
-        because it has written there, or because its user may not read all keys."""
-        namespace = self.storage(namespace)
-        if self.writes.of(namespace) or namespace in self.writes.cleared or namespace in self._reaches:
-            return None
+    def frame(self, namespace: str, start: str = "", end: str | None = None, *, always: bool = False) -> Frame | None:
+        """Return the rows for a scan on columns, as ``Snapshot.frame`` does."""
         try:
-            return self._snapshot.frame(namespace)
+            return self._snapshot.frame(self.storage(namespace), start, end, always=always)
         except NotLoaded:
             self.missed_columns = True
             return None

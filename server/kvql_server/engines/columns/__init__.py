@@ -1,1 +1,1 @@
-"""Fields of JSON values as numpy arrays, which an engine keeps beside its pairs for fast queries."""
+"""Number the pairs of a table as rows, so that queries can keep columns beside them. This package imports numpy."""

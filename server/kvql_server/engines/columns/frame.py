@@ -1,51 +1,45 @@
-"""Keep columns beside the pairs of a table: fields of JSON values that were decoded once, for later statements.
+"""Give each state of each pair of a table a row, so that columns can be kept beside the pairs.
 
-A frame has a row for each pair. A row never changes: when a pair is written, it gets a new row, and the old one is
-dead. So a statement that has taken a :class:`View` can compute for long while others write. A commit only notes what
-it has changed (``Frame.changes``). The next reader, or the upkeep of the store, adds their rows.
-
-This module imports numpy, so import it only for large scans.
+A row never changes: when a pair is written, it gets a new row at the end, and the old one is dead. So columns only
+grow. A :class:`View` lists the rows of one snapshot in the order of their keys. Other snapshots, and the writes of a
+transaction, are the same view with a few rows exchanged. A commit only notes which keys it has changed.
 """
 
 from __future__ import annotations
 
-import time
-from collections.abc import Collection, Iterable, Iterator, Sequence
-from contextlib import contextmanager
-from copy import copy
-from itertools import chain, islice
-from typing import TYPE_CHECKING, Any, Final
-from weakref import WeakKeyDictionary
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 
 import numpy as np
 
-from kvql.values import Json
-from kvql_server.engines.base import Entry
-from kvql_server.engines.columns.arrays import Array, Codes, Column, Growing, Hashes, Numbers, Texts, Unfit
-from kvql_server.engines.columns.changes import Changes
-from kvql_server.engines.columns.decoding import Path, decoded, is_decodable
-from kvql_server.engines.columns.row_index import STEP, RowIndex
-from kvql_server.engines.entries import Entry as PlainEntry
-from kvql_server.engines.entries import Meta, Tombstone
+from kvql_server.engines.columns.growing import Array, Growing
+from kvql_server.engines.entries import Tombstone
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.table import Table
 
-PAGE: Final = 1024
-"""The number of rows that are decoded at a time. This takes up to a millisecond."""
-_TIDIED: Final = 256
-"""The same for the upkeep of the store, which decodes the fields of all columns."""
-CHANGES: Final = 1024
-"""The number of changes for which rows are added at a time. This takes about half a millisecond."""
-_COPIED: Final = 16_384
-"""The number of first rows that are made at a time. This takes about half a millisecond."""
-_CHECKED: Final = 8192
-"""The number of new rows that are checked at a time for pairs that expire or were removed."""
-_FREED: Final = 1024
-"""The number of replaced or removed pairs that are freed at a time."""
-_STALE: Final = 1 << 16
-_KEPT_S: Final = 0.2
-NEVER: Final = 2**63 - 1
+Rows: TypeAlias = "range | Array"
+CHUNK_ROWS: Final = 32_768
+"""The number of rows that a query computes at a time. One step of numpy then takes 10 to 100 microseconds."""
+CHANGES: Final = 256
+"""The number of changes that are added to a view at a time. This takes about a millisecond."""
+STEP: Final = 4096
+"""The number of rows that are made, checked or freed at a time."""
+_STALE: Final = 65_536
+_NEVER: Final = 2**63 - 1
+_LATEST, _ALWAYS = 2**63, -(2**63)
+
+
+class Columns(Protocol):
+    """The columns that queries keep for a frame."""
+
+    @property
+    def nbytes(self) -> int: ...
+
+    def shrink(self, bytes_max: int) -> Iterator[None]:
+        """Free the columns that were not used for the longest time. Other requests may run at each ``yield``."""
 
 
 class _Roomy(chain[Any]):
@@ -59,313 +53,184 @@ class _Roomy(chain[Any]):
         return 5_000_000
 
 
+def as_array(rows: Rows) -> Array:
+    return np.arange(rows.start, rows.stop) if isinstance(rows, range) else rows
+
+
 class View:
-    """The rows of a frame that are the pairs of one snapshot. Later commits do not change it. Use it only inside
-    ``with frame.in_use()``. Pairs that had expired at ``time`` are not in it."""
+    """The rows of one snapshot, in chunks. No chunk is empty or ever changes, so views share them."""
 
-    __slots__ = ("alive", "columns", "entries", "keys", "size")
+    __slots__ = ("chunks", "frame")
 
-    def __init__(self, frame: Frame, time: int) -> None:
-        self.size = len(frame.keys)
-        self.alive: Array = frame.alive.array.copy()
-        if frame.expires is not None:
-            self.alive &= frame.expires.array > time
-        self.keys = frame.keys
-        self.entries = frame.entries
-        self.columns: dict[Path, Column] = {}
+    def __init__(self, frame: Frame, chunks: Iterable[Rows]) -> None:
+        self.frame, self.chunks = frame, [chunk for chunk in chunks if len(chunk)]
 
-    def take(self, path: Path, column: Column) -> None:
-        """Add a column. It may grow, and numbers may get another scale, but this view keeps the old ones."""
-        self.columns[path] = copy(column)
+    def __len__(self) -> int:
+        return sum(map(len, self.chunks))
+
+    def _place(self, key: str) -> tuple[int, int]:
+        """Return the chunk in which a key is or belongs, and its place there."""
+        keys = self.frame.keys
+        at = max(0, bisect_right(self.chunks, key, key=lambda chunk: keys[chunk[0]]) - 1)
+        chunk = self.chunks[at]
+        if isinstance(chunk, range):
+            return at, bisect_left(keys, key, chunk.start, chunk.stop) - chunk.start
+        return at, bisect_left(chunk.data, key, key=keys.__getitem__)
+
+    def within(self, ranges: Iterable[tuple[str, str | None]]) -> View:
+        """Return the rows whose keys are in these ranges, which must be in order."""
+        out: list[Rows] = []
+        for start, end in ranges if self.chunks else ():
+            first, low = self._place(start) if start else (0, 0)
+            last, high = (len(self.chunks) - 1, None) if end is None else self._place(end)
+            for at in range(first, last + 1):
+                out.append(self.chunks[at][low if at == first else 0 : high if at == last else None])
+        return View(self.frame, out)
+
+    def change(self, pairs: Iterable[tuple[str, Any]]) -> None:
+        """Give some different keys other entries. None stands for no pair."""
+        frame, chunks = self.frame, self.chunks
+        edits: dict[int, tuple[list[int], list[int], list[int]]] = {}
+        for key, entry in sorted(pairs):
+            at, place = self._place(key) if chunks else (0, 0)
+            old = int(chunks[at][place]) if chunks and place < len(chunks[at]) else 0
+            exists = frame.keys[old] == key
+            if entry is (frame.entries[old] if exists else None):
+                continue
+            removed, places, rows = edits.setdefault(at, ([], [], []))
+            if entry is not None:
+                places.append(place - len(removed))
+                rows.append(frame.row_of(key, entry))
+            if exists:
+                removed.append(place)
+                frame.spare[id(frame.entries[old])] = old
+        for at, (removed, places, rows) in sorted(edits.items(), reverse=True):
+            chunk = np.insert(np.delete(as_array(chunks[at] if chunks else range(0)), removed), places, rows)
+            chunks[at : at + 1] = np.array_split(chunk, 1 + len(chunk) * 2 // (3 * CHUNK_ROWS)) if len(chunk) else []
+
+    def drop_expired(self, time: int) -> Iterator[None]:
+        """Leave out the pairs that have expired at ``time``. Other requests may run at each ``yield``."""
+        expires, entries = self.frame.expires, self.frame.entries
+        needed = len(entries)
+        while expires.size < needed:
+            times = [entry and entry.expires_at for entry in entries[expires.size : expires.size + STEP]]
+            expires.add([_NEVER if one is None else one for one in times])
+            yield
+        kept: list[Rows] = []
+        for chunk in self.chunks:
+            lives = expires.array[as_array(chunk)] > time
+            kept.append(chunk if lives.all() else as_array(chunk)[lives])
+            yield
+        self.chunks = [chunk for chunk in kept if len(chunk)]
 
 
 class Frame:
-    """The rows and columns of one table."""
+    """The rows of one table. Row 0 has no pair: it stands for the missing partner in an outer join."""
 
     def __init__(self, table: Table) -> None:
-        self._table = table
-        self.changes = Changes()
-        self.keys: list[str] = []
-        self.entries: list[Entry] = []
-        """The entry of each row. That of a dead row is replaced by ``_filler`` when no statement uses the frame."""
-        self.alive = Growing(np.bool_)
-        self.expires: Growing | None = None
-        """When the pair of each row expires, in microseconds since 1970. None if no pair has ever expired."""
-        self._unchecked = 0
-        """The number of rows, from the first one, that may be of removed pairs, or of pairs that expire."""
-        self.columns: dict[Path, Column | None] = {}
-        """A column is None if no kind of column can store the values of the field."""
-        self._long: set[Path] = set()
-        """The fields whose texts are too long for a column."""
+        self.table = table
+        self.keys: list[Any] = []
+        self.entries: list[Any] = []
+        self.keys += _Roomy([None])
+        self.entries += _Roomy([None])
+        self.expires = Growing(np.int64)
+        self.columns: Columns | None = None
+        self.spare: dict[int, int] = {}
+        """The rows that some view has not got, by the ``id`` of their entries. A view of the past can use them."""
         self.revision = table.changed
-        """The rows are those of this revision, or newer. Earlier snapshots cannot use the frame."""
-        self.users = 0
-        """The number of statements that are using the frame now."""
-        self.planned = WeakKeyDictionary[object, tuple[int, float]]()
-        """The statements that will use the frame, but have no :class:`View` yet. Each has the revision of its snapshot,
-        and the time until which the rows do not become newer than it. Otherwise it would have to read all pairs."""
+        """The frame knows which keys have changed after this revision. Earlier snapshots cannot use it."""
+        self.used_by = 0
+        """The newest revision that a snapshot with a view can have."""
         self.is_used = True
         """Whether a statement has used the frame since the upkeep of the store last looked."""
         self.used_at = 0
         self.seen = 0
         """The number of pending changes when the upkeep of the store last looked."""
-        self.is_filled = False
-        """Whether the first rows were made."""
-        self._source: tuple[tuple[int, int], Iterator[str], Iterator[Entry]] | None = None
-        """While the first rows are being made: the number of changes and pairs of the table, and the pairs that have no
-        row yet."""
-        self._replaced: Array = np.empty(0, np.int64)
-        """The addresses of replaced and removed entries whose rows are not dead yet."""
-        self._dead: list[int] = []
-        """Dead rows that still have their entries."""
-        self._dead_count = 0
-        self.successor: Frame | None = None
-        """A frame without the dead rows of this one. The upkeep of the store is making it, and will then use it."""
-        self._index = RowIndex(self.entries)
-        value = Json("{}") if Json in table.kinds else "" if str in table.kinds else 0
-        self._filler = PlainEntry(value, 0, Meta(0, "", ""))
+        self._newest = View(self, ())
+        self._next: str | None = ""
+        """The key from which pairs have no first row yet."""
+        self._changed: list[str] = []
+        self._revisions: list[int] = []
+        self._taken = 0
+        """The number of changed keys that ``_newest`` shows."""
+        self._forgotten = 0
 
-    @contextmanager
-    def in_use(self) -> Iterator[None]:
-        """Keep the entries of dead rows inside this ``with`` block."""
-        self.users += 1
-        self.is_used = True
-        try:
-            yield
-        finally:
-            self.users -= 1
+    def note(self, keys: Sequence[str], revision: int) -> None:
+        """Note that these keys have changed, in this revision or an earlier one."""
+        self._changed += keys
+        self._revisions += [max(revision, self._revisions[-1]) if self._revisions else revision] * len(keys)
 
-    # ── rows ──────────────────────────────────────────────────────────────────────────────────────────────────
+    def row_of(self, key: str, entry: Any) -> int:
+        row = self.spare.get(id(entry))
+        if row is None:
+            row = self.spare[id(entry)] = len(self.keys)
+            self.keys.append(key)
+            self.entries.append(entry)
+        return row
 
-    def plan(self, statement: object, revision: int) -> None:
-        """Keep the rows for a statement that will soon use them, with a snapshot of this revision."""
-        self.planned[statement] = revision, time.monotonic() + _KEPT_S
+    @property
+    def is_filled(self) -> bool:
+        return self._next is None
 
-    def is_kept(self, revision: int) -> bool:
-        """Return whether the rows must not become those of ``revision`` yet, because a statement needs older ones."""
-        now_s = time.monotonic()
-        return any(older < revision and now_s < ends_s for older, ends_s in self.planned.values())
+    @property
+    def pending(self) -> int:
+        """The number of changes that have no rows yet."""
+        return self._forgotten + len(self._changed) - self._taken
 
     @property
     def is_stale(self) -> bool:
         """Whether it takes less time to make a new frame than to keep this one."""
-        return self._dead_count + len(self.changes) > len(self._table.entries) + _STALE
+        return len(self.keys) + 2 * self.pending > 2 * self.table.live + _STALE
 
-    @property
-    def is_worn(self) -> bool:
-        """Whether so many rows are dead that a successor should be made now, to be ready before this frame is stale."""
-        return self._dead_count * 4 > len(self._table.entries) * 3 + _STALE
-
-    def begin_successor(self) -> None:
-        self.successor = Frame(self._table)
-        self.changes.copy = self.successor.changes
-
-    def take_over(self, older: Frame, revision: int) -> Iterator[None]:
-        """Make the rows of this revision, with the columns that ``older`` has. Other requests may run at each
-        ``yield``."""
-        yield from self.catch_up(revision)
-        searched = [path for path, column in older._begun.items() if type(column) is Texts]
-        yield from self.build(list(older._begun), searched, _TIDIED)
-
-    @property
-    def _begun(self) -> dict[Path, Column]:
-        """The columns that statements have used."""
-        return {path: column for path, column in self.columns.items() if column is not None and column.size}
-
-    def skip_to(self, revision: int) -> None:
-        """Let no snapshot before this revision use the frame."""
-        self.revision = revision
-        if self.successor is not None:
-            self.successor.revision = revision
-
-    def catch_up(self, revision: int) -> Iterator[None]:
-        """Make the rows those of ``revision``. Other requests may run at each ``yield``, and may do the same for
-        another revision."""
-        while not self.is_filled:
-            self._fill()
+    def catch_up(self) -> Iterator[None]:
+        """Make rows for all pairs and changes so far. Other requests may run at each ``yield``, and may do the same."""
+        while self._next is not None:
+            page, self._next = self.table.page(self._next, None, "key", STEP, _LATEST, _ALWAYS)
+            self.keys += page.keys
+            self.entries += page.entries
+            if self._next is None:
+                rows = range(1, len(self.keys))
+                self._newest = View(self, [rows[at : at + CHUNK_ROWS] for at in range(0, len(rows), CHUNK_ROWS)])
             yield
-        # If a later revision is asked for meanwhile, stop. Then ``self.revision`` says that the rows are too new.
-        while self.revision <= revision and (self._has_replaced or self.changes.have(revision)):
-            self.step(revision)
+        end = self._taken + self.pending
+        while self._taken < end:
+            first = self._taken - self._forgotten
+            keys = self._changed[first : first + CHANGES]
+            self._taken += len(keys)
+            pairs = [(key, self.table.entries.get(key)) for key in set(keys)]
+            self._newest.change([(key, None if type(entry) is Tombstone else entry) for key, entry in pairs])
             yield
 
-    @property
-    def _has_replaced(self) -> bool:
-        """Whether rows of replaced or removed pairs are not dead yet."""
-        return bool(self._unchecked or len(self._replaced))
+    def view(self, revision: int) -> tuple[View, list[str]]:
+        """Return the newest rows, and the keys for which a snapshot of ``revision`` may see other entries. The snapshot
+        must have been open when ``catch_up`` began."""
+        return View(self, self._newest.chunks), self._changed[bisect_right(self._revisions, revision) :]
 
-    def _fill(self) -> None:
-        """Make some thousand of the first rows.
+    def forget(self, oldest: int) -> bool:
+        """Free some of what only snapshots before the revision ``oldest`` need. Return whether there may be more."""
+        count = min(self._taken - self._forgotten, bisect_right(self._revisions, oldest), 4 * STEP)
+        if count:
+            self.revision, self._forgotten = max(self.revision, self._revisions[count - 1]), self._forgotten + count
+            del self._changed[:count], self._revisions[:count]
+        for _ in range(min(len(self.spare), CHANGES) if oldest > self.used_by else 0):
+            row = self.spare.popitem()[1]
+            if self.table.entries.get(self.keys[row]) is not self.entries[row] and not self._shows(row):
+                self.entries[row] = None
+        return bool(count or (self.spare and oldest > self.used_by))
 
-        A dict cannot be read in steps while it changes. So if the table has changed since the last step, begin again,
-        and make all rows in one step. This takes 20 ms for a million pairs.
-        """
-        table = self._table
-        state, limit = (len(self.changes), len(table.entries)), _COPIED
-        if self._source is None or self._source[0] != state:
-            if self.keys:
-                limit = len(table.entries)
-            del self.keys[:], self.entries[:]
-            self._source = state, iter(table.entries), iter(table.entries.values())
-        more = iter if self.keys else _Roomy
-        self.keys += more(islice(self._source[1], limit))
-        self.entries += more(islice(self._source[2], limit))
-        if len(self.keys) < len(table.entries):
-            return
-        self.is_filled, self._source = True, None
-        self.alive.add(np.ones(len(self.keys), np.bool_))
-        self._unchecked = len(self.keys) if table.tombstones or table.expiring else 0
-        before, self.changes.before = self.changes.before, None
-        if before:
-            # undo the changes since the frame was made, because ``step`` will make them again
-            newest = map(table.entries.get, before)
-            self._replaced = np.array([id(entry) for entry in newest if entry is not None], np.int64)
-            self._add_rows([key for key, entry in before.items() if entry], [*filter(None, before.values())])
+    def _shows(self, row: int) -> bool:
+        return any(chunk[0] == row for chunk in self._newest.within([(self.keys[row], self.keys[row] + "\0")]).chunks)
 
-    def _check(self) -> None:
-        """Find removed pairs, and pairs that expire, among some thousand of the first rows."""
-        last, first = self._unchecked, max(0, self._unchecked - _CHECKED)
-        self._unchecked = first
-        entries = self.entries[first:last]
-        removed = [row for row, entry in enumerate(entries, first) if type(entry) is Tombstone]
-        self._bury(np.array(removed, np.int64))
-        self._expire(first, entries)
-
-    def _expire(self, first: int, entries: Sequence[Entry]) -> None:
-        """Note when the pairs of some rows expire. ``first`` is the first of these rows."""
-        times = [entry.expires_at for entry in entries]
-        if self.expires is None:
-            if times.count(None) == len(times):
-                return
-            self.expires = Growing(np.int64, len(self.keys))
-        if self.expires.size < len(self.keys):
-            self.expires.add(np.full(len(self.keys) - self.expires.size, NEVER))
-        self.expires.array[first : first + len(times)] = [NEVER if time is None else time for time in times]
-
-    def step(self, revision: int) -> None:
-        """Do a part of the work, such as to add rows for some thousand changes."""
-        if self._unchecked:
-            self._check()
-        elif len(self._replaced):
-            if not self._index.grow():
-                self._bury(self._index.find(self._replaced[:STEP]))
-                self._replaced = self._replaced[STEP:]
-        elif self.changes.have(revision):
-            self._take(revision)
-
-    def _take(self, revision: int) -> None:
-        """Add rows for some thousand changes up to this revision."""
-        keys, entries, self._replaced = self.changes.take(CHANGES, revision)
-        self.revision = max(self.revision, entries[-1].revision)
-        if Tombstone in set(map(type, entries)):
-            keys = [key for key, entry in zip(keys, entries, strict=True) if type(entry) is not Tombstone]
-            entries = [entry for entry in entries if type(entry) is not Tombstone]
-        self._add_rows(keys, entries)
-
-    def _add_rows(self, keys: Sequence[str], entries: Sequence[Entry]) -> None:
-        first = len(self.keys)
-        self.keys += keys
-        self.entries += entries
-        self.alive.add(np.ones(len(keys), np.bool_))
-        self._expire(first, entries)
-
-    def _free_dead(self) -> None:
-        """Free the entries of some dead rows. Call this only if no statement uses the frame."""
-        for row in self._dead[-_FREED:]:
-            self.entries[row] = self._filler
-        del self._dead[-_FREED:]
-
-    def _bury(self, rows: Array) -> None:
-        """Mark rows as dead, unless they are dead already."""
-        alive = self.alive.array
-        rows = rows[alive[rows]]
-        alive[rows] = False
-        self._dead += rows.tolist()
-        self._dead_count += len(rows)
-
-    # ── columns ───────────────────────────────────────────────────────────────────────────────────────────────
-
-    def build(self, paths: Sequence[Path], searched: Collection[Path] = (), page: int = 0) -> Iterator[None]:
-        """Decode these fields in all rows that do not have them yet, ``page`` or ``PAGE`` rows at a time. If a field
-        does not fit into any column, its column is None afterwards. The columns of ``searched`` also store the texts.
-        Other requests may run at each ``yield``, and may do the same."""
-        self.want(paths)
-        while True:
-            for path in searched:
-                self._want_texts(path)
-            sizes = {path: column.size for path in paths if (column := self.columns[path]) is not None}
-            if len(sizes) < len(paths) or not sizes:
-                return
-            start = min(sizes.values())
-            if start == len(self.keys):
-                return
-            # stop where the next column begins: from there on, one decoder serves both
-            end = min([start + (page or PAGE), *[size for size in sizes.values() if size > start]])
-            self._add([path for path, size in sizes.items() if size == start], self.entries[start:end])
+    def free(self) -> Iterator[None]:
+        """Free a frame that nobody uses any more. Other requests may run at each ``yield``."""
+        if self.columns is not None:
+            yield from self.columns.shrink(0)
+        while self.keys or self._changed:
+            del self.keys[-STEP:], self.entries[-STEP:], self._changed[-STEP:], self._revisions[-STEP:]
             yield
-
-    def want(self, paths: Iterable[Path]) -> None:
-        """Add empty columns for these fields, unless they exist. A field that cannot be decoded alone gets None."""
-        for path in paths:
-            if path not in self.columns:
-                self.columns[path] = Numbers(len(self.keys)) if is_decodable(path) else None
-
-    def _want_texts(self, path: Path) -> None:
-        """Let the column of a field also store its texts, if nearly all of them differ. It begins again at row 0."""
-        column = self.columns.get(path)
-        if type(column) is Hashes and path not in self._long:
-            self.columns[path] = Texts(len(self.keys), column.hashes.array)
-
-    def tidy(self, revision: int) -> Iterator[None]:
-        """Do what the next statement would have to do, up to this revision, and free memory. Call this only if no
-        statement uses the frame. Other requests may run at each ``yield``."""
-        yield from self.catch_up(revision)
-        yield from self.build(list(self._begun), page=_TIDIED)
-        while self._dead:
-            self._free_dead()
-            yield
-        for column in self._begun.values():
-            while type(column) is Texts and column.sweep(self.alive.array, self._dead_count):
-                yield
-
-    def _add(self, paths: Sequence[Path], entries: Sequence[Entry]) -> None:
-        """Add the next rows to columns. All of these must have the same size."""
-        try:
-            fields = decoded(entries, paths, self.columns, self._table.longest)
-        except Unfit:
-            self.columns.update(dict.fromkeys(paths))
-            return
-        for path, values in zip(paths, fields, strict=True):
-            column = self.columns[path]
-            assert column is not None
-            try:
-                column.add(values)
-            except Unfit:
-                following = self.columns[path] = self._following(path, column)
-                if following.size == column.size:
-                    self._add([path], entries)  # otherwise ``build`` begins again with the first row
-
-    def _following(self, path: Path, column: Column) -> Column:
-        """Return a column of another kind for this field, because this one does not fit its values."""
-        if isinstance(column, Numbers):
-            return Codes(len(self.keys))
-        if isinstance(column, Codes):
-            return column.as_hashes(len(self.keys))
-        self._long.add(path)
-        following = Hashes()
-        following.hashes = column.hashes
-        return following
-
-    def free(self, limit: int) -> bool:
-        """Free up to ``limit`` rows of a frame that nobody uses any more. Return whether there are more of them."""
-        del self.keys[-limit:], self.entries[-limit:]
-        return bool(self.keys)
 
     @property
     def bytes(self) -> int:
         """The approximate memory of the frame."""
-        columns = sum([column.nbytes for column in self.columns.values() if column is not None])
-        expires = 0 if self.expires is None else self.expires.nbytes
-        dead = len(self._dead) * self._table.bytes // max(1, len(self._table.entries))
-        successor = 0 if self.successor is None else self.successor.bytes
-        return 17 * len(self.keys) + self._index.nbytes + expires + columns + dead + successor
+        columns = 0 if self.columns is None else self.columns.nbytes
+        return 24 * len(self.keys) + 16 * len(self._changed) + 100 * len(self.spare) + self.expires.nbytes + columns

@@ -211,9 +211,6 @@ class Backlog:
         if self._large:
             for part in self._parts.values():
                 part.table.owed = None
-                if part.table.frame is not None:
-                    # later commits may have changed the table before this one had ended
-                    part.table.frame.skip_to(self._store.revision)
                 part.table.journal.complete()
                 self._store.watchers.completed(part.table.journal)
             self._store.backlog = None

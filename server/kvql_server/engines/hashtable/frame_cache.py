@@ -8,7 +8,9 @@ from __future__ import annotations
 import logging
 import os
 import threading
+from collections import Counter
 from collections.abc import Iterator
+from functools import partial
 from importlib import import_module
 from itertools import islice
 from typing import TYPE_CHECKING, Final
@@ -24,9 +26,6 @@ if TYPE_CHECKING:
 _LOG: Final = logging.getLogger("kvql.server")
 UNUSED_US: Final = 600_000_000
 """The time in microseconds after which columns are freed if no statement uses them."""
-RECENT_US: Final = 60_000_000
-"""Columns with many dead rows are made anew if a statement has used them within so many microseconds. Otherwise the
-next statement must do it."""
 PAUSE_US: Final = 60_000_000
 """The time in microseconds for which no columns are made after the memory limit was reached."""
 STEPS: Final = 64
@@ -35,7 +34,10 @@ BUSY: Final = 5_000
 """The number of new changes since the last call of :meth:`Frames.tidy` from which the columns must wait. So they do not
 slow down a large import. 64 clients that write one pair at a time make some 1,500 changes between two calls, and more
 if a statement has used the columns meanwhile."""
-_FREED: Final = 8_192
+PAIR_BYTES_MAX: Final = 16_384
+"""A table whose pairs are larger on average gets no columns. A batch of its values would block other requests."""
+_BYTES_FREE: Final = 4 * 1024 * 1024
+"""The memory that the columns of a table may take even if its pairs take less."""
 
 
 class _Import:
@@ -102,36 +104,51 @@ class Frames:
     """The columns of all tables of a store."""
 
     pairs_min = 10_000
-    """The number of pairs from which a table gets columns. Tests set it to 0."""
+    """The number of pairs from which a scan gets columns. Once numpy is loaded, a quarter is enough."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
         self._unused: list[Frame] = []
         self._now = 0
         self._paused_until = 0
+        self._read: Counter[str] = Counter()
+        """For tables without a frame: how many pairs were read in large ranges of keys."""
 
-    def of(self, table: Table, revision: int) -> Frame | None:
-        """Return the columns of a table for a snapshot of ``revision``, or None if this snapshot must read the pairs.
-        Make them if there are none yet. Raises :class:`NotLoaded` while a thread imports numpy."""
-        if table.owed or table.born > revision:
+    def of(self, table: Table, revision: int, start: str, end: str | None, *, always: bool = False) -> Frame | None:
+        """Return the frame for a scan of [start, end) by a snapshot of ``revision``, or None if it must read the pairs.
+        Unless ``always`` is set, small scans get None. Raises :class:`NotLoaded` while a thread imports numpy."""
+        least = 0 if always else self.pairs_min // (1 if _Import.made is None else 4)
+        if table.live < least or table.born > revision or table.bytes > PAIR_BYTES_MAX * table.live:
             return None
-        if table.frame is not None and table.frame.is_stale:
+        if table.frame is not None and (table.frame.is_stale or table.frame.bytes > 3 * max(table.bytes, _BYTES_FREE)):
             self.drop(table)  # statements may use it all the time, so that ``tidy`` never drops it
+        if (start or end is not None) and not self._is_worth(table, start, end, least):
+            return None
         if table.frame is None:
-            if len(table.entries) < self.pairs_min or self._paused_until:
-                return None
-            if table.changed > revision:  # the frame only learns of changes that are made from now on
-                return None
-            made = _frame_class()
+            made = None if self._paused_until or table.owed else _frame_class()
             if made is None:
                 return None
             table.frame = made(table)
             _settle()
+        table.frame.is_used, table.frame.used_by = True, self._store.revision
         return table.frame if table.frame.revision <= revision else None
 
+    def _is_worth(self, table: Table, start: str, end: str | None, least: int) -> bool:
+        """Return whether a range of keys is large. A frame has all pairs, so a small part of them must be read several
+        times before one is made."""
+        count, enough = 0, max(least, 0 if table.frame is not None else table.live // 16)
+        with self._store.mutex:
+            while count < enough and (keys := table.order.page(start, end, enough)):
+                count, start = count + len(keys), keys[-1] + "\0"
+        if least <= count < enough:
+            self._read[table.name] += count
+            count = self._read[table.name]
+        return count >= enough
+
     def drop(self, table: Table) -> None:
+        self._read.pop(table.name, None)
         if table.frame is not None:
-            self._unused += filter(None, (table.frame, table.frame.successor))
+            self._unused = [*self._unused[-2:], table.frame]  # an open snapshot must not keep more and more of them
             table.frame = None
 
     def drop_all(self) -> bool:
@@ -145,52 +162,28 @@ class Frames:
         return bool(tables)
 
     def tidy(self, now: int) -> Iterator[None]:
-        """Add the changed pairs to the columns, and free unused columns. Other requests can run at each ``yield``."""
-        self._now = now
+        """Add the changed pairs to the frames, and free unused columns. Other requests can run at each ``yield``."""
+        self._now, store = now, self._store
         if now > self._paused_until:
             self._paused_until = 0
-        for table in list(self._store.tables.values()):
-            yield from self._renew(table)
+        for table in list(store.tables.values()):
             frame = table.frame
-            if frame is None or frame.users or table.owed or frame.is_kept(self._store.revision):
+            if frame is None:
                 continue
             if frame.is_used:
                 frame.is_used, frame.used_at = False, now
             if now - frame.used_at > UNUSED_US or frame.is_stale:
                 self.drop(table)
-            elif frame.is_filled and len(frame.changes) - frame.seen < BUSY:
-                yield from self._catch_up(table, frame)
-            frame.seen = len(frame.changes)
-        while self._unused and not self._unused[-1].users:
-            if not self._unused[-1].free(_FREED):
-                self._unused.pop()
-            yield
+                continue
+            if frame.is_filled and frame.pending - frame.seen < BUSY:
+                yield from islice(frame.catch_up(), STEPS)
+            frame.seen = frame.pending
+            yield from store.in_steps(partial(self._forget, frame))
+            if frame.columns is not None and store.readers.oldest > frame.used_by:
+                yield from frame.columns.shrink(max(table.bytes, _BYTES_FREE) - frame.bytes + frame.columns.nbytes)
+        for frame in [one for one in self._unused if store.readers.oldest > one.used_by]:
+            self._unused = [one for one in self._unused if one is not frame]
+            yield from frame.free()
 
-    def _renew(self, table: Table) -> Iterator[None]:
-        """Replace a frame that has many dead rows. Statements use the old one until the new one is ready."""
-        frame = table.frame
-        if frame is None or table.owed:
-            return
-        if frame.successor is None and frame.is_worn and (frame.is_used or self._now - frame.used_at < RECENT_US):
-            frame.begin_successor()
-            _settle()
-        if (successor := frame.successor) is None:
-            return
-        for count, _ in enumerate(successor.take_over(frame, self._store.revision), 1):
-            yield
-            if count == STEPS or table.owed or table.frame is not frame:
-                return
-        if not frame.is_kept(successor.revision):  # otherwise a statement still needs older rows
-            successor.is_used, successor.used_at, successor.planned = frame.is_used, frame.used_at, frame.planned
-            self._unused.append(frame)
-            table.frame, frame.successor = successor, None
-
-    def _catch_up(self, table: Table, frame: Frame) -> Iterator[None]:
-        # Later changes wait for the next call. Otherwise there would always be new ones while others write, and the
-        # steps would never reach the columns.
-        revision = self._store.revision
-        for _ in islice(frame.tidy(revision), STEPS):
-            yield
-            # a statement that is using the frame needs the rows of its own snapshot
-            if frame.users or table.owed or table.frame is not frame or frame.is_kept(revision):
-                return
+    def _forget(self, frame: Frame) -> bool:
+        return frame.forget(self._store.readers.oldest)

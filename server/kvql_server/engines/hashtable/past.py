@@ -7,7 +7,7 @@ changes are collected. Pairs that were created later are left out: the revision 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from itertools import compress, islice
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
@@ -22,6 +22,7 @@ from kvql_server.engines.journal_records import Puts, Step
 from kvql_server.engines.undo import PAGE_CHANGES, Wanted, undo, within
 
 if TYPE_CHECKING:
+    from kvql_server.engines.columns.frame import Frame, View
     from kvql_server.engines.hashtable.store import Store
 
 _key: Final = itemgetter(0)
@@ -199,6 +200,24 @@ class PastSnapshot(base.WholeSnapshot):
         if newest is None or len(changes) > PAGE_CHANGES or not set(map(type, changes)) <= {Step, Puts}:
             return None
         return newest | {type(one.previous.value) for one in changes if type(one) is Step and one.previous is not None}
+
+    async def view(self, frame: Frame, others: Mapping[str, Any], pause: base.Pause) -> View | None:
+        namespace, states = frame.table.name, dict[str, Any]()
+        await self._store.settled(namespace)
+        journal = self._store.journal_of(namespace)
+        changes = journal.between(self.revision, self.newest.revision)
+        if len(changes) > frame.table.live:
+            return None
+        for run in [one for one in changes if type(one) is Puts]:
+            if len(states) + len(run.keys) > frame.table.live:
+                return None
+            await pause()
+            states |= {key: self._live(entry) for key, entry in zip(run.keys, run.entries, strict=True)}
+        before = iter((await self._before(namespace)).items())
+        while some := list(islice(before, PAGE_CHANGES)):
+            await pause()
+            states |= {key: self._live(state) for key, state in some}
+        return await self.newest.view(frame, states, pause)
 
     async def count(self, namespace: str, pause: base.Pause = base.at_once) -> int:
         return await base.counted(self.scan(namespace, order="any"), pause)

@@ -7,8 +7,9 @@ snapshot is closed, :class:`Readers` frees the old values that were kept for it,
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Sequence
-from typing import TYPE_CHECKING, Final
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql_server.engines import base
 from kvql_server.engines.base import Order, Page
@@ -18,7 +19,7 @@ from kvql_server.engines.hashtable.table import REVISION_MAX, Table, seen
 from kvql_server.engines.index_entries import Found, Search
 
 if TYPE_CHECKING:
-    from kvql_server.engines.columns.frame import Frame
+    from kvql_server.engines.columns.frame import Frame, View
     from kvql_server.engines.hashtable.store import Store
 
 PAGE_PAIRS: Final = 4096
@@ -29,6 +30,9 @@ FIRST_PAGE_PAIRS: Final = 256
 """The number of pairs that a scan reads first. It is small, so that the first rows of a query arrive early."""
 NONE_OPEN: Final = -1
 TRIM_STEP: Final = 512
+_CHANGES: Final = 256
+_OTHERS_FREE: Final = 1000
+"""A view may differ from its frame in so many pairs, and in a quarter of all. Else it is faster to read the pairs."""
 
 
 class Snapshot(base.WholeSnapshot):
@@ -131,9 +135,33 @@ class Snapshot(base.WholeSnapshot):
             return None
         return frozenset() if table is None else frozenset(table.kinds)
 
-    def frame(self, namespace: str) -> Frame | None:
+    def frame(self, namespace: str, start: str = "", end: str | None = None, *, always: bool = False) -> Frame | None:
         table = self._store.tables.get(namespace)
-        return None if table is None else self._store.frames.of(table, self.revision)
+        return None if table is None else self._store.frames.of(table, self.revision, start, end, always=always)
+
+    async def view(self, frame: Frame, others: Mapping[str, Any], pause: base.Pause) -> View | None:
+        table, store = frame.table, self._store
+        await self._settled(table.name)
+        if table.frame is not frame or frame.revision > self.revision or len(others) > _OTHERS_FREE + table.live // 4:
+            return None
+        frame.used_by = store.revision
+        for _ in frame.catch_up():
+            await pause()
+        if table.frame is not frame:  # it no longer learns of changes
+            return None
+        view, newer = frame.view(self.revision)
+        has_expired = table.expiring > 0 and (store.wheel.earliest <= self.time or store.holds_expired)
+        for at in range(0, len(newer), _CHANGES):
+            await pause()
+            keys = [key for key in set(newer[at : at + _CHANGES]) if key not in others]
+            view.change(zip(keys, await self.get_many(table.name, keys), strict=True))
+        pairs = iter(others.items())
+        while some := list(islice(pairs, _CHANGES)):
+            await pause()
+            view.change(some)
+        for _ in view.drop_expired(self.time) if has_expired else ():
+            await pause()
+        return view
 
     async def count(self, namespace: str, pause: base.Pause = base.at_once) -> int:
         await self._settled(namespace)

@@ -131,8 +131,8 @@ class Store:
         table.order.add_many(keys)
         table.note(values)
         self.grow(table, run_bytes(keys, values))
-        if table.frame is not None:
-            table.frame.changes.add_new(keys, entries)
+        if table.frame is not None and entries:
+            table.frame.note(keys, entries[-1].revision)
 
     def begin(self, commit: Backlog, meta: Meta, revision: int) -> None:
         """Begin to apply a large commit. Then call ``commit.carry_out`` until all its writes are in the tables."""
@@ -261,7 +261,7 @@ class Store:
         self.pair_bytes += size
         table.changed = revision
         if table.frame is not None:
-            table.frame.changes.add(key, new, live)
+            table.frame.note((key,), revision)
         if expires_at is not None:
             table.expiring += 1
             self.wheel.add(table.name, key, expires_at)
@@ -325,7 +325,7 @@ class Store:
             self.indexes.changed(table.name, key, old, None, revision)
         table.changed = revision
         if table.frame is not None:
-            table.frame.changes.add(key, Tombstone(None, revision, meta, None), old)
+            table.frame.note((key,), revision)
         table.remember_removal(key, revision, self.readers.oldest)
         return old
 
@@ -393,6 +393,10 @@ class Store:
             postponed, self._postponed = self._postponed, []
             for pair in postponed:
                 self.wheel.add(*pair)
+
+    @property
+    def holds_expired(self) -> bool:
+        return bool(self._postponed)
 
     def current(self, namespace: str, key: str) -> Entry | None:
         """Return the newest value and metadata of a key. For a removed key, this is None or a :class:`Tombstone`."""

@@ -36,11 +36,6 @@ class Accumulator(ABC):
     def add_many(self, values: list[Any]) -> None:
         """Add several values to the aggregate. The list itself is not changed."""
 
-    def add_count(self, count: int) -> None:
-        """Add a number of rows without their values, for ``count(*)``. Aggregates other than ``count`` do not support
-        this."""
-        raise TypeError(f"{self._name} does not count rows")
-
     @abstractmethod
     def result(self) -> Any:
         """Return the result of the aggregate. If no values were added, it is NULL, or 0 for ``count``. More
@@ -80,9 +75,6 @@ class Count(Accumulator):
 
     def add_many(self, values: list[Any]) -> None:
         self._count += len(not_null(values, set(map(type, values))))
-
-    def add_count(self, count: int) -> None:
-        self._count += count
 
     def result(self) -> int:
         return self._count

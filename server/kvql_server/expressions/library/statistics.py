@@ -57,10 +57,12 @@ class _Moments(Accumulator):
         if float in kinds:
             self._has_floats, values = True, list(map(Decimal, values))
         with localcontext(_UNROUNDED):
-            self._sum += sum(values)
-            self._squares += sum(map(mul, values, values))
-        self._count += len(values)
+            self.add_moments(len(values), sum(values), sum(map(mul, values, values)))
         return values
+
+    def add_moments(self, count: int, total: Any, squares: Any) -> None:
+        self._count += count
+        self._sum, self._squares = _UNROUNDED.add(self._sum, total), _UNROUNDED.add(self._squares, squares)
 
     def spread(self) -> Decimal:
         """Return the variance of the population, times the square of the number of values."""
@@ -110,6 +112,12 @@ class Covariance(Spread):
         left, right = self.take([a for a, _ in pairs]), self._other.take([b for _, b in pairs])
         with localcontext(_UNROUNDED):
             self._products += sum(map(mul, left, right))
+
+    def add_products(self, count: int, left: Any, right: Any, *products: Any) -> None:
+        """Add the sums of both values, of their squares, and of their products."""
+        self.add_moments(count, left, products[0])
+        self._other.add_moments(count, right, products[1])
+        self._products = _UNROUNDED.add(self._products, products[2])
 
     def result(self) -> float | None:
         with localcontext(_UNROUNDED):
@@ -162,6 +170,10 @@ class Discrete(Accumulator):
             self._fraction = values[0][1]
             self._keep([value for value, _ in values if value is not None])
 
+    def adopt(self, numbers: Any, fraction: Any = 0.5) -> None:
+        """Take all values at once, as a sequence of sorted numbers. Only the few that decide the result are read."""
+        self._values, self._fraction = numbers, fraction
+
     def _keep(self, values: list[Any]) -> None:
         self._values += values
         self._held += _VALUE_BYTES * len(values) + sum(map(_length, values))
@@ -204,6 +216,7 @@ class Continuous(Discrete):
     def _at(self, fraction: float) -> Any:
         position = fraction * (len(self._values) - 1)
         low, high = self._values[math.floor(position)], self._values[math.ceil(position)]
+        low, high = (one if isinstance(one, timedelta) else float(one) for one in (low, high))
         if position.is_integer():
             return low
         return operators.add(low, operators.multiply(operators.subtract(high, low), position % 1))

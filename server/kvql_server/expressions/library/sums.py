@@ -66,6 +66,17 @@ class Sum(Accumulator):
             self._intervals += len(values)
         self._count += len(values)
 
+    def add_total(self, kind: type, total: Any, count: int) -> None:
+        """Add the exact sum of several values of one kind. That of floats is a fraction, and so are microseconds."""
+        self._count += count
+        if kind is Decimal:
+            self._decimals = _WIDE.add(self._decimals, total)
+        elif kind is float:
+            self._floats = self._floats or _FloatSum()
+            self._floats.add_exact(total)
+        else:
+            self._micros, self._intervals = self._micros + int(total), self._intervals + count
+
     def result(self) -> Any:
         if not self._count:
             return None
@@ -147,10 +158,13 @@ class _FloatSum:
     def _add_slowly(self, values: list[float]) -> None:
         for value in values:
             if math.isfinite(value):
-                numerator, denominator = value.as_integer_ratio()
-                self._units += numerator * ((1 << 1074) // denominator)
+                self.add_exact(value)
             else:
                 self._special.add(str(value))
+
+    def add_exact(self, value: float | Fraction) -> None:
+        numerator, denominator = value.as_integer_ratio()
+        self._units += numerator * ((1 << 1074) // denominator)
 
     def total(self, more: Fraction, divisor: int = 1) -> float:
         """Return the sum plus ``more``, divided by ``divisor``. The result is rounded only once. Raise error 22003 if

@@ -8,8 +8,9 @@ from typing import Any, TypeVar
 
 from kvql.result import ResultColumn
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.expressions.steps import steps_of
 from kvql_server.operators.tables import Table
-from kvql_server.planning.opening import STATEMENT, opened, steps_of
+from kvql_server.planning.opening import STATEMENT, opened
 from kvql_server.planning.queries import Planner
 from kvql_server.planning.sources import Plan
 from kvql_server.request import time_slices
@@ -17,6 +18,7 @@ from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
 
 T = TypeVar("T")
+_FIRST_ROWS, _FIRST_BYTES = 256, 65_536
 _STEP_COST = 4
 """How much longer planning takes for each step than translating a single expression."""
 
@@ -36,7 +38,9 @@ async def planned(
     weight = _STEP_COST * (max(steps.stop, last.base + steps_of(last.command)) + 10 * len(queries))
     weight += _STEP_COST * 10 * len(queries[STATEMENT].sources)
     planner = Planner(transaction, call, queries, asks_engine=not time_slices.goes_aside(call.work, weight))
-    return planner, await time_slices.aside(call.work, weight, lambda: plan(planner))
+    made = await time_slices.aside(call.work, weight, lambda: plan(planner))
+    planner.context.prepare()
+    return planner, made
 
 
 def of_select(planner: Planner) -> Plan:
@@ -54,5 +58,14 @@ def columns_of(plan: Plan) -> tuple[ResultColumn, ...]:
 
 
 async def rows_of(plan: Plan) -> AsyncIterator[list[tuple[Any, ...]]]:
-    async for batch in plan.last.batches():
-        yield batch.rows(plan.slots)
+    """Yield the rows in pages. The first one is not small, so that a short result fails before it has any rows."""
+    rows: list[tuple[Any, ...]] = []
+    least = _FIRST_ROWS
+    async for whole in plan.last.batches():
+        async for batch in whole.listed(plan.slots, plan.last.work):
+            rows += batch.rows(plan.slots)
+            if len(rows) >= least or batch.weight(plan.slots) > _FIRST_BYTES:
+                yield rows
+                rows, least = [], 1
+    if rows:
+        yield rows

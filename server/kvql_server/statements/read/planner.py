@@ -1,8 +1,9 @@
-"""Plan a SELECT: decide on the stages that compute its result, such as reading, filtering and sorting."""
+"""Plan a SELECT that has a row for each of some pairs of one namespace. This is the short way for small statements;
+``kvql_server.planning`` plans all others."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import Sequence
 from functools import partial
 from itertools import accumulate
 from typing import Any
@@ -11,18 +12,16 @@ from kvql import errors
 from kvql.names import exact
 from kvql.result import ResultColumn
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Json, Type
+from kvql.values import Type
 from kvql_server import expressions
 from kvql_server.access.catalog import Namespace
 from kvql_server.engines.base import Order
-from kvql_server.expressions import Builder, Grouping, Item, Scope, check_grouped
-from kvql_server.expressions.access_path import FULL
+from kvql_server.expressions import Builder, Item, Scope
 from kvql_server.expressions.generated import cells, first_function
 from kvql_server.expressions.items import PLACE
 from kvql_server.expressions.reuse import Translated
 from kvql_server.history import as_of
-from kvql_server.query import groups, index_choice
-from kvql_server.query.pipeline import Stage
+from kvql_server.query import index_choice
 from kvql_server.request import expiry
 from kvql_server.request.context import Call
 from kvql_server.statements.read.stages import Plan, Rows, Stages
@@ -53,31 +52,21 @@ class Planner(Stages):
         self.projections = list(expressions.projected(command.projections, self.scope))
         self.bases = bases(command)
         self.translated: tuple[Rows, Translated] | None = None
-        """How the rows are computed, if the statement has no groups."""
+        self.tells_expiry = False
         self._positions: dict[bytes, int] = {}
         """Maps each expression of the SELECT list, in serialized form, to its index in the list."""
 
     def plan(self) -> Plan:
-        if (
-            self.call.request.tell_expiry
-            and not self._is_grouped()
-            and expiry.is_missing([p[0] for p in self.projections])
-        ):
+        if self.call.request.tell_expiry and expiry.is_missing([p[0] for p in self.projections]):
             self.projections.append((expiry.COLUMN.name, expiry.EXPRESSION, 0))
+            self.tells_expiry = True
         self._where()
-        return self._finished(self._grouped() if self._is_grouped() else self._plain())
+        return self._finished(self._plain())
 
     def _columns_of(self, items: list[Item]) -> tuple[ResultColumn, ...]:
         return tuple(
             [ResultColumn(name, item.type) for (name, _, _), item in zip(self.projections, items, strict=True)]
         )
-
-    def _is_grouped(self) -> bool:
-        command = self.command
-        if command.group_by or command.group_all or command.HasField("having"):
-            return True
-        programs = [p.expression for p in command.projections] + [o.expression for o in command.order_by]
-        return any(expressions.has_aggregate(e) for e in programs)
 
     def _where(self) -> None:
         if not self.command.HasField("where"):
@@ -85,13 +74,8 @@ class Planner(Stages):
         where, builder = self.command.where, self.builder
         self.path, self.condition = expressions.condition_of(builder, where, self.bases["where"])
         builder.clause = "SELECT"
-        if not self.condition:
-            return
-        self._look_up(where, self.scope)
-        if self.lookup is None:
-            self._use_columns(where)
-
-    # ── a row for each pair ───────────────────────────────────────────────────────────────────────────────────
+        if self.condition:
+            self._look_up(where, self.scope)
 
     def _plain(self) -> tuple[ResultColumn, ...]:
         builder, command = self.builder, self.command
@@ -102,22 +86,9 @@ class Planner(Stages):
         by_key = self._order_of_reading(orders)
         count = self._rows_wanted()
         if count is not None and (not orders or by_key):
-            if command.distinct:
-                self.columns = None  # how many pairs DISTINCT reads depends on the size of the pages
-            else:
-                self.count = count
+            self.count = None if command.distinct else count
         elif count and not command.distinct and (lookup := index_choice.for_order(self, orders, count)) is not None:
-            self.lookup, self.columns, self.rows.wanted = lookup, None, count
-        elif count and not command.distinct:
-            if not self.condition:
-                self._use_columns(None)
-            if self.columns is not None and not self.columns.first(items, orders, count) and not self.condition:
-                self.columns = None
-        elif command.distinct:
-            if not self.condition:
-                self._use_columns(None)
-            if self.columns is not None and not self.columns.distinct(items) and not self.condition:
-                self.columns = None
+            self.lookup, self.rows.wanted = lookup, count
         order: Order = by_key or ("any" if orders and not command.distinct else "key")
         row, reverse = cells(builder, items), None
         if orders and not by_key:
@@ -141,144 +112,16 @@ class Planner(Stages):
             return None
         return "reverse" if orders[0][0].descending else "key"
 
-    # ── a row for each group ──────────────────────────────────────────────────────────────────────────────────
-
-    def _grouped(self) -> tuple[ResultColumn, ...]:
-        builder, command = self.builder, self.command
-        grouping = Grouping()
-        builder.grouping = grouping
-        self.scope.aliases_always = True
-        self._group_by(grouping)
-        aliases, self.scope.aliases = self.scope.aliases, {}
-        items = [check_grouped(builder.program(e, base)) for _, e, base in self.projections]
-        self.scope.aliases = aliases
-        having = ""
-        if command.HasField("having"):
-            builder.clause = "HAVING"
-            having = check_grouped(builder.program(command.having, self.bases["having"])).truth
-        self.scope.aliases_always = False
-        orders = [(o, check_grouped(item)) for o, item in self._orders(items)]
-        if not self.condition and (grouping.groups or not self._is_count(grouping)):
-            self._use_columns(None)
-        from_columns = self.columns is not None and self.columns.group(grouping)
-        if not from_columns and not self.condition:
-            self.columns = None
-        self._read("any" if self._order_is_free(grouping) else "key")
-        self._groups(grouping, from_columns)
-        row, reverse = cells(builder, items), None
-        if orders:
-            key, reverse = _sort_key(builder, orders)
-            row = f"({key}, {row})"
-        function = expressions.group_function(builder, row, having)
-        shown = ", ".join(self._text(e) for _, e, _ in self.projections)
-
-        async def rows(pages: groups.Groups) -> AsyncIterator[Any]:
-            async for page in pages:
-                found = function(page)
-                if found:
-                    yield found
-
-        if having:
-            self.stages.append(Stage("having", self._text(command.having), rows))
-            self.stages.append(Stage("project", shown))
-        else:
-            self.stages.append(Stage("project", shown, rows))
-        self._arrange(reverse)
-        return self._columns_of(items)
-
-    def _group_by(self, grouping: Grouping) -> None:
-        """Compile the GROUP BY clause. It can name columns, aliases, positions in the SELECT list, or ALL."""
-        builder, command = self.builder, self.command
-        builder.clause = "GROUP BY"
-        builder.about_rows = True
-        programs: list[tuple[pb.Expression, int, bool]] = []
-        """The expressions, their positions in the statement, and whether they are items of the SELECT list."""
-        if command.group_all:
-            programs = [(e, base, True) for _, e, base in self.projections if not expressions.has_aggregate(e)]
-        for expression, base in zip(command.group_by, self.bases["group_by"], strict=True):
-            item_of_list = self._position(expression, "GROUP BY", base)
-            if item_of_list is None:
-                item_of_list = self._aliased(expression)
-            if item_of_list is None:
-                programs.append((expression, base, False))
-            else:
-                programs.append((*self.projections[item_of_list][1:], True))
-        aliases = self.scope.aliases
-        for expression, base, is_listed in programs:
-            last = base + len(expression.steps) - 1
-            if expressions.has_aggregate(expression):
-                raise _at(last, errors.GROUPING, "aggregate functions are not allowed in GROUP BY")
-            self.scope.aliases = {} if is_listed else aliases  # in x + 1 AS x, the first x is the column
-            item = builder.program(expression, base)
-            if item.aggregated:  # an alias in GROUP BY may stand for an expression with an aggregate, which is an error
-                raise _at(last, errors.GROUPING, "aggregate functions are not allowed in GROUP BY")
-            if not item.is_constant:
-                item.loose = None
-                grouping.add(item)
-        self.scope.aliases = aliases
-        builder.clause = "SELECT"
-        builder.about_rows = False
-
-    def _order_is_free(self, grouping: Grouping) -> bool:
-        """Return whether a query with groups gives the same result if the pairs are read in another order. It does not
-        if it uses string_agg, or if a group has equal values of different types, such as 1 and 1.0."""
-        if not grouping.groups and all(a.name == "count" and not a.distinct for a in grouping.aggregates):
-            return True
-        if not self.transaction.abilities.sorts_keys and any(a.name == "string_agg" for a in grouping.aggregates):
-            raise errors.error(
-                errors.NOT_SUPPORTED, "string_agg is not supported here: the store does not sort its keys"
-            )
-        kinds = self.scope.kinds
-        single = kinds is not None and len(kinds) <= 1 and Json not in kinds
-        return single and not any(a.name == "string_agg" for a in grouping.aggregates)
-
-    def _groups(self, grouping: Grouping, from_columns: bool) -> None:
-        builder, condition = self.builder, self.condition
-        if self.condition:
-            self.stages.append(Stage("filter", self._filter_detail()))
-        names = ", ".join(sorted({a.name for a in grouping.aggregates})) or "no aggregates"
-        if not grouping.groups and not self.command.group_by and not self.command.group_all:
-            if self._is_count(grouping):
-                what = f"all pairs of namespace {self.namespace}{as_of.suffix(self.reader)}"
-                self.stages = [Stage("count", what, self._counted)]
-                return
-            run = groups.whole(builder, grouping, condition, self.memory, self.call.work)
-            stage = Stage("aggregate", names, run)
-        else:
-            shown = [self._text(e) for e in self.command.group_by] or ["ALL"]
-            run = groups.grouped(builder, grouping, condition, self.memory, self.call.work)
-            stage = Stage("group", f"by {', '.join(shown)}: {names}", run)
-        if self.columns is not None and from_columns:
-            stage.run = groups.from_columns(self.columns, self.memory, run)
-        self.stages.append(stage)
-
-    def _is_count(self, grouping: Grouping) -> bool:
-        """Return whether the query is count(*) over all pairs of a namespace. The engine always knows this number, so
-        no pairs must be read."""
-        only = [a for a in grouping.aggregates if a.arguments or a.condition]
-        return not only and not self.condition and self.path == FULL
-
-    async def _counted(self, _: None) -> groups.Groups:
-        grouping = self.builder.grouping
-        count = await self.reader.count(self.namespace, self.call.work.turn)
-        assert grouping is not None, "a plain SELECT has no stage of this kind"
-        yield [((), (count,) * len(grouping.aggregates))]
-
-    # ── order ─────────────────────────────────────────────────────────────────────────────────────────────────
-
     def _orders(self, items: list[Item]) -> list[tuple[pb.Ordering, Item]]:
         """Compile the ORDER BY clause. It can have positions in the SELECT list, aliases, names of result columns, and
         other expressions."""
         out = []
         names = {name: i for i, (name, _, _) in reversed(list(enumerate(self.projections)))}
-        by_name = self.builder.grouping is not None
         self._positions = {_written(e): i for i, (_, e, _) in reversed(list(enumerate(self.projections)))}
         self.scope.aliases_first = True
         self.builder.clause = "ORDER BY"
         for ordering, base in zip(self.command.order_by, self.bases["order_by"], strict=True):
             position = self._position(ordering.expression, "ORDER BY", base)
-            if position is None and by_name:
-                position = names.get(_single_name(ordering.expression))
             if position is None:
                 position = self._same(ordering.expression, names)
             if (
@@ -313,11 +156,6 @@ class Planner(Stages):
         if not 1 <= numbers[0] <= len(self.projections):
             raise _at(base, errors.INVALID_REFERENCE, f"{clause} position {numbers[0]} is not in select list")
         return numbers[0] - 1
-
-    def _aliased(self, expression: pb.Expression) -> int | None:
-        """Return the index of the item in the SELECT list for whose alias the expression stands, or None."""
-        alias = self.scope.alias([*expression.names]) if _single_name(expression) else None
-        return None if alias is None else next((i for i, (_, e, _) in enumerate(self.projections) if e == alias), None)
 
     def _same(self, expression: pb.Expression, names: dict[str, int]) -> int | None:
         """Return the index at which the SELECT list contains ``expression``, or None if it does not contain it."""

@@ -19,9 +19,8 @@ from kvql_server.expressions.access_path import Path
 from kvql_server.expressions.generated import placed
 from kvql_server.expressions.library.aggregates import AGGREGATES
 from kvql_server.expressions.reuse import Translated
-from kvql_server.expressions.steps import STARS
+from kvql_server.expressions.steps import STARS, listed, steps_of
 from kvql_server.history import as_of
-from kvql_server.planning.opening import listed, steps_of
 from kvql_server.query.explain import analyzed, explained
 from kvql_server.query.pipeline import Stage
 from kvql_server.request import time_slices
@@ -38,7 +37,7 @@ if TYPE_CHECKING:
     from kvql_server.operators.base import Operator
 
 INTEGER_MAX: Final = 2**63 - 1
-_OF_PLANNER: Final = ROW_FUNCTIONS | AGGREGATES.keys() - {"count", "sum", "avg", "min", "max", "string_agg"}
+_OF_PLANNER: Final = ROW_FUNCTIONS | AGGREGATES.keys()
 """The functions that only the general planner knows."""
 _LOOKED_AT: Final = 5_000
 
@@ -119,7 +118,12 @@ async def _from(
             return await _by_planner(transaction, call, stages)
         planner = Planner(reader, transaction, call, namespace, record)
         plan = await _planned(planner, call)
-        if planner.translated is not None and not call.request.mode:
+        assert planner.translated is not None
+        if planner.builder.columns and planner.has_columns(planner.translated[0]):
+            if not (await _with_candidates(planner, plan) or planner.tells_expiry):
+                call.places.clear()
+                return await _by_planner(transaction, call, stages)
+        elif not call.request.mode:
             if shape is not None and known is None:
                 call.plans.keep(call, shape, record.fields, planner.translated)
             result = await planner.few(*planner.translated)
@@ -135,17 +139,36 @@ async def _from(
     return _result(plan.columns, rows, plan.builder, [(namespace, record, reader)], transaction, call)
 
 
+async def _with_candidates(planner: Planner, plan: Plan) -> bool:
+    """Let columns find the pairs of a statement that stops at a LIMIT. Then pairs after the last row cause neither
+    errors nor notices. Return False if the general planner must take the statement."""
+    from kvql_server.statements.read.candidates import Candidates
+
+    command, scope = planner.command, planner.scope
+    if not planner.condition or planner.reader is not planner.transaction:
+        return False
+    if (planner.count is None and not planner.tells_expiry) or any(scope.alias([name]) for name in command.where.names):
+        return False
+    source = planner.namespace, command.alias or planner.namespace
+    found = await Candidates.of(planner.transaction, planner.call, source, planner.record, command.where, planner.path)
+    if found is not None:
+        planner.candidates, plan.stages[0].detail = found, found.detail
+    return True
+
+
 def _needs_planner(command: pb.SelectCommand, fields: Sequence[Field]) -> bool:
     """Return whether a query on one namespace has something that only the general planner can do."""
-    for expression in (*listed(command), *command.group_by, command.having):
+    if command.group_by or command.group_all or command.HasField("having"):
+        return True
+    for expression in listed(command):
         names = [name.lower() for name in expression.names]
-        if (command.group_by or command.group_all) and len(expression.steps) == 1 and names[-1:] == ["key"]:
-            return True  # grouping by the key allows all fields
         if fields and "all" in names:
             return True
         for step in expression.steps[:_LOOKED_AT]:
             if step.op == pb.OP_CALL and (step.clauses or not _OF_PLANNER.isdisjoint(names[step.argument :][:1])):
                 return True
+        if len(expression.steps) > _LOOKED_AT and not _OF_PLANNER.isdisjoint(names):
+            return True
     return False
 
 
@@ -209,7 +232,7 @@ async def _planned(planner: Planner, call: Call) -> Plan:
     weight = _weight(call.request.select)
     if time_slices.goes_aside(call.work, weight):
         planner.scope.find_kinds()
-        planner.uses_columns = False
+        planner.asks_engine = False
     return await time_slices.aside(call.work, weight, planner.plan)
 
 

@@ -19,7 +19,7 @@ from kvql_server.expressions import text as sql
 from kvql_server.expressions.access_path import FULL
 from kvql_server.expressions.reuse import Translated
 from kvql_server.history import as_of
-from kvql_server.query import index_choice, indexed, pairs, pipeline
+from kvql_server.query import index_choice, indexed, pipeline
 from kvql_server.query.explain import described
 from kvql_server.query.index_choice import Lookup, Recipe
 from kvql_server.query.pipeline import Memory, Stage
@@ -30,7 +30,7 @@ from kvql_server.system.cached import cached
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
-    from kvql_server.query.columnar import Columns
+    from kvql_server.statements.read.candidates import Candidates
 
 
 class Plan:
@@ -85,9 +85,9 @@ class Stages:
         self.path = FULL
         self.lookup: Lookup | None = None
         self.condition = ""
-        self.uses_columns = reader is transaction
-        """Whether columns may answer the statement. Set it to false if the plan is made in a thread."""
-        self.columns: Columns | None = None
+        self.asks_engine = True
+        """False if the plan is made in a thread."""
+        self.candidates: Candidates | None = None
         self.count: int | None = None
         """The number of rows after which the statement stops reading, because of LIMIT. None if it reads all pairs."""
         self.stages: list[Stage] = []
@@ -113,10 +113,18 @@ class Stages:
                 aliases = {p.name: p.expression for p in command.projections if p.aliased}
                 self.scope = replace(self.scope, aliases=aliases) if aliases else self.scope
                 self._look_up(command.where, self.scope)
-        if self.lookup is None and self.path == FULL and self.transaction.frame(self.namespace) is not None:
-            return False
         self.count = self._rows_wanted() if rows.stops else None
-        return True
+        return self.path.keys is not None or not self.has_columns(rows)
+
+    def has_columns(self, rows: Rows) -> bool:
+        """Return whether the statement reads so many pairs, and does so much with them, that columns are faster."""
+        command, path = self.command, self.path
+        if self.lookup is not None or path.keys is not None or command.history:
+            return False
+        computes = not rows.stops and (rows.reverse is not None or command.distinct or bool(self.builder.paths))
+        if not computes and not (command.HasField("where") and not path.exact):
+            return False
+        return self.transaction.frame(self.namespace, path.start, path.end) is not None
 
     async def few(self, rows: Rows, translated: Translated) -> Result | None:
         """Return the result if the statement reads few pairs, without the stages that a large result needs. Return None
@@ -124,7 +132,7 @@ class Stages:
         command, path = self.command, self.path
         limit = command.limit if command.HasField("limit") else sys.maxsize
         in_order = self.lookup is not None and self.lookup.search.order != "all"
-        if command.distinct or not limit or self.columns is not None or in_order:
+        if command.distinct or not limit or self.candidates is not None or in_order:
             return None
         await self.call.work.turn()
         if path.keys is not None and not command.history:
@@ -179,12 +187,8 @@ class Stages:
         """Decide whether an index finds the pairs."""
         if self.reader is self.transaction:
             self.lookup = index_choice.for_condition(
-                self.transaction, self.namespace, where, scope, self.path, self.record, measured=self.uses_columns
+                self.transaction, self.namespace, where, scope, self.path, self.record, measured=self.asks_engine
             )
-
-    def _use_columns(self, where: pb.Expression | None) -> None:
-        if self.uses_columns and self.path == FULL:
-            self.columns = pairs.columns(self.transaction, self.namespace, where, self.builder, self.call.work)
 
     def _filter_detail(self) -> str:
         return self._text(self.command.where) if self.condition else ""
@@ -192,7 +196,7 @@ class Stages:
     def _read(self, order: Order) -> None:
         """Add the first stage of the plan, which reads the pairs."""
         path, reader, call, namespace, builder = self.path, self.reader, self.call, self.namespace, self.builder
-        columns, lookup = self.columns, self.lookup
+        lookup = self.lookup
 
         async def pages(_: None) -> AsyncIterator[Page]:
             read = self._begun or await self._source(order)
@@ -208,7 +212,7 @@ class Stages:
             if lookup is not None:
                 detail = lookup.described(namespace)
             else:
-                detail = described(path, what, order) if columns is None else f"{columns.shown} of namespace {what}"
+                detail = described(path, what, order)
                 detail += self.transaction.scan_size(namespace) if path.keys is None else ""
         self.stages.append(Stage("read", detail, pages))
 
@@ -222,10 +226,11 @@ class Stages:
             # This order is faster, but does not read the keys. Choose it only now, when all expressions of the query
             # are compiled: only then is it known whether they use the keys.
             order = "entries"
-        read = await self.columns.pages(order, self.count) if self.columns is not None else None
+        if self.candidates is not None:
+            return self.candidates.pages(order, may_stop=self.count is not None)
         if self.lookup is not None:
             return indexed.read(self.transaction, namespace, path, order, self.lookup, self.rows)
-        return as_of.read(self.reader, namespace, path, order) if read is None else read
+        return as_of.read(self.reader, namespace, path, order)
 
     def _rows_wanted(self) -> int | None:
         """Return how many rows the statement needs because of LIMIT, or None if it needs all."""

@@ -85,7 +85,7 @@ class OtherSources:
         """Yield the pairs. All are found before the first is changed."""
         last, slots, target, _ = self.plan
         assert target is not None
-        found = await last.gathered(last, [*target.slots, *slots.values()])
+        found = await last.gathered(last.batches(), [*target.slots, *slots.values()])
         async for batch in found.pieces((), last.work):
             self._values.clear()
             self._values.update(zip(batch[target.keys], batch.rows(list(slots.values())), strict=True))

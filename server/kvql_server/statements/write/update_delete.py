@@ -20,7 +20,7 @@ from kvql_server.expressions import text as sql
 from kvql_server.expressions.access_path import FULL, Path
 from kvql_server.expressions.misspelt_names import TRUE, Program
 from kvql_server.expressions.reuse import Translated
-from kvql_server.query import index_choice, indexed, pairs
+from kvql_server.query import index_choice, indexed
 from kvql_server.query.explain import described, explained
 from kvql_server.query.index_choice import Lookup
 from kvql_server.query.pipeline import Stage
@@ -38,7 +38,7 @@ from kvql_server.statements.write.wrong_names import WrongNames
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
-    from kvql_server.query.columnar import Columns
+    from kvql_server.statements.read.candidates import Candidates
     from kvql_server.statements.write.other_sources import OtherSources
 
 _LONG_JSON: Final = 65_536
@@ -86,7 +86,7 @@ class _Search:
         self.record = record
         self.lookup: Lookup | None = None
         self.condition = ""
-        self.columns: Columns | None = None
+        self.candidates: Candidates | None = None
         self.stages: list[Stage] = []
         self.programs: list[Program] = []
         """The expressions of the statement that may contain misspelt field names. The module ``wrong_names`` checks
@@ -109,9 +109,7 @@ class _Search:
                 self._use_index(command)
         if not self.call.request.mode:
             return  # only EXPLAIN needs the list of stages that follows
-        shown = None if self.columns is None else f"{self.columns.shown} of namespace {self.namespace}"
-        if self.lookup is not None:
-            shown = self.lookup.described(self.namespace)
+        shown = None if self.lookup is None else self.lookup.described(self.namespace)
         size = self.transaction.scan_size(self.namespace) if self.path.keys is None else ""
         self.stages = [Stage("read", (shown or described(self.path, self.namespace, "key")) + size)]
         if self.condition:
@@ -129,14 +127,25 @@ class _Search:
         )  # fmt: skip
 
     def _use_index(self, command: pb.UpdateRowsCommand | pb.DeleteRowsCommand) -> None:
-        """Choose an index or columns that find the pairs without reading all others."""
+        """Choose an index that finds the pairs without reading all others."""
         transaction, work, where = self.transaction, self.call.work, command.where
         here = not time_slices.goes_aside(work, _steps(command))
         self.lookup = index_choice.for_condition(
             transaction, self.namespace, where, self.builder.scope, self.path, self.record, measured=here
         )
-        if self.condition and self.path == FULL and self.lookup is None and here:
-            self.columns = pairs.columns(transaction, self.namespace, where, self.builder, work)
+
+    async def use_columns(self, command: batches.Command) -> None:
+        """Let columns find the pairs if many must be read."""
+        path, namespace = self.path, self.namespace
+        if path.keys is not None or self.lookup is not None or command.HasField("batch_size"):
+            return
+        if self.transaction.frame(namespace, path.start, path.end) is not None:
+            from kvql_server.statements.read.candidates import Candidates
+
+            source = namespace, command.alias or namespace
+            self.candidates = await Candidates.of(self.transaction, self.call, source, self.record, command.where, path)
+            if self.candidates is not None and self.call.request.mode:
+                self.stages[0].detail = self.candidates.detail
 
     async def pages(self, row: str) -> AsyncIterator[list[Any]]:
         builder, work = self.builder, self.call.work
@@ -150,7 +159,7 @@ class _Search:
             async for found in some:
                 yield found
             return
-        read = await self.columns.pages("key") if self.columns is not None else None
+        read = self.candidates.pages() if self.candidates is not None else None
         if self.others is not None:
             read = self.others.pages()
         elif read is None:
@@ -230,6 +239,8 @@ async def _update(search: _Search) -> Result:
         return assignments, search.returning(command, base, ("o", False), ("e", False))
 
     assignments, returning = await time_slices.aside(call.work, _steps(command), compiled)
+    if search.condition:
+        await search.use_columns(command)
     if call.request.mode:
         shown = ", ".join(f"{targets.shown(a)} = {sql.text(a.expression)}" for a in command.assignments)
         search.stages.append(Stage("update", shown + batches.shown(command)))
@@ -276,6 +287,8 @@ async def _delete(search: _Search) -> Result:
         return search.returning(command, base, ("e", False), ("o", True))
 
     returning = await time_slices.aside(call.work, _steps(command), compiled)
+    if search.condition:
+        await search.use_columns(command)
     search.stages.append(Stage("delete", f"from namespace {namespace}{batches.shown(command)}"))
     if call.request.mode == pb.MODE_EXPLAIN:
         return explained(search.stages)

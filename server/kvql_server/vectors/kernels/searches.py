@@ -1,4 +1,4 @@
-"""Search for a pattern in many texts at once, for columns of texts that nearly all differ.
+"""Search for a pattern in many texts at once: those of a dictionary.
 
 The texts are in UTF-8, with the byte FF before and after each one. This byte never occurs in UTF-8. Only patterns whose
 pieces are plain text are translated, such as ``LIKE 'a%b'`` and ``~ '^a.*b'``. For each piece, numpy finds all places
@@ -10,14 +10,15 @@ from __future__ import annotations
 import re
 from collections.abc import Generator, Iterator, Sequence
 from itertools import pairwise
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import numpy as np
 
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.engines.columns.arrays import Array, Texts
+from kvql_server.engines.columns.growing import Array
 from kvql_server.expressions.items import INSENSITIVE
 from kvql_server.expressions.library.like import ESCAPE, split
+from kvql_server.vectors.dictionary import STEP, Dictionary
 
 Pattern: TypeAlias = list[bytes]
 """Pieces that must occur in this order, with any text between them. The byte FF ties a piece to the start or the end of
@@ -28,6 +29,10 @@ _SPARSE: Final = 64
 """If a piece may begin at more than one of so many bytes, it is faster to compare all bytes than to pick these."""
 _COPIED: Final = 2
 """If a piece must be in one of so many bytes of a page or fewer, it is faster to search a copy of these bytes."""
+_PAGE_BYTES: Final = 524_288
+"""The usual length of a page. Each step of a search in it takes up to a millisecond."""
+_PAGE_TEXTS: Final = 16_384
+"""The maximum number of texts in a page. Each page costs a search some forty calls of numpy."""
 SEARCHES: Final = frozenset({pb.OP_LIKE, pb.OP_MATCH, pb.OP_STARTS_WITH})
 _SPECIAL: Final = re.compile(r"[][\\(){}|?*+.^$]")
 _LENGTH_MAX: Final = 500
@@ -38,8 +43,12 @@ def pattern_of(step: pb.Step, constants: Sequence[Any]) -> Pattern | None:
     """Return a pattern that finds the texts for which a search, such as LIKE, is TRUE; without its NOT. Return None if
     the search cannot be translated."""
     pattern = constants[0] if constants else None
-    if type(pattern) is not str or len(pattern) > _LENGTH_MAX or step.flags & INSENSITIVE:
+    if type(pattern) is not str or len(pattern) > _LENGTH_MAX:
         return None
+    if step.flags & INSENSITIVE:
+        if step.op != pb.OP_LIKE or len(constants) > 1 or not pattern.isascii():
+            return None
+        pattern = pattern.lower()
     if step.op == pb.OP_STARTS_WITH:
         return _encoded([pattern, ""])
     if step.op == pb.OP_MATCH:
@@ -67,10 +76,46 @@ def _encoded(pieces: Sequence[str]) -> Pattern | None:
     return [piece for piece in encoded if piece.strip(_END)]
 
 
-def search(column: Texts, pattern: Pattern) -> Iterator[Array]:
-    """Yield the rows whose text matches, some at a time. Other requests may run at each ``yield``."""
-    for page in column.pages:
-        text = np.frombuffer(page.text, np.uint8)
+class Page(NamedTuple):
+    first: int
+    """The code of the first text."""
+    text: bytes
+    """The texts, with the byte FF before and after each."""
+    ends: Array
+    """The places of these bytes."""
+
+
+class Texts:
+    """The texts of a dictionary, in pages."""
+
+    def __init__(self) -> None:
+        self.pages: list[Page] = []
+        self.size = self.nbytes = 0
+
+    def add(self, dictionary: Dictionary) -> None:
+        """Add some of the next texts."""
+        texts = dictionary.texts(self.size, self.size + max(1, min(STEP, _PAGE_BYTES // 4 // (1 + dictionary.average))))
+        text = _END.join([*map(str.encode, texts), b""])
+        ends = np.flatnonzero(np.frombuffer(text, np.uint8) == 0xFF).astype(np.uint32)
+        last = self.pages[-1] if self.pages else None
+        if last is None or len(last.text) + len(text) > _PAGE_BYTES or len(last.ends) + len(ends) > _PAGE_TEXTS:
+            self.pages.append(last := Page(self.size, _END, np.zeros(1, np.uint32)))
+        ends += np.uint32(len(last.text))
+        self.pages[-1] = Page(last.first, last.text + text, np.concatenate((last.ends, ends)))
+        self.size, self.nbytes = self.size + len(texts), self.nbytes + len(text) + ends.nbytes
+
+
+def beyond_ascii(page: Page) -> Array:
+    """Return the codes of the texts with characters whose lower case ``bytes.lower`` does not know."""
+    letters = np.frombuffer(page.text, np.uint8)
+    places = np.flatnonzero((letters >= 0xC0) & (letters < 0xFF)).astype(np.uint32)
+    return page.ends.searchsorted(places) + (page.first - 1)
+
+
+def search(pages: Sequence[Page], pattern: Pattern, *, in_lower_case: bool = False) -> Iterator[Array]:
+    """Yield the codes of the texts that match, some at a time. Other requests may run at each ``yield``."""
+    for page in pages:
+        text = np.frombuffer(page.text.lower() if in_lower_case else page.text, np.uint8)
         places = yield from _places(text, page.ends, pattern[0])
         if not len(places):
             continue

@@ -1,0 +1,180 @@
+"""Compute window functions for all rows of a sorted batch at once."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from itertools import pairwise
+from typing import Any, Final
+
+import numpy as np
+
+from kvql_server.engines.columns.growing import Array
+from kvql_server.expressions.trees import Slot
+from kvql_server.operators.aggregation import Call
+from kvql_server.operators.batches import Batch
+from kvql_server.operators.windows import CURRENT_ROW, PRECEDING, RANGE, ROWS, End, Frame
+from kvql_server.request.context import Work
+from kvql_server.vectors import documents
+from kvql_server.vectors.base import Constant
+from kvql_server.vectors.dictionary import TRUE
+from kvql_server.vectors.kernels import numbers
+from kvql_server.vectors.kernels.comparisons import truth_of
+from kvql_server.vectors.kinds import FLOAT, LIMIT, NUMBER, Mask, Typed, either, narrowed, some, spread
+from kvql_server.vectors.numbering import heavy
+from kvql_server.vectors.ordering import ALL, Digit, Key, digits_of, order_of
+
+_FAR: Final = 2**40
+
+
+def _runs(digits: Sequence[Digit], is_first: Array) -> tuple[Array, Array]:
+    """Return for each row the number of its run of equal rows, and where the runs begin, followed by the end."""
+    for digit in digits:
+        column = digit(ALL)
+        is_first[1:] |= column[1:] != column[:-1]
+    return is_first.cumsum() - 1, np.append(np.flatnonzero(is_first), len(is_first))
+
+
+class Layout:
+    """Where the partition of each row begins and ends, and which rows are its peers."""
+
+    def __init__(self, size: int, partition: Sequence[Digit], order: Sequence[Digit]) -> None:
+        self.rows, is_first = np.arange(size), np.arange(size) == 0
+        numbers, self.borders = _runs(partition, is_first)
+        self.start, self.end = self.borders.take(numbers), self.borders[1:].take(numbers)
+        self.group, self.peers = _runs(order, is_first)
+
+    @classmethod
+    async def of(cls, batch: Batch, partition: Sequence[Slot], order: Sequence[Slot], work: Work) -> Layout:
+        digits = [
+            [d for slot in slots for d in await digits_of(Key(batch[slot]), work)] for slots in (partition, order)
+        ]
+        return await heavy(work, batch.size, cls, batch.size, *digits)
+
+    def partitions(self) -> list[list[int]]:
+        """Return for each partition the first row of each group of peers, and then its end."""
+        peers, borders = self.peers.tolist(), self.peers.searchsorted(self.borders).tolist()
+        return [peers[first : last + 1] for first, last in pairwise(borders)]
+
+    def frames(self, frame: Frame) -> tuple[Array, Array]:
+        start = self._edge(frame.unit, frame.start, 0)
+        return start, np.maximum(start, self._edge(frame.unit, frame.end, 1))
+
+    def _edge(self, unit: int, end: End, after: int) -> Array:
+        kind, offset = end
+        if kind != CURRENT_ROW and offset is None:
+            return self.start if kind == PRECEDING else self.end
+        distance = after + (0 if kind == CURRENT_ROW else min(offset, _FAR) * (kind - 1))
+        edge = self.rows + distance if unit == ROWS else self.peers.take(self.group + distance, mode="clip")
+        return edge if kind == CURRENT_ROW else np.clip(edge, self.start, self.end)
+
+
+def _ntile(layout: Layout, count: int) -> Array:
+    at, (size, larger) = layout.rows - layout.start, np.divmod(layout.end - layout.start, count)
+    return 1 + np.where(at < larger * (size + 1), at // (size + 1), (at - larger) // np.maximum(size, 1))
+
+
+_RANKS: Final[dict[str, Callable[..., Array]]] = {
+    "row_number": lambda w: w.rows - w.start + 1,
+    "rank": lambda w: w.peers.take(w.group) - w.start + 1,
+    "dense_rank": lambda w: w.group - w.group.take(w.start) + 1,
+    "percent_rank": lambda w: (w.peers.take(w.group) - w.start) / np.maximum(1, w.end - w.start - 1),
+    "cume_dist": lambda w: (w.peers[1:].take(w.group) - w.start) / (w.end - w.start),
+    "ntile": _ntile,
+}
+
+
+def _between(data: Array, frames: tuple[Array, Array]) -> Array:
+    """Return the sum of each frame."""
+    sums = np.concatenate(([0], data.cumsum()))
+    return sums.take(frames[1]) - sums.take(frames[0])
+
+
+def _totals(name: str, vector: Typed, empty: Mask, frames: tuple[Array, Array]) -> Sequence[Any] | None:
+    data, marks, counts = vector.data, vector.marks, frames[1] - frames[0]
+    if empty is not None:
+        data, marks, counts = data * ~empty, marks * ~empty, _between(~empty, frames)
+    most: Any = max(1, int(np.max(marks)))
+    if most > max(1, np.min(marks)):
+        most = np.ones(len(data), np.uint8)
+        for mark in np.flatnonzero(np.bincount(marks)[2:]) + 2:
+            most[_between(marks == mark, frames) > 0] = mark
+    data = data if vector.top * len(data) < LIMIT else data.astype(object)
+    totals = narrowed(Typed(NUMBER, _between(data, frames), vector.scale, most, some(counts == 0)))
+    if name == "sum":
+        return totals
+    answer = numbers.divide(totals, Typed(NUMBER, np.maximum(counts, 1)))
+    return answer[0] if answer is not None and totals.odd is None and some(answer[1]) is None else None
+
+
+def _least(ranks: Array, frames: tuple[Array, Array]) -> Array:
+    """Return the smallest rank in each frame. Each step doubles the length of the runs whose smallest one is known."""
+    start, end = frames
+    out, lengths, length = np.full(len(ranks), len(ranks)), end - start, 1
+    while length <= lengths.max():
+        rows = np.flatnonzero((lengths >= length) & (lengths < 2 * length))
+        out[rows] = np.minimum(ranks.take(start.take(rows)), ranks.take(end.take(rows) - length))
+        ranks, length = np.minimum(ranks[:-length], ranks[length:]), 2 * length
+    return out
+
+
+async def _picked(
+    column: Sequence[Any], rows: Array, exists: Array, default: Sequence[Any], work: Work
+) -> Sequence[Any]:
+    """Return for each row the value of another one, or else its default."""
+    is_constant = isinstance(default, Constant)
+    both = await documents.gathered([column, default[:1] if is_constant else default], work)
+    others = len(column) + (0 if is_constant else np.arange(len(column)))
+    return await heavy(work, len(rows), lambda: both.take(np.where(exists, rows, others)))
+
+
+def _whole(columns: Sequence[Sequence[Any]], at: int, default: int | None = None) -> int | None:
+    """Return an argument if it is a constant integer."""
+    if at >= len(columns):
+        return default
+    column = columns[at]
+    return max(-_FAR, min(column.value, _FAR)) if isinstance(column, Constant) and type(column.value) is int else None
+
+
+async def column_of(call: Call, frame: Frame, batch: Batch, layout: Layout, work: Work) -> Sequence[Any] | None:
+    """Return the results of a call, or None if the code for single rows must compute them."""
+    name, size, columns = call.name, batch.size, [batch[slot] for slot in call.arguments]
+    nothing = Constant(None, size)
+    if name in _RANKS:
+        if (count := _whole(columns, 0, 1)) is None or count < 1:
+            return None
+        data = await heavy(work, size, _RANKS[name], layout, *[count] * len(columns))
+        return Typed(FLOAT if data.dtype == np.float64 else NUMBER, data)
+    if name in ("lag", "lead"):
+        if (distance := _whole(columns, 1, 1)) is None:
+            return None
+        rows = layout.rows + (distance if name == "lead" else -distance)
+        return await _picked(
+            columns[0], rows, (rows >= layout.start) & (rows < layout.end), [*columns[2:], nothing][0], work
+        )
+    has_values = frame.unit == RANGE and (frame.start.offset is not None or frame.end.offset is not None)
+    if has_values or call.is_distinct:
+        return None
+    start, end = frames = await heavy(work, size, layout.frames, frame)
+    if name in ("first_value", "last_value", "nth_value"):
+        if (place := _whole(columns, 1, 1)) is None or place < 1:
+            return None
+        rows = end - 1 if name == "last_value" else start + place - 1
+        return await _picked(columns[0], rows, (rows >= start) & (rows < end), nothing, work)
+    if name not in ("count", "sum", "avg", "min", "max"):
+        return None
+    vector = await documents.plain(columns[0], work) if columns else Constant(True, size)
+    empty = await documents.nulls(vector, work)
+    if call.condition is not None:
+        empty = either(empty, truth_of(await documents.plain(batch[call.condition], work))[0] != TRUE)
+    if name == "count":
+        return Typed(NUMBER, end - start if empty is None else await heavy(work, size, _between, ~empty, frames))
+    if name in ("sum", "avg"):
+        vector = spread(vector) if isinstance(vector, Constant) else vector
+        if not isinstance(vector, Typed) or vector.domain != NUMBER or vector.odd is not None:
+            return None
+        return await heavy(work, 30 * size, _totals, name, vector, empty, frames)
+    order = await order_of([Key(vector, name == "max")], size, work)
+    ranks = np.empty(size, np.intp)
+    await heavy(work, size, ranks.put, order, layout.rows)
+    least = await heavy(work, 8 * size, _least, ranks if empty is None else np.where(empty, size, ranks), frames)
+    return await _picked(vector, order.take(least, mode="clip"), least < size, nothing, work)
