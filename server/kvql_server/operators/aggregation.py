@@ -136,7 +136,8 @@ class Aggregate(Operator):
                 values = list(zip(sort_keys(batch, call.order, False), values, strict=True))
                 self.memory.hold(values)
             for state, rows in groups:
-                some = [values[at] for at in rows if passes is None or passes[at]]
+                is_all = passes is None and len(rows) == batch.size
+                some = list(values) if is_all else [values[at] for at in rows if passes is None or passes[at]]
                 if call.order:
                     state[place] += some
                 else:
