@@ -49,6 +49,8 @@ async def test_documents_that_replace_others_become_old() -> None:
         "SELECT DISTINCT city FROM main",
         "SELECT * FROM main LIMIT 5",
         "SELECT count(*) FROM main",
+        "SELECT count(*) FROM main AS a JOIN main AS b ON a.key = b.city",
+        "SELECT count(*) FROM main AS a WHERE a.n = (SELECT max(b.n) FROM main AS b WHERE b.city = a.city)",
         "UPDATE main SET n = 3 WHERE n = 3 AND city = 'c1'",
     ],
 )

@@ -112,8 +112,8 @@ class Operator(ABC):
         """The slots that later operators read. A batch may lack all others."""
         self.size: float = inputs[0].size if inputs else 1
         """The estimated number of rows."""
-        self.depends: frozenset[Operator] = frozenset[Operator]().union(*[one.depends for one in inputs])
-        """The ``Given`` operators below this one. Without any, each run has the same rows."""
+        self.depends: frozenset[int] = frozenset[int]().union(*[one.depends for one in inputs])
+        """The ``id`` of each ``Given`` operator below this one. Without any, each run has the same rows."""
         self.depth: int = 1 + max([one.depth for one in inputs], default=0)
         if self.depth > DEPTH_MAX:
             hint = "use fewer joins and subqueries, or store a part of the result with INSERT … SELECT"

@@ -65,7 +65,7 @@ class Join(Operator):
         """Make this a LEFT JOIN. Partners for which ``test`` fails do not count."""
         self.name, self._is_outer, self._test = f"left {self.name}", True, test
         if test is not None:
-            self.depends |= test.last.depends - {test.given}
+            self.depends |= test.last.depends - test.given.depends
 
     def need(self, wanted: frozenset[Slot]) -> None:
         self._carried = wanted

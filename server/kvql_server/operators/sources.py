@@ -156,7 +156,7 @@ class Given(Operator):
         super().__init__(context, [])
         self.added, self.name, self.detail = added, name, detail
         self.rows: Sequence[Batch] = ()
-        self.depends = frozenset({self})
+        self.depends = frozenset({id(self)})
         self.size = 100
 
     async def run(self) -> Batches:
@@ -219,7 +219,7 @@ class Recursion(Combine):
     def __init__(self, sides: Sequence[Side], last: Given, *, is_distinct: bool) -> None:
         super().__init__(last.context, sides)
         self._last, self._is_distinct = last, is_distinct
-        self.depends -= {last}
+        self.depends -= last.depends
         self.size *= 10
 
     async def run(self) -> Batches:

@@ -38,7 +38,7 @@ class Subquery:
         self, last: Operator, columns: Sequence[Slot], use: int, at: int, outer: Given | None, number: Slot | None
     ) -> None:
         self.last, self.columns, self.use = last, () if use == pb.OP_EXISTS else columns, use
-        self.depends = last.depends - {outer}
+        self.depends = last.depends - {id(outer)}
         self.at, self._outer, self.number = at, outer, number
         self._work, self._memory = last.work, last.context.memory.part()
         self._results: dict[Hashable, Any] = {}

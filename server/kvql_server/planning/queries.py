@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.expressions.items import malformed
 from kvql_server.expressions.library.readings import ANY
-from kvql_server.expressions.steps import expressions_of
+from kvql_server.expressions.steps import QUERIES, expressions_of, steps_of
 from kvql_server.operators.base import Context
 from kvql_server.operators.rows import Append, Distinct, Subtract
 from kvql_server.operators.sources import Given, Named, Recursion, Shared
@@ -26,6 +28,7 @@ from kvql_server.transaction import Transaction
 NESTED_MAX: Final = 50
 """The maximum number of queries that are planned inside each other. A query of WITH is inside the first that uses
 it."""
+_COMPARED_STEPS_MAX: Final = 5_000
 
 
 @dataclass(slots=True)
@@ -46,12 +49,17 @@ class Planner:
 
     def __init__(self, transaction: Transaction, call: Call, queries: dict[int, Query], *, asks_engine: bool) -> None:
         self.context = Context(transaction, call)
-        self.binder = Binder(self.context, call.settings.expression_steps_max, self._subquery)
+        # without a cycle of references, the plan and its rows are freed as soon as the statement ends
+        plan = partial(Planner._subquery, weakref.proxy(self))
+        self.binder = Binder(self.context, call.settings.expression_steps_max, plan)
         self.top = Nest(self.context, None)
         self.queries, self.asks_engine = queries, asks_engine
         self.pairs: list[Pairs] = []
         """The namespaces among the sources of all queries."""
         self._definitions: dict[int, _Definition] = {}
+        self._planned: set[int] = set()
+        self._shapes: dict[int, int] = {}
+        self._texts: dict[bytes, int] = {}
         self._depth = 0
         self._repeats = 0
         """The number of subqueries around the query that is being planned."""
@@ -75,6 +83,7 @@ class Planner:
             self._definitions[named] = _Definition(outer)
         plan = Select(self, index, query, nest, outer).plan(asks_engine=self.asks_engine, is_ordered=not nest.imports)
         self._depth -= 1
+        self._planned.add(index)
         return plan
 
     def _subquery(self, step: pb.Step, at: int, names: Names) -> Planned:
@@ -86,9 +95,24 @@ class Planner:
             raise errors.error(errors.SYNTAX, "subquery must return only one column")
         number = nest.number if nest.imports else None
         subquery = Subquery(plan.last, plan.slots, step.op, at, nest.outer, number)
-        command = self.queries[step.argument].command
-        is_unique = volatile != self.binder.volatile or any(len(one.steps) > 1000 for one in expressions_of(command))
-        return Planned(subquery, nest.imports, at if is_unique else command.SerializeToString(deterministic=True))
+        is_unique = volatile != self.binder.volatile
+        return Planned(subquery, nest.imports, -at if is_unique else self._shape(step.argument))
+
+    def _shape(self, index: int) -> int:
+        """Return a number that is the same for planned queries with the same text. The indexes of the queries inside
+        them differ, so these are replaced by their shapes."""
+        if index not in self._shapes:
+            command, text = pb.SelectCommand(), index.to_bytes(4)
+            self._shapes[index] = 0  # in a damaged request, a query can name itself
+            if index in self._planned and steps_of(self.queries[index].command) <= _COMPARED_STEPS_MAX:
+                command.CopyFrom(self.queries[index].command)
+                for step in [step for one in expressions_of(command) for step in one.steps if step.op in QUERIES]:
+                    step.argument = self._shape(step.argument)
+                for source in [one for one in command.sources if one.kind in (pb.Source.QUERY, pb.Source.LATERAL)]:
+                    source.query = self._shape(source.query)
+                text = b"query" + command.SerializeToString(deterministic=True)
+            self._shapes[index] = self._texts.setdefault(text, len(self._texts) + 1)
+        return self._shapes[index]
 
     def named(self, index: int, name: str, parent: Nest) -> tuple[Plan, Nest]:
         """Plan a reference to a query of WITH. All references share its rows, unless it reads outer values."""

@@ -61,7 +61,7 @@ class HashTable:
     """Rows by the values of some columns. ``reads_times`` says for each whether texts are read as times."""
 
     def __init__(self, owner: Operator, reads_times: Sequence[bool]) -> None:
-        self._owner, self._work, self._reads_times = owner, owner.work, reads_times
+        self._memory, self._work, self._reads_times = owner.memory, owner.work, reads_times
         self._keys = Keys(len(reads_times), owner.work)
         self.rows = Batch({}, 0)
         self._order: Array | None = None
@@ -77,7 +77,7 @@ class HashTable:
         ]
 
     async def fill(self, stream: Batches, hashed: Sequence[Slot], kept: Iterable[Slot]) -> None:
-        work, memory = self._work, self._owner.memory
+        work, memory = self._work, self._memory
         rows, numbers = Gathering(kept, memory, work), Growing(np.intp)
         async for batch in stream:
             await work.turn()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -28,7 +29,8 @@ class Known:
     """The results of a subquery with one value, or of EXISTS, for the different outer values so far."""
 
     def __init__(self, subquery: Subquery) -> None:
-        self._subquery, self._work = subquery, subquery.last.work
+        self._subquery: Subquery = weakref.proxy(subquery)  # it has this object
+        self._work = subquery.last.work
         self._kinds: object = None
         self._numbering, self._results = Numbering(0), Pile()
 
