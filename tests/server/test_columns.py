@@ -132,8 +132,9 @@ def test_a_snapshot_stays_the_same_while_others_write(seed: int, tmp_path: Path)
             await _answer(store, lane, "BEGIN READ ONLY", None)
             try:
                 found = await _answer(store, lane, text, scheduler)
-            except kvql.Error:
-                found = None
+            except kvql.Error as e:
+                if e.sqlstate == "57014":  # it would never end
+                    raise
             else:
                 with columns.without():
                     expected = step(_answer(store, lane, text, None))

@@ -223,7 +223,7 @@ class Items(Source):
 
     async def cover(self, size: int, wishes: Sequence[Path], work: Work) -> None:
         """Find the items of the first ``size`` rows of the parent, and extend the columns in ``wishes``."""
-        parent, step = self._parent, STEP // 4 if work.yields else 8 * STEP
+        parent, step = self._parent, 1 + STEP // 4 if work.yields else 8 * STEP
         columns = {path: await self.extend(path, 1, (), work) for path in wishes}
         while (start := self.is_other.size) < size:
             texts = parent.fitting(parent.texts(self._path[0], range(start, min(len(parent), start + step))), step)
