@@ -19,6 +19,7 @@ from kvql_server.engines.hashtable import frame_cache
 from kvql_server.engines.hashtable.frame_cache import BUSY, PAUSE_US, UNUSED_US
 from kvql_server.engines.hashtable.snapshots import Snapshot
 from kvql_server.executor import Lane, Pages, step
+from kvql_server.expressions.library.functions import FUNCTIONS
 from kvql_server.operators import batches
 from kvql_server.request.scheduler import Scheduler
 from kvql_server.vectors import documents, kinds, numbering, ordering, terms
@@ -30,6 +31,7 @@ from kvql.parser import parse
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from tests.golden import harness
+from tests.rights.people import add_user
 from tests.server.timed import TimedStore
 from tests.servers import WAIT_S
 from tests.soak import columns
@@ -415,6 +417,21 @@ def test_long_results_are_not_kept_in_vectors(store: TimedStore) -> None:
     assert store("SELECT max(length(repeat(key, 500))) FROM main") == [(3000,)]
     table = store.engine._store.tables["main"]
     assert table.frame.bytes < table.bytes
+
+
+@pytest.mark.usefixtures("no_scans")
+def test_a_key_prefix_is_a_part_of_the_columns(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    """No function sees a hidden value, and EXPLAIN says nothing that depends on hidden pairs."""
+    store("UPDATE main SET city = 'secret' WHERE key = 'k0'")
+    store("SELECT count(DISTINCT city) FROM main")
+    ann = store.session(add_user(store.engine, "ann"))
+    store("GRANT READ ON NAMESPACE main WHERE KEY LIKE 'k2%' TO ann")
+    seen: list[str] = []
+    monkeypatch.setattr(FUNCTIONS["upper"], "_chosen", {(str,): lambda text: seen.append(text) or text.upper()})
+    question = "SELECT count(*), max(upper(city)) FROM main"
+    assert ann(question) == [(1111, "C6")]
+    assert set(seen) == {f"c{n}" for n in range(7)}
+    assert not re.search("columns|one by one", str(ann(f"EXPLAIN ANALYZE {question}")))
 
 
 def test_a_transaction_conflicts_if_what_columns_told_it_changes(store: TimedStore) -> None:

@@ -55,6 +55,9 @@ class Context:
         self.builder = Builder(Scope(""), transaction.time, call.settings.expression_steps_max, call.places)
         self.memory = Memory(call.settings.query_bytes_max, call.work.held)
         self.nodes = Nodes()
+        self.hides_pairs = False
+        """Whether the user may not read all pairs of a source. Columns have their values too, so neither the work of
+        the statement nor its plan may depend on what else a column has."""
         self.spent: Any = None
         """Counts the memory of results in vectors, as soon as there are any."""
         self.scans: list[Any] = []
@@ -177,7 +180,7 @@ class Operator(ABC):
         while last.inputs and not (last := last.inputs[0]).name:
             slow += last.slow
         shown = ", ".join([f"{count:,} for {reason}" for reason, count in slow.most_common()])
-        return shown and f"one by one: {shown}"
+        return f"one by one: {shown}" if shown and not self.context.hides_pairs else ""
 
     def stages(self) -> list[Stage]:
         """Return the plan for EXPLAIN. The second input of an operator stands before it, indented."""

@@ -45,6 +45,8 @@ class Scan(Operator):
         self._frame: Frame | None = None
         self._view: View | None = None
         context.scans.append(self)
+        reach = context.transaction.reach(table.namespace)
+        context.hides_pairs |= reach is not None and reach.reads is not None
 
     @property
     def is_whole(self) -> bool:
@@ -68,7 +70,7 @@ class Scan(Operator):
         else:
             size = table.scan_size if self.path.keys is None else ""
             self.detail = described(self.path, table.shown, self.order) + size
-        if self._frame is not None:
+        if self._frame is not None and not self.context.hides_pairs:
             names = ", ".join(sorted([shown(path[1:]) for path in self.context.fields_of(self.entries, "value")]))
             where = f"of namespace {table.shown}" if self.is_whole and self.order == "key" else f"in {self.detail}"
             self.detail = " ".join(filter(None, ["columns", names, where]))

@@ -53,9 +53,11 @@ class TooLong(Exception):
 
 
 class Spent:
-    """The memory of the results that one statement has computed: for the current batch, and for dictionaries."""
+    """The memory of the results that one statement has computed: for the current batch, and for dictionaries. With
+    ``only_own_rows``, it must not compute anything for the other values of a dictionary."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, only_own_rows: bool) -> None:
+        self.only_own_rows = only_own_rows
         self.batch = self.kept = 0
 
 
@@ -191,7 +193,7 @@ class ByRows:
     async def of_dictionary(self, inputs: Sequence[Plain | Documents]) -> Found | None:
         """Return the results if only one operand varies, and its dictionary has them or should get them."""
         varying = [one for one in inputs if not isinstance(one, Constant)]
-        if len(varying) != 1 or not isinstance(vector := varying[0], Coded):
+        if self._spent.only_own_rows or len(varying) != 1 or not isinstance(vector := varying[0], Coded):
             return None
         given = [one.value if isinstance(one, Constant) else None for one in inputs]
         if self._key is not None and sum([not item.is_constant for item in self._items]) == 1:

@@ -24,6 +24,7 @@ from kvql_server.request.context import Work
 from kvql_server.vectors.by_rows import ByRows, Make, Spent, operands, scratch
 from kvql_server.vectors.dictionary import exact
 from kvql_server.vectors.kernels import Kernel, choice, numbers
+from kvql_server.vectors.kernels.searches import SEARCHES
 from kvql_server.vectors.terms import Call, Choice, Clock, Field, Fixed, IsNull, JsonType, Logic, OfSlot, Opaque, Term
 
 DEPTH_MAX: Final = 50
@@ -190,7 +191,7 @@ class Program:
         kernel: Kernel | None = None
         if constants is not None and step.op == pb.OP_ANY:
             kernel = choice.of_quantifier(step, constants, self._work, is_key=items[0].names_key)
-        elif constants is not None:
+        elif constants is not None and not (step.op in SEARCHES and self._spent.only_own_rows):
             kernel = choice.of_operator(step, name, constants, len(items), self._work)
         shown = f"::{name}" if step.op == pb.OP_CAST else name or _NAMES.get(step.op) or pb.Op.Name(step.op)[3:]
         what = (
