@@ -36,6 +36,7 @@ from tests.engine.test_large import (
     test_a_later_change_breaks_guards_while_a_large_commit_is_applied,
 )
 from tests.engine.test_log_ends import test_data_that_a_failed_sync_left_in_the_cache_is_written_again
+from tests.engine.test_shared import read_alone, take_over, test_a_writer_is_killed_at_each_change_of_the_disk
 from tests.engine.workload import MODES
 
 PACKAGE: Final = "kvql_server.engines"
@@ -332,6 +333,23 @@ MUTANTS: Final = (
         "            self._expire_all(now)\n", "",
         equivalent="a pair that is due is in the checkpoint too, so its expiry can come after it",
     ),
+    # ── several programs ──────────────────────────────────────────────────────────────────────────────────────────
+    Mutant(
+        "a reader shows what a killed writer has not synced", "hashtable.shared", "SharedEngine._load",
+        "file.sync()", "pass", "shared",
+    ),
+    Mutant(
+        "the next writer does not sync what a killed one has left", "hashtable.shared", "SharedEngine._repair",
+        "segment.file.sync()", "pass", "shared",
+    ),
+    Mutant(
+        "the next writer goes on in a segment that a power loss can drop", "hashtable.shared", "SharedEngine._repair",
+        "folder.files.sync_folder(folder.path)", "pass", "shared",
+    ),
+    Mutant(
+        "the next checkpoint removes files before MANIFEST is durable", "hashtable.shared", "SharedEngine._tidy_folder",
+        "folder.files.sync_folder(folder.path)", "pass", "shared",
+    ),
 )  # fmt: skip
 
 
@@ -390,6 +408,9 @@ def judges(seeds: int) -> dict[str, list[Callable[[], object]]]:
         test_a_system_clock_that_is_years_ahead_for_a_moment_is_not_followed,
         partial(test_damage_in_a_write_of_many_commits, 5000),
         partial(test_data_that_a_failed_sync_left_in_the_cache_is_written_again, "always", 3),
+    ]
+    found["shared"] = [
+        partial(test_a_writer_is_killed_at_each_change_of_the_disk, on) for on in (take_over, read_alone)
     ]
     return found
 
