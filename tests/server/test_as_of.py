@@ -356,6 +356,7 @@ def test_the_engine_is_used_only_in_its_own_thread() -> None:
     where = " OR ".join(f"value = {n}" for n in range(300))
     for as_of in ("", f"AS OF REVISION {first}"):
         assert store.rows(f"SELECT count(*) FROM t {as_of} WHERE {where}") == [(1,)]
+        assert store.rows(f"SELECT key FROM t {as_of} WHERE {where}") == [("a",)]
     assert asked == {threading.get_ident()}
 
 
