@@ -78,7 +78,8 @@ def test_every_value_is_served_byte_for_byte(edge: Edge) -> None:
                 assert got.headers["content-type"] == wanted.headers["content-type"]
                 assert got.headers["x-content-type-options"] == "nosniff"
     for key in ("a//b", f"v{len(VALUES) - 1}"):
-        assert get(edge.memcached, f"/shop/{key}").headers["x-cache"] == "HIT"
+        wait_until(lambda key=key: get(edge.memcached, f"/shop/{key}").headers["x-cache"] == "HIT")
+        assert get(edge.memcached, f"/shop/{key}").body == pairs[key][1]
     assert get(edge.cache, "/shop/a//b").headers["x-cache"] in ("HIT", "REVALIDATED")
 
 
