@@ -31,7 +31,7 @@ def _out_of_range() -> Error:
 
 
 def _unit(units: Mapping[str, T], name: str, kind: str = "timestamp") -> T:
-    """Return the entry for a unit, which can also be written in the plural. Raise error 22023 if there is none."""
+    """Return the entry for a unit, which can also be written in the plural. An unknown unit raises error 22023."""
     word = name[:17].lower()
     found = units.get(_SPELLINGS.get(word) or word.removesuffix("s"))
     if found is None:
@@ -48,7 +48,7 @@ _ZONE_NAME: Final = re.compile(r"[A-Z][\w+-]{0,30}(?:/[A-Z][\w+-]{0,30}){0,2}", 
 
 @lru_cache(maxsize=1024)
 def _zone(name: str) -> tzinfo:
-    """Return the time zone with this name, in any case. Raise error 22023 if there is none."""
+    """Return the time zone with this name, in upper or lower case. An unknown name raises error 22023."""
     if name.upper() in ("UTC", "Z"):
         return UTC
     import zoneinfo
