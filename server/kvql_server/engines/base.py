@@ -401,6 +401,9 @@ class Abilities(msgspec.Struct, frozen=True, kw_only=True):
     ``usage`` does not count the pairs."""
     commits_many: bool = True
     """Whether an error of ``commit_many`` means that none of its transactions was committed."""
+    is_only_server: bool = True
+    """Whether all clients of the store use this server. Otherwise several servers work at the same time, and anything
+    that is only in the memory of one of them does not reach the clients of the others."""
 
 
 class Engine(Protocol):
