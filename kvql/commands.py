@@ -122,7 +122,9 @@ COMMANDS: Final[dict[str, Command]] = {
         {"Grant": "rights {granted}", "GrantRole": "role {name} {granted}"}, writes=True, audit=True, right="ADMIN"
     ),
     "access_list": Command(
-        {"ShowUsers": "", "ShowRoles": "", "ShowGrants": "", "ShowSessions": ""}, query=True, long=True
+        {"ShowUsers": "", "ShowRoles": "", "ShowGrants": "", "ShowSessions": "", "ShowStatus": ""},
+        query=True,
+        long=True,
     ),
     "cancel": Command({"CancelSession": "session {name} cancelled"}, audit=True),
     "check_access": Command({"CheckAccess": ""}, query=True),

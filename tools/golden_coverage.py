@@ -20,8 +20,9 @@ from tests.golden import harness  # noqa: E402 - as above
 SCRIPTED: frozenset[type] = frozenset({ast.Let, ast.SourceFile, ast.Import, ast.Export})
 """Statements that need a script or a file. They have tests in ``tests/shell/test_scripts.py`` and
 ``tests/files``."""
-VARYING: frozenset[type] = frozenset({ast.ShowSessions, ast.CancelSession})
-"""Statements whose output is different each time. They have tests in ``tests/server/test_show_sessions.py``."""
+VARYING: frozenset[type] = frozenset({ast.ShowSessions, ast.ShowStatus, ast.CancelSession})
+"""Statements whose output is different each time. Their tests are ``tests/server/test_show_sessions.py`` and
+``tests/http/test_metrics.py``."""
 
 
 def members(union: object) -> set[type]:

@@ -49,6 +49,7 @@ STATEMENTS = {
     'show_roles': ('SHOW ROLES', 'List the roles and their users. Users see only their own roles.', 'SHOW ROLES;'),
     'show_grants': ('SHOW GRANTS [FOR u]', 'List the rights on your namespaces and your own ones, or those of one user or role. Administrators see all rights.', 'SHOW GRANTS;'),
     'show_sessions': ('SHOW SESSIONS', 'List the sessions and their running statements.', 'SHOW SESSIONS;'),
+    'show_status': ('SHOW STATUS', 'List the figures of the server: statements, their times, commits and memory. Only for administrators.', 'SHOW STATUS;'),
     'cancel': ('CANCEL s', 'Cancel the running statements of a session, and roll its open transactions back.', 'SHOW SESSIONS;\nCANCEL 7;'),
     'rotate_key': ('ALTER SYSTEM ROTATE KEY', 'Replace the key that signs access tokens. All clients log in again by themselves.', 'ALTER SYSTEM ROTATE KEY;'),
     'let': ('LET name = e', 'Compute a value and use it as the parameter :name afterwards. It can contain subqueries (SELECT …).', 'LET price = 3 * 1.25;\nSELECT :price * 4 AS total;'),

@@ -43,6 +43,7 @@ Admin: TypeAlias = (
     | ShowRoles
     | ShowGrants
     | ShowSessions
+    | ShowStatus
     | CancelSession
     | RotateKey
     | CheckAccess

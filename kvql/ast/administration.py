@@ -180,6 +180,11 @@ class ShowSessions:
 
 
 @node
+class ShowStatus:
+    span: Span | None = hidden(default=None, kw_only=True)
+
+
+@node
 class CancelSession:
     """The statement CANCEL, which stops the running statements of a session."""
 

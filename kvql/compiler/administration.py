@@ -16,6 +16,7 @@ _LISTS: Final[dict[type, pb.AccessListCommand.What.ValueType]] = {
     ast.ShowUsers: pb.AccessListCommand.USERS,
     ast.ShowRoles: pb.AccessListCommand.ROLES,
     ast.ShowSessions: pb.AccessListCommand.SESSIONS,
+    ast.ShowStatus: pb.AccessListCommand.STATUS,
 }
 
 
@@ -38,6 +39,7 @@ def request(
     | ast.ShowRoles
     | ast.ShowGrants
     | ast.ShowSessions
+    | ast.ShowStatus
     | ast.CancelSession
     | ast.RotateKey,
     bound: Parameters,
@@ -90,7 +92,7 @@ def request(
             return pb.Request(grant=_grant(statement, bound))
         case ast.GrantRole(role=role, grantee=grantee, revoke=revoke):
             return pb.Request(grant=pb.GrantCommand(revoke=revoke, grantee=user_of(grantee), role=user_of(role)))
-        case ast.ShowUsers() | ast.ShowRoles() | ast.ShowSessions():
+        case ast.ShowUsers() | ast.ShowRoles() | ast.ShowSessions() | ast.ShowStatus():
             return pb.Request(access_list=pb.AccessListCommand(what=_LISTS[type(statement)]))
         case ast.ShowGrants(user=of):
             grants = pb.AccessListCommand(what=pb.AccessListCommand.GRANTS, user="" if of is None else user_of(of))

@@ -277,6 +277,7 @@ def _admin(
     | ast.ShowRoles
     | ast.ShowGrants
     | ast.ShowSessions
+    | ast.ShowStatus
     | ast.CancelSession
     | ast.RotateKey,
 ) -> str:
@@ -322,6 +323,8 @@ def _admin(
             return "SHOW GRANTS" + _clause("FOR", user)
         case ast.ShowSessions():
             return "SHOW SESSIONS"
+        case ast.ShowStatus():
+            return "SHOW STATUS"
         case ast.CancelSession(session=session):
             return f"CANCEL {namespace(session)}"
         case ast.RotateKey():

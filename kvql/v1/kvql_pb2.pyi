@@ -2567,6 +2567,7 @@ class AccessListCommand(_message.Message):
         ROLES: AccessListCommand._What.ValueType  # 2
         GRANTS: AccessListCommand._What.ValueType  # 3
         SESSIONS: AccessListCommand._What.ValueType  # 4
+        STATUS: AccessListCommand._What.ValueType  # 5
 
     class What(_What, metaclass=_WhatEnumTypeWrapper): ...
     UNSPECIFIED: AccessListCommand.What.ValueType  # 0
@@ -2574,6 +2575,7 @@ class AccessListCommand(_message.Message):
     ROLES: AccessListCommand.What.ValueType  # 2
     GRANTS: AccessListCommand.What.ValueType  # 3
     SESSIONS: AccessListCommand.What.ValueType  # 4
+    STATUS: AccessListCommand.What.ValueType  # 5
 
     WHAT_FIELD_NUMBER: _builtins.int
     USER_FIELD_NUMBER: _builtins.int

@@ -62,6 +62,7 @@ EXAMPLES: Final = {
     "ShowRoles": "SHOW ROLES",
     "ShowGrants": "SHOW GRANTS",
     "ShowSessions": "SHOW SESSIONS",
+    "ShowStatus": "SHOW STATUS",
     "CancelSession": "CANCEL s999999",
     "CheckAccess": "CHECK ACCESS AS bob GET b1",
     "RotateKey": "ALTER SYSTEM ROTATE KEY",
@@ -83,6 +84,7 @@ EVERYBODY: Final = {
     "ShowRoles": "",
     "ShowGrants": "",
     "ShowSessions": "",
+    "ShowStatus": "ADMINISTRATOR",
     "CancelSession": "",
     "CheckAccess": "ADMINISTRATOR",
 }

@@ -20,6 +20,8 @@ from tools.reference.statements import FOLDER, Statement
 
 EXAMPLES: Final = FOLDER / "examples"
 _CUT: Final = "-- ---\n"
+_VARYING: Final = ("show_status",)
+"""The statements whose output is different each time, and is not shown."""
 
 
 @dataclass(frozen=True)
@@ -59,6 +61,8 @@ def run(statement: Statement) -> Example:
     if not any(_compiles(p.statement) for p in parsed if isinstance(p.statement, statement.nodes)):
         kvql.parse(shown)
         return Example(shown.strip(), bool(hidden), ran=False, carried_out=False)
+    if statement.rule in _VARYING:
+        return Example(shown.strip(), bool(hidden), ran=False, carried_out=True)
     script = harness.Script(EXAMPLES / f"{statement.rule}.kvql", shown)
     blocks = harness.through_api(script, lambda _: connect(statement.rule))
     refused = [

@@ -18,6 +18,7 @@ from kvql_server.access.catalog import Catalog
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict, Engine
 from kvql_server.executor import batches, modes, transactions, write_roads
+from kvql_server.executor.meter import Meter
 from kvql_server.executor.space import Space
 from kvql_server.executor.write_block import LOOK_S, Hold
 from kvql_server.expressions.generated import placed
@@ -137,6 +138,7 @@ class Executor:
         self.space = Space(engine, self.catalog, self.settings.max_bytes)
         self.hold = Hold(engine)
         self.plans = Plans()
+        self.meter = Meter(self.sessions.figures, self.settings.slow_statement_s)
 
     async def start(self) -> None:
         """Tell the engine how long to keep the history of each namespace. Call this once, after opening the engine."""
@@ -178,15 +180,21 @@ class Executor:
         call = self.call(request, lane, principal, work)
         if lane.account is not None and lane.account.pace is not None:
             await self.delay(call, 0 if steps is None else steps.statements)
+        command, begun_s = request.WhichOneof("command"), time.monotonic()
+        kind = command or ("redis" if steps else "unknown")
         try:
-            return await self._dispatch(call, request.WhichOneof("command"), steps)
+            result = await self._dispatch(call, command, steps)
         except base.EngineError as e:
             lane.rollback()
+            self.meter.ended(kind, begun_s, call, engine_error(e))
             raise engine_error(e) from e
         except Error as e:
+            self.meter.ended(kind, begun_s, call, e)
             if e.sqlstate == errors.KEY_EXISTS and request.insert.HasField("on_conflict"):
                 e.hint = "; ".join(filter(None, [e.hint, "ON CONFLICT handles only keys that exist"]))
             raise placed(e, call.places) from None
+        self.meter.succeeded(kind, begun_s, call, result)
+        return result
 
     async def delay(self, call: Call, count: int = 0) -> None:
         """Wait until the user may run another statement, or ``count`` of them."""
@@ -390,6 +398,7 @@ class Executor:
                 result.revision = outcome
                 return result
             tries -= 1
+            self.sessions.figures.conflicts += 1
             if tries < 0:
                 raise conflict_error(outcome, transaction)
             tried = self.settings.conflict_retries_max - tries

@@ -43,12 +43,12 @@ _Part = tuple[str, int]
 strongly than ``+``, for example. This decides whether the part needs brackets."""
 
 
-def text(expression: pb.Expression, subqueries: Sequence[pb.SelectCommand] = ()) -> str:
+def text(expression: pb.Expression, subqueries: Sequence[pb.SelectCommand] = (), *, with_values: bool = True) -> str:
     """Return an expression as KVQL text, and cut it if it is long. ``subqueries`` are the subqueries that it
-    contains."""
+    contains. Without ``with_values``, each constant is a question mark."""
     from kvql_server.expressions.steps import operands
 
-    constants = decode_values(expression.constants, intervals=True)
+    constants = decode_values(expression.constants, intervals=True) if with_values else None
     stack: list[_Part] = []
     for step in expression.steps:
         count = operands(step)
@@ -103,11 +103,11 @@ def _within(part: _Part, binding: int) -> str:
     return part[0] if part[1] >= binding else f"({part[0]})"
 
 
-def _step(step: pb.Step, names: Sequence[str], constants: list[Any], parts: list[_Part]) -> _Part:
+def _step(step: pb.Step, names: Sequence[str], constants: list[Any] | None, parts: list[_Part]) -> _Part:
     op, flags = step.op, step.flags
     negated = "NOT " if flags & NEGATED else ""
     if op == pb.OP_CONSTANT:
-        return literal(constants[step.argument]), _ATOM
+        return "?" if constants is None else literal(constants[step.argument]), _ATOM
     if op == pb.OP_COLUMN:
         return ".".join(names[step.argument : step.argument + (step.arity or 1)]), _ATOM
     if op == pb.OP_STAR:

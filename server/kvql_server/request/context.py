@@ -321,6 +321,9 @@ class Pages:
         self._checked_s = time.monotonic()
         self.on_error: Callable[[Error], Error] | None = None
         """A function that is called if a row fails. It gets the error, and adds the position in the statement."""
+        self.on_close: Callable[[Error | None], None] | None = None
+        """A function that is called at the end, with the error of the row that has failed, if there is one."""
+        self._error: Error | None = None
 
     async def __aiter__(self) -> AsyncIterator[list[tuple[Any, ...]]]:
         try:
@@ -347,6 +350,7 @@ class Pages:
                 await self.check()
                 self._checked_s = time.monotonic()
         except Error as e:
+            self._error = errors.error(e.sqlstate, e.message)  # a copy, because its traceback refers to this object
             raise e if self.on_error is None else self.on_error(e) from None
         if page is None and self.at_end is not None:
             await self.at_end()
@@ -358,6 +362,8 @@ class Pages:
         if self._release is not None:
             release, self._release = self._release, None
             release()
+            if self.on_close is not None:
+                self.on_close(self._error)
 
 
 _SUSPENDED: Final = "a statement waited for an event loop, which a store in process does not have"

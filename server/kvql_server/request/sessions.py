@@ -11,6 +11,7 @@ from kvql.errors import Error
 from kvql_server.access.auth import Principal
 from kvql_server.request.context import Lane, Work
 from kvql_server.system.accounts import Account, Pace
+from kvql_server.system.figures import Figures
 from kvql_server.system.gateway_reports import Gateways
 
 STOPPED: Final = "the session was cancelled, and the transaction has been rolled back"
@@ -80,6 +81,7 @@ class Sessions:
         self._open: set[OpenSession] = set()
         self._last = 0
         self.gateways = Gateways()
+        self.figures = Figures()
 
     def account(self, user: str) -> Account:
         """Return the object that counts and limits the memory of a user. All sessions of the user share it."""

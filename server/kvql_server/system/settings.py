@@ -26,6 +26,18 @@ class Settings:
     redis: str = ""
     """The address on which the server accepts Redis clients: HOST:PORT. Without it, there is no such port. With port 0,
     the system chooses a free one."""
+    http: str = ""
+    """The address for HTTP and for the console: HOST:PORT. Without it, there is no such port. With port 0, the system
+    chooses a free one."""
+    http_hosts: str = ""
+    """Further names by which HTTP clients reach the server, such as that of a proxy, separated by commas. IP addresses,
+    ``localhost`` and the names in the certificate are always accepted."""
+    http_origins: str = ""
+    """The origins of other web pages that may use the HTTP interface, separated by commas: ``https://example.com``."""
+    import_bytes_max: int = 256 * MEBIBYTE
+    """The maximum size, in bytes, of a file that is uploaded to ``/v1/import``."""
+    metrics: bool = False
+    """Whether the port for HTTP offers ``/metrics``, to everybody who can reach it."""
     plain_text: bool = False
     """Whether connections are not encrypted. This is allowed only if other machines cannot reach the server."""
     engine: str = "hashtable"
@@ -118,6 +130,8 @@ class Settings:
     """The time, in seconds, after which an unused connection is closed. Clients reconnect automatically."""
     reflection: bool = False
     """Whether the server offers gRPC server reflection."""
+    slow_statement_s: float = 0.0
+    """The time, in seconds, above which a statement is logged, without its values. By default, none is logged."""
     log_format: str = "text"
     """The format of the server's log: ``text`` or ``json``."""
     log_level: str = ""

@@ -16,7 +16,7 @@ from kvql.values import Type
 from kvql_server.access.auth import ADMIN, NAMES, Subject, rights_on
 from kvql_server.access.catalog import Grant, Role, User
 from kvql_server.request.context import Call
-from kvql_server.statements.admin import roles, sessions
+from kvql_server.statements.admin import roles, sessions, status
 from kvql_server.statements.admin.grants import pattern_of
 from kvql_server.transaction import Transaction
 
@@ -37,6 +37,8 @@ async def show(transaction: Transaction, call: Call) -> Result:
     command = call.request.access_list
     if command.what == pb.AccessListCommand.SESSIONS:
         return await sessions.show(transaction, call)
+    if command.what == pb.AccessListCommand.STATUS:
+        return await status.show(transaction, call)
     subject = await call.access.subject(transaction, call.principal)
     if command.what == pb.AccessListCommand.USERS:
         return await _users(transaction, call, subject)

@@ -1,0 +1,98 @@
+"""Count each statement with its time, and log the slow ones by their shape."""
+
+from __future__ import annotations
+
+import logging
+import math
+from bisect import bisect_left
+from contextlib import suppress
+from functools import partial
+from time import monotonic
+from typing import Any, Final
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.result import Result
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.expressions.text import text
+from kvql_server.request.context import Call, Pages
+from kvql_server.system.figures import BOUNDS_S, Figures
+
+_LOG: Final = logging.getLogger("kvql.slow")
+_NAMES: Final = frozenset({"namespace", "alias", "path"})
+"""The fields of a request with texts that may be logged. All others can contain keys, values or passwords."""
+_PARTS_MAX: Final = 100
+_STEPS_MAX: Final = 200
+_LENGTH_MAX: Final = 1_000
+
+
+class Meter:
+    """Counts in ``figures``. Statements that take longer than ``slow_s`` are logged, unless it is 0."""
+
+    def __init__(self, figures: Figures, slow_s: float) -> None:
+        self._figures, self._timers, self._slow_s = figures, figures.statements, slow_s or math.inf
+
+    def succeeded(self, kind: str, begun_s: float, call: Call, result: Result) -> None:
+        """Count a request. If its rows are computed while they are read, it is counted after the last one."""
+        if type(result.rows) is Pages:
+            result.rows.on_close = partial(self.ended, kind, begun_s, call)
+            return
+        # this repeats ``Timer.add``, because a further call would cost a GET in process 0.3 %
+        took_s, timer = monotonic() - begun_s, self._timers[kind]
+        timer.counts[bisect_left(BOUNDS_S, took_s)] += 1
+        timer.sum_s += took_s
+        if result.failed:
+            timer.succeeded += result.completed
+            self._figures.failures.update([(kind, error.sqlstate) for error in result.errors])
+            if result.failed > len(result.errors) > 0:  # the result has only the first errors
+                self._figures.failures[kind, result.errors[-1].sqlstate] += result.failed - len(result.errors)
+        else:
+            timer.succeeded += result.completed or 1
+        if took_s > self._slow_s:
+            _log(kind, took_s, call, "ok")
+
+    def ended(self, kind: str, begun_s: float, call: Call, error: Error | None) -> None:
+        took_s, timer = monotonic() - begun_s, self._timers[kind]
+        timer.add(took_s)
+        if error is None:
+            timer.succeeded += 1
+        else:
+            self._figures.failures[kind, error.sqlstate] += 1
+            self._figures.conflicts += kind == "transaction" and error.sqlstate == errors.CONFLICT
+        if took_s > self._slow_s:
+            _log(kind, took_s, call, "ok" if error is None else f"failed {error.sqlstate}")
+
+
+def _log(kind: str, took_s: float, call: Call, outcome: str) -> None:
+    request, left = call.request, [_PARTS_MAX]
+    commands = [getattr(request, kind), *request.queries[:_PARTS_MAX]] if hasattr(request, kind) else []
+    shape = f"{kind} " + "; subquery ".join([_shape(command, left) for command in commands])
+    namespace = (request.namespace or call.lane.namespace)[:64]
+    fields = {"actor": call.principal.name, "namespace": namespace, "seconds": round(took_s, 3), "result": outcome}
+    _LOG.warning("slow statement", extra={"fields": fields | {"shape": shape.strip()[:_LENGTH_MAX]}})
+
+
+def _shape(message: Any, left: list[int]) -> str:
+    """Describe a part of a request by its names and operators. ``left`` counts down the parts that are described."""
+    left[0] -= 1
+    if left[0] < 0 or (isinstance(message, pb.Expression) and len(message.steps) > _STEPS_MAX):
+        return "…"
+    if isinstance(message, pb.Values):
+        return "?"
+    if isinstance(message, pb.Expression):
+        with suppress(Error):
+            return text(message, with_values=False)
+        return "…"
+    parts = []
+    for field, value in message.ListFields():
+        items = value[:_PARTS_MAX] if field.is_repeated else [value]
+        if field.message_type is not None:
+            shown = ", ".join([_shape(item, left) for item in items])
+            parts.append(shown if field.name == "expression" else f"{field.name}({shown})")
+        elif field.enum_type is not None:
+            parts += [known.name.lower() for item in items if (known := field.enum_type.values_by_number.get(item))]
+        elif field.name in _NAMES:
+            parts.append(f"{field.name}({'.'.join(items)[:_LENGTH_MAX]})")
+        elif field.name not in ("name", "aliased", "from_session"):
+            parts.append(field.name if field.type == field.TYPE_BOOL else f"{field.name}(?)")
+    return " ".join(parts)

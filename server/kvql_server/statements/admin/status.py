@@ -1,0 +1,66 @@
+"""Carry out SHOW STATUS. ``/metrics`` has the same figures."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterator, Sized
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from kvql import errors
+from kvql.result import Result, ResultColumn
+from kvql.values import Type
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Engine
+from kvql_server.request.context import Call
+from kvql_server.request.sessions import Sessions
+from kvql_server.system.figures import Gauge, Timer
+from kvql_server.transaction import Transaction
+
+STATUS: Final = (*[ResultColumn(name, Type.TEXT) for name in ("name", "kind", "outcome")], ResultColumn("value"))
+
+
+async def show(transaction: Transaction, call: Call) -> Result:
+    with transaction.looking():
+        if not await call.access.is_admin(transaction, call.principal):
+            raise errors.error(errors.PERMISSION_DENIED, "permission denied: only administrators may see the status")
+    figures = call.sessions.figures
+    rows: list[Any] = [(name, None, None, value) for name, value in gauges(call.engine, call.sessions, call.watches)]
+    rows += [("statements_total", *outcome) for outcome in figures.outcomes()]
+    for kind, timer in sorted(figures.statements.items()):
+        rows += _times("statement_seconds", kind, timer)
+    rows += _times("sync_seconds", None, figures.sync)
+    return Result(STATUS, rows, len(rows))
+
+
+def _times(name: str, kind: str | None, timer: Timer) -> list[tuple[str, str | None, None, float]]:
+    count = sum(timer.counts)
+    values = {"count": count, "sum": round(timer.sum_s, 6), "p50": timer.quantile(0.5), "p99": timer.quantile(0.99)}
+    return [(f"{name}_{part}", kind, None, value) for part, value in values.items() if count]
+
+
+def gauges(engine: Engine, sessions: Sessions, watches: Sized) -> Iterator[Gauge]:
+    """Yield the figures that are a single number."""
+    figures, snapshot = sessions.figures, engine.snapshot()
+    revision, now = snapshot.revision, snapshot.time
+    snapshot.close()
+    uptime_s = round(time.monotonic() - figures.begun_s, 3)
+    yield from {"uptime_seconds": uptime_s, "commits_total": revision, "conflicts_total": figures.conflicts}.items()
+    if engine.abilities.is_near:
+        usage = list(engine.usage())
+        yield "pairs", sum(engine.size(name)[0] for name, _, _ in usage if name != SYSTEM_NAMESPACE)
+        yield "pair_bytes", engine.pair_bytes
+        yield "history_bytes", sum(history for _, _, history in usage)
+    open_ones = list(sessions)
+    yield "request_bytes", sum(account.used for account in {session.account for session in open_ones})
+    with suppress(OSError):
+        yield "resident_bytes", int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+    yield from {"sessions": len(open_ones), "watches": len(watches)}.items()
+    status: dict[str, Any] = getattr(engine, "status", dict)()
+    if "last_checkpoint" in status:
+        last = status["last_checkpoint"]
+        yield "checkpoint_age_seconds", uptime_s if last is None else max(0, round((now - last) / 1_000_000, 3))
+        yield "checkpoint_failed", int(status["checkpoint_error"] is not None)
+    for source in figures.sources:
+        yield from source()
