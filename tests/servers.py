@@ -44,6 +44,8 @@ class Server:
     port: int = 0
     redis_port: int = 0
     """The port for Redis clients, if ``arguments`` contains ``--redis``."""
+    http_port: int = 0
+    """The port for HTTP, if ``arguments`` contains ``--http``."""
     logs: list[Path] = field(default_factory=list)
 
     @property
@@ -106,6 +108,8 @@ class Server:
         self.port = int(line.rsplit(":", 1)[-1].split()[-1])
         if "--redis" in self.arguments:
             self.redis_port = int(self.process.stdout.readline())
+        if "--http" in self.arguments:
+            self.http_port = int(self.process.stdout.readline())
         return self
 
     def connect(self, namespace: str = "", user: str = ADMIN, **options: Any) -> Any:

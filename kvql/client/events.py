@@ -42,6 +42,7 @@ class AsyncEvents:
         ``check_open`` must raise an error if the connection is closed.
         """
         self.check_open = check_open
+        self.convert = as_python
         self._open_exchange = open_exchange
         self._source = source
         self._exchange: Watched | None = None
@@ -78,7 +79,7 @@ class AsyncEvents:
             self.close()
             raise
         self._position = exchange.position
-        self._rows = as_python(list(first))[::-1]
+        self._rows = self.convert(list(first))[::-1]
 
     async def next(self, timeout: float | None = None) -> Event | None:
         """Return the next event, or None after ``timeout`` seconds or if the watch is closed."""
@@ -94,7 +95,7 @@ class AsyncEvents:
                 if timeout is not None and not await exchange.ready(timeout):
                     self._position = exchange.position
                     return None
-                self._rows = as_python(await exchange.more())[::-1]
+                self._rows = self.convert(await exchange.more())[::-1]
             except Error as e:
                 self.close()
                 raise located(e, self._source) from None

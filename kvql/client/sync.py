@@ -194,6 +194,14 @@ class Client(BaseClient):
         )
         return Events(events, self._waiting())
 
+    def watch_exactly(self, request: pb.Request) -> Events:
+        """Watch with a compiled request. JSON values stay ``Json``, so that their numbers keep their text."""
+        events = AsyncEvents(
+            lambda: cast(Watched, self._transport.submit(request, own_stream=True)), None, self.check_open
+        )
+        events.convert = lambda rows: rows
+        return Events(events, self._waiting())
+
     def _waiting(self) -> Loop:
         """Return the event loop in which watches wait for events.
 

@@ -53,7 +53,7 @@ _ROUGH: Final = re.compile(
 )
 
 
-def tokens(text: str) -> list[Token]:
+def tokens(text: str, *, cached: bool = True) -> list[Token]:
     """Split a text into words and signs, so that an editor can colour them.
 
     A text with syntax errors is allowed: the kinds of the words after an error are a guess.
@@ -62,13 +62,13 @@ def tokens(text: str) -> list[Token]:
     at = 0
     while at < len(text):
         end = min(extent(text, at).end + 1, len(text))
-        found.extend(_shifted(text[at:end], at))
+        found.extend(_shifted(text[at:end], at, cached))
         at = end
     return found
 
 
-def _shifted(statement: str, offset: int) -> list[Token]:
-    made = _statement_tokens(statement)
+def _shifted(statement: str, offset: int, cached: bool) -> list[Token]:
+    made = (_statement_tokens if cached else _statement_tokens.__wrapped__)(statement)
     if not offset:
         return list(made)
     return [Token(kind, start + offset, end + offset) for kind, start, end in made]

@@ -48,6 +48,9 @@ def _settings(flags: dict[str, Any], file: str | None) -> Settings:
 @click.option("--listen", help="HOST:PORT or unix:PATH (127.0.0.1:7443); port 0 takes a free one.")
 @click.option("--advertise", help="HOST:PORT at which other servers of a store in etcd reach this one (--listen).")
 @click.option("--redis", help="HOST:PORT for Redis clients; port 0 takes a free one. Off by default.")
+@click.option("--http", help="HOST:PORT for HTTP and the console; port 0 takes a free one. Off by default.")
+@click.option("--metrics", is_flag=True, default=None, help="Offer /metrics on the port of --http.")
+@click.option("--slow-statement", "slow_statement_s", type=float, metavar="SECONDS", help="Log slower statements.")
 @click.option("--engine", help="hashtable, memory (data is lost when the server stops), or etcd://HOST:PORT,…/PREFIX.")
 @click.option(
     "--sync", type=click.Choice(["always", "interval", "checkpoint"]), help="When commits reach the disk (always)."
@@ -71,7 +74,7 @@ def _settings(flags: dict[str, Any], file: str | None) -> Settings:
 @click.option(
     "--print-port",
     is_flag=True,
-    help="Print the port (and that of --redis) to standard output once the server answers, or stands by.",
+    help="Print the port (then those of --redis and --http) to standard output once the server answers, or stands by.",
 )
 def start(file: str | None, print_port: bool, **flags: Any) -> None:
     """Serve until SIGTERM or Ctrl-C. SIGHUP reloads the certificate and reopens the log."""

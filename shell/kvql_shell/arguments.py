@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import os
 import re
 import sys
 from collections.abc import Callable, Sequence
@@ -20,6 +21,7 @@ SUBCOMMANDS: Final = {
     "fmt": "print files in the standard format",
     "ping": "test the connection and the login",
     "copy": "copy all pairs of a namespace, also from Redis",
+    "ui": "open the console for a store or a file in the browser",
 }
 _EPILOG: Final = "\n".join(
     [
@@ -55,6 +57,13 @@ namespace, such as redis://localhost:6379/0 and kvql://ann@localhost/shop.
 Pairs that cannot be copied exactly are written to a file, with the reason. Then
 the exit code is 3. The options for the login concern TARGET."""
 
+_UI: Final = """\
+Open the console for TARGET in the browser: a folder, a data file such as
+orders.csv, or the address of a server or a Redis. Ctrl-C ends it.
+
+Only this machine can reach the page, and only by the link that is printed. Each
+link works once; then the next one is printed."""
+
 
 @dataclass
 class Arguments:
@@ -84,6 +93,8 @@ class Arguments:
     follow: bool = False
     replace: bool = False
     rejected: str = "copy.rejected.jsonl"
+    port: int = 0
+    no_browser: bool = False
 
     @property
     def for_server(self) -> list[str]:
@@ -101,14 +112,24 @@ class Arguments:
 def parse(words: Sequence[str]) -> Arguments:
     """Parse the command line. Raise ``Misuse`` if it is invalid, and ``SystemExit`` after --help and --version."""
     first = words[0] if words else ""
-    if first not in SUBCOMMANDS:
+    if first not in SUBCOMMANDS or (first == "ui" and _means_folder(words)):
         options = _shell().parse_args(list(words), Arguments())
-        if options.target in SUBCOMMANDS:
+        if options.target in SUBCOMMANDS and not (options.target == "ui" and _means_folder(words)):
             raise Misuse(
                 f"'{options.target}' is a subcommand and must come first; write ./{options.target} for a folder"
             )
         return options
     return _PARSERS[first]().parse_args(list(words[1:]), Arguments(first))
+
+
+def _means_folder(words: Sequence[str]) -> bool:
+    """Return whether ``ui`` is the target of the shell, as it was before there was a subcommand of this name."""
+    if not (os.path.isdir("ui") or "--create" in words):
+        return False
+    try:
+        return {"-h", "--help"}.isdisjoint(words) and _shell().parse_args(list(words), Arguments()).target == "ui"
+    except Misuse:
+        return False
 
 
 def format_named(name: str) -> Format:
@@ -257,10 +278,23 @@ def _copy() -> _Parser:
     return parser
 
 
+def _ui() -> _Parser:
+    parser = _Parser("kvql ui", _UI)
+    add = parser.add_argument
+    add("target", nargs="?", metavar="TARGET")
+    add("--port", type=int, metavar="PORT", help="the port of the page; by default a free one")
+    add("--no-browser", action="store_true", help="only print the link")
+    add("--read-only", action="store_true", help="open the folder TARGET without changing any file")
+    _create(parser)
+    _connection(parser)
+    return parser
+
+
 _PARSERS: Final[dict[str, Callable[[], _Parser]]] = {
     "run": _run,
     "check": _check,
     "fmt": _fmt,
     "ping": _ping,
     "copy": _copy,
+    "ui": _ui,
 }

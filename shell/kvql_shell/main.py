@@ -279,6 +279,19 @@ def _copy(options: Arguments) -> int:
         source.close()
 
 
+def _ui(options: Arguments) -> int:
+    from kvql_shell.session import Session
+    from kvql_shell.subcommands import ui
+
+    output, settings = Output.standard(None), config.load(os.environ)
+    serve, file = ui.server(options.port), _data_file(options, settings)
+    session = Session(_access(options if file is None else replace(options, target=config.MEMORY), settings, output))
+    try:
+        return ui.run(serve, session, file, output, opens=not options.no_browser)
+    finally:
+        session.close()
+
+
 _COMMANDS: Final[dict[str, Callable[[Arguments], int]]] = {
     "": _shell,
     "run": _run,
@@ -286,6 +299,7 @@ _COMMANDS: Final[dict[str, Callable[[Arguments], int]]] = {
     "fmt": _fmt,
     "ping": _ping,
     "copy": _copy,
+    "ui": _ui,
 }
 
 if __name__ == "__main__":

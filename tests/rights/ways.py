@@ -14,18 +14,19 @@ from kvql_server.transaction import Transaction
 
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
+from tests.http.client import ask_once
 from tests.server.here import Here
 from tests.server.support import BEGIN, ROLLBACK, act, error_of
 
 MODES: Final = {"explain": pb.MODE_EXPLAIN, "analyze": pb.MODE_EXPLAIN_ANALYZE, "dry run": pb.MODE_DRY_RUN}
-WAYS: Final = ("execute", "select", "watch", "text", "session", "transaction", "redis", *MODES)
+WAYS: Final = ("execute", "select", "watch", "text", "session", "transaction", "redis", "http", *MODES)
 
 
 class Client:
     """A user's connection. It needs no password."""
 
     def __init__(self, here: Here, metadata: Any, redis: Callable[[], Session]) -> None:
-        self._stub, self._metadata, self._redis = here.stub, metadata, redis
+        self._stub, self._metadata, self._redis, self._service = here.stub, metadata, redis, here.service
         self._session = here.stub.Session(metadata=metadata)
         self._id = 0
 
@@ -49,6 +50,8 @@ class Client:
                 return await outcome(self._stub.Execute(texts, metadata=self._metadata))
             case "redis":
                 return await self._ask_redis(pb.TextCommand(text=text), request.namespace)
+            case "http":
+                return await ask_once(self._service, dict(self._metadata), text, request.namespace)
             case "select":
                 return await first(self._stub.Select(request, metadata=self._metadata))
             case "watch":

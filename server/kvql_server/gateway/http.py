@@ -18,7 +18,7 @@ _HEAD_S: Final = 10.0
 _IDLE_S: Final = 65
 """The time after which an unused connection is closed. nginx closes its own after 60 s, so that it never sends a
 request while the gateway closes the connection."""
-_CONNECTIONS_MAX: Final = 4_096
+CONNECTIONS_MAX: Final = 4_096
 
 
 class Protocol(HttpToolsProtocol):
@@ -36,12 +36,21 @@ class Protocol(HttpToolsProtocol):
         super().data_received(data)
         if self._unread > _HEAD_BYTES_MAX:
             self.transport.abort()
-        elif self._unread and self._timer is None:
+        elif self._unread:
+            self.await_rest()
+
+    def await_rest(self) -> None:
+        """Close the connection unless the rest of the request arrives soon."""
+        if self._timer is None:
             self._timer = self.loop.call_later(_HEAD_S, self.transport.abort)
 
-    def on_message_complete(self) -> None:
+    def arrived(self) -> None:
+        """Begin the limits for size and time again."""
         self._unread = 0
         self._stop_timer()
+
+    def on_message_complete(self) -> None:
+        self.arrived()
         super().on_message_complete()
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -63,12 +72,16 @@ def server(answers: Answers) -> uvicorn.Server:
         await send({"type": "http.response.start", "status": status, "headers": headers})
         await send({"type": "http.response.body", "body": body})
 
-    config = uvicorn.Config(
+    return uvicorn.Server(config(app))
+
+
+def config(app: Any) -> uvicorn.Config:
+    """Return uvicorn's settings for an ASGI application."""
+    return uvicorn.Config(
         app, http=Protocol, ws="none", lifespan="off", interface="asgi3", log_config=None, log_level="error",
-        access_log=False, proxy_headers=False, server_header=False, limit_concurrency=_CONNECTIONS_MAX,
+        access_log=False, proxy_headers=False, server_header=False, limit_concurrency=CONNECTIONS_MAX,
         timeout_keep_alive=_IDLE_S, timeout_graceful_shutdown=5,
     )  # fmt: skip
-    return uvicorn.Server(config)
 
 
 def listening(host: str, port: int) -> socket.socket:

@@ -206,15 +206,16 @@ async def carry_out(executor: Executor, one: TextStatement, lane: Lane, principa
     try:
         result = await executor.execute(one.request, lane, principal, work)
     except Error as e:
-        raise _located(e, one) from None
+        raise located(e, one) from None
     rows = result.rows
     if isinstance(rows, Pages):
         placed = rows.on_error
-        rows.on_error = lambda e: _located(e if placed is None else placed(e), one)
+        rows.on_error = lambda e: located(e if placed is None else placed(e), one)
     return result
 
 
-def _located(error: Error, one: TextStatement) -> Error:
+def located(error: Error, one: TextStatement) -> Error:
+    """Add to an error of the executor its position in the text."""
     if error.span is None and one.statement is not None:
         from kvql.compiler import span_of
         from kvql.parser.assist import locate_in

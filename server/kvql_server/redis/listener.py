@@ -70,6 +70,8 @@ C = TypeVar("C", bound=Client)
 class Listener(Generic[C]):
     """Accepts connections, and closes those on which nobody logs in."""
 
+    needs_tls = _NEEDS_TLS
+
     def __init__(
         self, settings: Settings, sockets: list[socket.socket], context: ssl.SSLContext | None, connections_max: int
     ) -> None:
@@ -94,7 +96,7 @@ class Listener(Generic[C]):
             try:
                 client, where = await loop.sock_accept(listening)
             except OSError as e:
-                _LOG.warning("cannot accept a connection in the Redis protocol: %s", e.strerror or e)
+                _LOG.warning("cannot accept a connection on port %d: %s", self.port, e.strerror or e)
                 await asyncio.sleep(1)
                 continue
             peer = f"ipv6:[{where[0]}]:{where[1]}" if ":" in where[0] else f"ipv4:{where[0]}:{where[1]}"
@@ -119,7 +121,7 @@ class Listener(Generic[C]):
             secure = await _first_byte(client) == _TLS
             is_near = client.family == socket.AF_UNIX or is_loopback(client.getsockname()[0], 0)
             if not secure and not is_near:
-                client.send(_NEEDS_TLS)
+                client.send(self.needs_tls)
                 raise ConnectionError
             if secure and self._context is None:
                 raise ConnectionError

@@ -40,6 +40,11 @@ class Certificates:
         self._given = self._current
         return _configuration(self._given)
 
+    @property
+    def current(self) -> bytes:
+        """The certificate that new connections get."""
+        return self._current[1]
+
     def context(self) -> ssl.SSLContext:
         """Return an SSL context that uses the newest certificate for each connection."""
         return self._context

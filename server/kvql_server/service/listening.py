@@ -30,7 +30,7 @@ _PICKED_UP_S: Final = 3_600
 def certificates(settings: Settings, port: int) -> Certificates | None:
     """Load the server's certificate, unless no client uses TLS. From now on, SIGHUP reloads it."""
     plain = settings.plain_text or port < 0
-    if plain and (not settings.redis or certs.are_missing(Path(settings.certs))):
+    if plain and (not (settings.redis or settings.http) or certs.are_missing(Path(settings.certs))):
         return None
     try:
         loaded = Certificates(Path(settings.certs))
@@ -45,7 +45,7 @@ def credentials(settings: Settings, port: int, certificates: Certificates | None
     return None if certificates is None or settings.plain_text or port < 0 else certificates.credentials()
 
 
-def connections_max(host: str, port: int, *, redis: bool) -> int:
+def connections_max(host: str, port: int, *, redis: bool, http: bool = False) -> int:
     """Let this process open as many files as the system allows. Returns the maximum number of connections for each
     address on which the server listens."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -60,8 +60,8 @@ def connections_max(host: str, port: int, *, redis: bool) -> int:
     addresses = 2 if host == "localhost" else 1
     with contextlib.suppress(OSError):  # ignore an unknown host here: the server reports it when it starts to listen
         addresses = max(addresses, len(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)))
-    # one more share is for Redis clients
-    return min(max(soft - _OWN_FILES, soft // 2) // (addresses + redis), INT_MAX)
+    # one more share is for Redis clients, and one for HTTP
+    return min(max(soft - _OWN_FILES, soft // 2) // (addresses + redis + http), INT_MAX)
 
 
 def for_redis(
@@ -79,12 +79,13 @@ def for_redis(
                 exits.PORT_IN_USE,
             ) from e
     context = None if certificates is None else certificates.context()
-    return sockets or [], context, connections_max(host, port, redis=True)
+    return sockets or [], context, connections_max(host, port, redis=True, http=bool(settings.http))
 
 
 def listener(
     settings: Settings, host: str, port: int, interceptors: Sequence[grpc.aio.ServerInterceptor] = ()
 ) -> grpc.aio.Server:
+    most = connections_max(host, port, redis=bool(settings.redis), http=bool(settings.http))
     handshake_ms = int(settings.handshake_timeout_s * 1000)
     return grpc.aio.server(
         interceptors=interceptors,
@@ -99,7 +100,7 @@ def listener(
             ("grpc.http2.max_ping_strikes", 5),
             ("grpc.server_handshake_timeout_ms", handshake_ms),
             ("grpc.max_connection_idle_ms", int(settings.connection_idle_s * 1000)),
-            ("grpc.max_allowed_incoming_connections", connections_max(host, port, redis=bool(settings.redis))),
+            ("grpc.max_allowed_incoming_connections", most),
             # the number of calls that may wait for the event loop; above it, gRPC cancels some at random (its default
             # is 1,000)
             ("grpc.server.max_pending_requests", 2 * settings.calls_max),

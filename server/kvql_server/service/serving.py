@@ -14,7 +14,8 @@ import signal
 import socket
 import sys
 import threading
-from collections.abc import Callable, Sequence
+import time
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -34,7 +35,7 @@ from kvql_server.executor import Executor
 from kvql_server.history import retention
 from kvql_server.redis.server import RedisServer
 from kvql_server.request.idempotency import count_stored
-from kvql_server.service import listening
+from kvql_server.service import http_port, listening
 from kvql_server.service.calls import Service
 from kvql_server.service.certificate_reload import Certificates
 from kvql_server.service.forwarding import Forwarder
@@ -45,6 +46,7 @@ from kvql_server.system import audit, certs, exits, hangup, private_file
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.config import address, is_loopback
 from kvql_server.system.exits import StartError
+from kvql_server.system.figures import Gauge
 from kvql_server.system.settings import Settings
 
 _LOG: Final = logging.getLogger("kvql.server")
@@ -62,6 +64,24 @@ class _Ports:
     certificates: Certificates | None = None
     sockets: list[socket.socket] | None = None
     """The sockets on which Redis clients wait."""
+    http: http_port.HttpPort | None = None
+    followed: tuple[int, float] | None = None
+    """While the server stands by, the last revision that it has read, and when that was the newest one."""
+
+    def open_http(self, settings: Settings) -> http_port.HttpPort | None:
+        if settings.http and self.http is None:
+            self.http = http_port.HttpPort(settings, self.certificates, self.gauges)
+        return self.http
+
+    def gauges(self) -> Iterator[Gauge]:
+        """Yield the figures that only a server has."""
+        yield "leader", int(self.followed is None)
+        if self.followed is not None:
+            yield "commits_total", self.followed[0]
+            yield "lag_seconds", round(time.monotonic() - self.followed[1], 3)
+        if self.certificates is not None:
+            ends = certs.described(self.certificates.current)[1]
+            yield "certificate_days", round((ends.timestamp() - time.time()) / 86_400, 1)
 
     def load_certificates(self, settings: Settings) -> Certificates | None:
         self.certificates = self.certificates or listening.certificates(settings, self.port)
@@ -70,7 +90,8 @@ class _Ports:
     def lines(self, bound: int, redis: RedisServer | RedisForwarder | None) -> list[str]:
         """Return the lines for ``--print-port``, but only once."""
         unprinted, self.unprinted = self.unprinted, False
-        return [str(bound), *([str(redis.port)] if redis is not None and redis.port else [])] if unprinted else []
+        others = [str(one.port) for one in (redis, self.http) if one is not None and one.port]
+        return [str(bound), *others] if unprinted else []
 
 
 def open_engine(
@@ -78,6 +99,7 @@ def open_engine(
     clock: SystemClock,
     on_leader: Callable[[Any, bool], None] = lambda leader, lives: None,
     own_url: Callable[[], str] = lambda: "",
+    on_follow: Callable[[tuple[int, float]], None] = lambda followed: None,
 ) -> LockedEngine:
     """Open the storage engine that the settings name. Raises StartError if the store cannot be used.
 
@@ -92,7 +114,13 @@ def open_engine(
             return _open_folder(settings, clock, options)
         keep = partial(retention.keep_in_copy, catalog=Catalog())
         return opening.in_etcd(
-            settings.engine, clock, on_leader=on_leader, own_url=own_url, keep_history=keep, **options
+            settings.engine,
+            clock,
+            on_leader=on_leader,
+            own_url=own_url,
+            keep_history=keep,
+            on_follow=on_follow,
+            **options,
         )
     except base.BadAddress as e:
         raise StartError(f"setting engine: {e}", exits.USAGE) from e
@@ -163,6 +191,7 @@ async def serve(settings: Settings, *, print_port: bool) -> int:
     host, port = address(settings.listen)
     if settings.advertise:
         address(settings.advertise, "advertise")
+    http_port.check(settings)
     public = _is_public(settings)
     if settings.plain_text and public:
         raise StartError("plain text is for loopback and Unix sockets only; leave out --plain-text", exits.USAGE)
@@ -197,12 +226,16 @@ async def _open_or_forward(settings: Settings, clock: SystemClock, ports: _Ports
     def report(event: Any) -> None:
         loop.call_soon_threadsafe(events.put_nowait, event)
 
+    def on_follow(followed: tuple[int, float]) -> None:
+        ports.followed = followed
+
     def work() -> None:
         try:
-            report(open_engine(settings, clock, lambda *state: report(state), lambda: url))
+            report(open_engine(settings, clock, lambda *state: report(state), lambda: url, on_follow))
         except Exception as e:  # noqa: BLE001 - the event loop raises it again, below
             report(e)
 
+    on_follow((0, time.monotonic()))
     forwarder, server, redis, url, bound, state = Forwarder(settings), None, None, "", 0, None
     hangup.also(lambda: report(None) if forwarder.leader else None)
     threading.Thread(target=work, name="kvql-open", daemon=True).start()
@@ -226,6 +259,7 @@ async def _open_or_forward(settings: Settings, clock: SystemClock, ports: _Ports
                 await server.start()
                 if settings.redis:
                     redis = RedisForwarder(forwarder, settings, *listening.for_redis(settings, certificates))
+                ports.open_http(settings)
                 url = advertised_url(settings, host, ports.port)
                 _LOG.info("the others reach this server at %s; calls are forwarded to the leader", url)
             if lives and leader.url:  # after a leader was killed, nobody answers until a server has taken over
@@ -238,13 +272,15 @@ async def _open_or_forward(settings: Settings, clock: SystemClock, ports: _Ports
 
 def _is_public(settings: Settings) -> bool:
     """Return whether other machines can reach the server."""
-    redis = is_loopback(*address(settings.redis, "redis")) if settings.redis else True
-    return not (redis and is_loopback(*address(settings.listen)))
+    places = {"listen": settings.listen, "redis": settings.redis, "http": settings.http}
+    return not all(is_loopback(*address(place, name)) for name, place in places.items() if place)
 
 
 async def _serve_engine(settings: Settings, engine: LockedEngine, clock: SystemClock, ports: _Ports) -> int:
     host, port = ports.host, ports.port
     executor = Executor(engine, clock, settings)
+    ports.followed = None
+    executor.sessions.figures.sources.append(ports.gauges)
     await executor.start()
     await count_stored(engine, executor.sessions)
     await _make_users(engine, settings, port)
@@ -258,6 +294,8 @@ async def _serve_engine(settings: Settings, engine: LockedEngine, clock: SystemC
     if settings.redis or engine.lock.secret:  # a store in etcd can have clients that other servers forward
         redis = RedisServer(service, *listening.for_redis(settings, certificates, ports.sockets))
         server.add_generic_rpc_handlers((RedisReception(redis),))
+    if (http := ports.open_http(settings)) is not None:
+        http.lead(service)
     await server.start()
     maintenance = [asyncio.create_task(work) for work in (service.tick(), service.show_gateways())]
     place = f"unix:{host}" if port < 0 else f"{host}:{bound}"
@@ -272,7 +310,7 @@ async def _serve_engine(settings: Settings, engine: LockedEngine, clock: SystemC
         _LOG.info("this server leads; the others reach it at %s", announced)
     lines = ports.lines(bound, redis)
     if command:
-        shown = ["to connect:", f"  {command}"]
+        shown = ["to connect:", f"  {command}", *([] if http is None else [f"  {http.url}"])]
         # on a terminal, an empty line before and after the command separates it from the log
         lines += ["", *shown, ""] if sys.stdout is not None and sys.stdout.isatty() else shown
     # tell the garbage collector to ignore the objects that exist now, because they live as long as the server
@@ -287,6 +325,8 @@ async def _serve_engine(settings: Settings, engine: LockedEngine, clock: SystemC
             task.cancel()
         if redis is not None:
             redis.close()
+        if http is not None:
+            http.close()
         service.close()
         audit.event("stop", "ok", actor="kvql-server", what=place)
 

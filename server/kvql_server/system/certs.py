@@ -13,6 +13,7 @@ import os
 import stat
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
 
@@ -237,6 +238,14 @@ def name_for(folder: Path, host: str) -> str | None:
         return None
     known = [str(name) for kind in (x509.DNSName, x509.IPAddress) for name in names.get_values_for_type(kind)]
     return known[0] if known and host not in known else None
+
+
+@lru_cache(maxsize=1)
+def described(certificate: bytes) -> tuple[list[str], datetime.datetime]:
+    """Return the host names in a certificate that ``load`` has returned, and when it expires."""
+    leaf = x509.load_pem_x509_certificate(certificate)
+    found = [one.value for one in leaf.extensions if isinstance(one.value, x509.SubjectAlternativeName)]
+    return [name for one in found for name in one.get_values_for_type(x509.DNSName)], leaf.not_valid_after_utc
 
 
 def authorities(folder: Path) -> bytes | None:

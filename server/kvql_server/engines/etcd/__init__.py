@@ -60,6 +60,7 @@ def open_store(
     on_leader: Callable[[Leader, bool], None] = lambda leader, lives: None,
     own_url: Callable[[], str] = lambda: "",
     keep_history: Callable[[Store], None] = lambda store: None,
+    on_follow: Callable[[tuple[int, float]], None] = lambda followed: None,
     **options: Any,
 ) -> HashTableEngine:
     """Open the store at this address, or create it. ``options`` are those of ``HashTableEngine.open``.
@@ -67,7 +68,8 @@ def open_store(
     If another server has opened it, stand by: follow its commits, and take over as soon as it has ended.
     Meanwhile, call ``on_leader`` each time another server leads, has announced its URL, or has first shown that it
     lives; the second argument says whether it has. ``own_url`` returns the URL of this server, as soon as it is known.
-    ``keep_history`` sets how much history the copy of the store keeps.
+    ``keep_history`` sets how much history the copy of the store keeps. ``on_follow`` gets the last revision that was
+    read, and when it was the newest one.
     """
     files = EtcdFiles.at(address)
     advice.watch(address)
@@ -77,7 +79,7 @@ def open_store(
             try:
                 if not files.is_locked():
                     return HashTableEngine.open(address.name, follower=follower, clock=clock, **options)
-                _stand_by(files, follower, clock, on_leader, own_url, keep_history)
+                _stand_by(files, follower, clock, on_leader, own_url, keep_history, on_follow)
             except base.Locked:
                 pass  # another server was faster
             except OSError as e:
@@ -97,6 +99,7 @@ def _stand_by(
     on_leader: Callable[[Leader, bool], None],
     own_url: Callable[[], str],
     keep_history: Callable[[Store], None],
+    on_follow: Callable[[tuple[int, float]], None],
 ) -> None:
     """Follow the commits of the server that has opened the store, until it ends."""
     leader, tidied_s, began_s, followed, newer = None, 0.0, time.monotonic(), -1, ""
@@ -114,6 +117,7 @@ def _stand_by(
             try:
                 if last != followed and follower.follow():
                     followed = last
+                on_follow((follower.revision, began_s))
             except base.NewerFormat as e:  # calls can still be forwarded
                 if newer != str(e):
                     newer = str(e)
