@@ -28,7 +28,6 @@ PROGRAMS: Final = [path.name for path in sorted(FOLDER.iterdir()) if path.suffix
 CUT: Final = "CUT THE CONNECTIONS"
 
 LPUSH: Final = """LPUSH is not supported; in KVQL, this is similar: KVQL "INSERT INTO jobs VALUES ('job1', 'x')\""""
-EVAL: Final = 'EVAL is not supported; in KVQL, this is similar: KVQL "BEGIN; UPSERT a 1; UPSERT b 2; COMMIT"'
 DIFFERENCES: Final[dict[str, dict[str, str]]] = {
     "redis_py.py": {
         # a hash is a JSON object, which GET returns as text
@@ -39,7 +38,6 @@ DIFFERENCES: Final[dict[str, dict[str, str]]] = {
         "after a failed transaction": "None None",
         "unknown command": "\"ResponseError unknown command 'FROBNICATE'\"",
         "lists": repr(f"ResponseError {LPUSH}"),
-        "scripts": repr(f"ResponseError {EVAL}"),
     },
     "redis_cli.sh": {"FROBNICATE the data": "ERR unknown command 'FROBNICATE'|", "LPUSH jobs 1": f"ERR {LPUSH}|"},
     "ioredis.mjs": {

@@ -81,7 +81,7 @@ async def test_names_are_short(door: Door) -> None:
         ("CLIENT", "SETNAME", "x" * 1_000),
         ("HELLO", 2, "SETNAME", "x" * 1_000),
         ("SUBSCRIBE", "__keyspace@0__:" + "x" * 2_000),
-        ("UNSUBSCRIBE", *range(2_000)),
+        ("PUBLISH", "x" * 2_000, "x"),
         ("CONFIG", "GET", *range(100)),
         ("CONFIG", "GET", "*a" * 100),
         ("COMMAND", "INFO", *range(1_000)),

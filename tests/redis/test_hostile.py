@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from kvql_server.redis.connection import REFUSED_MAX
 from kvql_server.redis.listener import STRANGERS_MAX, listen
-from kvql_server.redis.requests import Malformed, Requests
+from kvql_server.redis.requests import TOO_LARGE, Malformed, Requests
 from kvql_server.redis.server import RedisServer
 
 from tests.redis.wire import Door, Wire, request, until
@@ -82,9 +82,28 @@ async def test_a_slow_login(door: Door, monkeypatch: pytest.MonkeyPatch) -> None
 async def test_a_large_request(door: Door) -> None:
     wire, other = await door.log_in(), await door.log_in()
     assert await wire("MSET", *(part for n in range(3) for part in (n, b"x" * 1_000_000))) == b"OK"
-    wire.send(b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$5000000\r\n")
+    for large in (("SET", "a", b"x" * 5_200_000, "EX", 5), ("DEL", *range(140_000))):
+        wire.send(request(*large) + request("STRLEN", 1))
+        assert "a request has at most 4,194,304 bytes, and a value at most 1,048,576" in await wire.reply()
+        assert await wire.reply() == 1_000_000
+    wire.send(request("MULTI") + request("SET", "a", 1) + request("SET", "b", b"x" * 5_200_000) + request("EXEC"))
+    assert "EXECABORT" in [await wire.reply() for _ in range(4)][-1]
+    wire.send(b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$999999999\r\n")
     assert b"a request has at most 4,194,304 bytes" in await wire.ended()
+    assert await other("EXISTS a") == 0
     assert await other("STRLEN 2") == 1_000_000
+
+
+@pytest.mark.parametrize("piece", [1, 7, 1_000])
+def test_a_large_request_is_skipped_in_any_pieces(piece: int) -> None:
+    requests, found = Requests(200), []
+    requests.skips = True
+    data = request("A") + request("SET", "a", "\r\n" * 200, "") + request(*range(20)) + request("B", "x" * 100)
+    for at in range(0, len(data), piece):
+        requests.add(data[at : at + piece])
+        found += requests.take(1_000)
+        assert requests.size <= 200
+    assert found == [[b"A"], TOO_LARGE, TOO_LARGE, [b"B", b"x" * 100]]
 
 
 async def test_a_client_that_does_not_read(door: Door) -> None:

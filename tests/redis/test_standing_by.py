@@ -78,7 +78,7 @@ async def test_the_leader_knows_the_address_of_the_client(standby: Standby) -> N
     there = await asyncio.open_connection("127.0.0.1", standby.door.server.port, local_addr=("127.0.0.9", 0))
     wire = Wire(*there)
     assert await wire("AUTH", "ann", "word") == b"OK"
-    assert b"addr=127.0.0.9 " in await wire("CLIENT", "INFO")
+    assert b"addr=127.0.0.9:" in await wire("CLIENT", "INFO")
     wire.close()
 
 

@@ -7,11 +7,13 @@ import time
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
+from kvql.values import VALUE_BYTES_MAX
 from kvql_server.model import rules
 from kvql_server.redis.glob import matcher
 from kvql_server.redis.replies import OK, Refusal, Status
 from kvql_server.redis.strings import SYNTAX
 from kvql_server.redis.values import integer_of
+from kvql_server.system.settings import Settings
 
 if TYPE_CHECKING:
     from kvql_server.redis.commands import Command
@@ -22,10 +24,10 @@ DEFAULT_USER: Final = "default"
 VERSION: Final = "7.2.0"
 """The version of Redis whose commands the server follows. Some clients refuse to work with an old one."""
 _SETTINGS: Final = {
-    "appendonly": "yes", "databases": "10000", "maxmemory": "0", "maxmemory-policy": "noeviction",
-    "notify-keyspace-events": "AKE", "save": "", "timeout": "0",
+    "appendonly": "yes", "cluster-enabled": "no", "databases": "10000", "maxmemory-policy": "noeviction",
+    "notify-keyspace-events": "AKE", "save": "", "timeout": "0", "proto-max-bulk-len": str(VALUE_BYTES_MAX),
 }  # fmt: skip
-"""The answers to CONFIG GET."""
+"""The answers to CONFIG GET that do not depend on the settings of the server."""
 
 _NAME_MAX: Final = 256
 """The maximum length of the name that a client gives itself, in bytes."""
@@ -65,7 +67,7 @@ async def hello(connection: Connection, *arguments: bytes) -> Any:
         if option == b"AUTH" and len(left) >= 2:
             await _log_in(connection, left.pop(), left.pop())
         elif option == b"SETNAME" and left:
-            name = _checked(left.pop())
+            name = checked_name(left.pop())
         else:
             raise Refusal(f"ERR Syntax error in HELLO option '{option.decode(errors='replace')}'")
     if connection.session is None:
@@ -81,7 +83,7 @@ async def hello(connection: Connection, *arguments: bytes) -> Any:
     }  # fmt: skip
 
 
-def _checked(name: bytes) -> bytes:
+def checked_name(name: bytes) -> bytes:
     if len(name) > _NAME_MAX:
         raise Refusal(f"ERR a client name has at most {_NAME_MAX} bytes")
     return name
@@ -118,6 +120,14 @@ def namespace_of(index: bytes) -> str:
     return name
 
 
+def database_of(namespace: str) -> str:
+    """Return the number of a namespace in Redis, or its name if SELECT needs the name."""
+    if namespace == "main":
+        return "0"
+    number = namespace.removeprefix("db")
+    return number if namespace != number and number.isdecimal() and str(int(number)) == number else namespace
+
+
 async def ping(connection: Connection, *message: bytes) -> Any:
     if len(message) > 1:
         raise Refusal("ERR wrong number of arguments for 'ping' command")
@@ -135,37 +145,7 @@ async def time_(_: Connection) -> list[bytes]:
     return [b"%d" % seconds, b"%d" % micros]
 
 
-async def client(connection: Connection, subcommand: bytes, *arguments: bytes) -> Any:
-    """Carry out the subcommands of CLIENT that libraries send when they connect."""
-    match subcommand.upper():
-        case b"SETNAME" if len(arguments) == 1:
-            connection.name = _checked(arguments[0])
-            return OK
-        case b"GETNAME":
-            return connection.name or None
-        case b"ID":
-            return connection.number
-        case b"SETINFO" | b"NO-EVICT" | b"NO-TOUCH":
-            return OK
-        case b"INFO":
-            assert connection.session is not None
-            session = connection.session
-            return (
-                f"id={connection.number} addr={session.address} name={connection.name.decode(errors='replace')}"
-                f" user={session.user} db={session.namespace} resp={connection.version}\n"
-            )
-    name = subcommand.decode(errors="replace")
-    raise Refusal(f"ERR unknown subcommand '{name}'. SHOW SESSIONS and CANCEL of KVQL list and stop clients.")
-
-
-async def info(_: Connection, *__: bytes) -> str:
-    return (
-        f"# Server\r\nredis_version:{VERSION}\r\nredis_mode:standalone\r\nserver_name:kvql\r\n"
-        "# Persistence\r\nloading:0\r\n# Replication\r\nrole:master\r\nconnected_slaves:0\r\n"
-    )
-
-
-async def config(_: Connection, subcommand: bytes, *arguments: bytes) -> Any:
+async def config(connection: Connection, subcommand: bytes, *arguments: bytes) -> Any:
     """Carry out CONFIG GET for the settings that clients ask for. CONFIG SET accepts only the value that a setting
     has."""
     match subcommand.upper():
@@ -173,10 +153,19 @@ async def config(_: Connection, subcommand: bytes, *arguments: bytes) -> Any:
             if len(arguments) > _PATTERNS_MAX or max(map(len, arguments)) > _PATTERN_LENGTH_MAX:
                 raise Refusal("ERR too many or too long patterns for CONFIG GET")
             wanted = [matcher(pattern.decode(errors="replace").lower()) for pattern in arguments]
-            return {name: value for name, value in _SETTINGS.items() if any(matches(name) for matches in wanted)}
+            known = _SETTINGS | _limits(connection.server.settings)
+            return {name: value for name, value in known.items() if any(matches(name) for matches in wanted)}
         case b"SET" if len(arguments) == 2 and arguments[0].lower() == b"notify-keyspace-events" and arguments[1]:
             return OK
     raise Refusal("ERR the settings of kvql-server are in its configuration file")
+
+
+def _limits(settings: Settings) -> dict[str, str]:
+    return {
+        "maxmemory": str(settings.max_bytes),
+        "maxclients": str(settings.sessions_max),
+        "lua-time-limit": str(round(settings.script_timeout_s * 1000)),
+    }
 
 
 async def command(_: Connection, *arguments: bytes) -> Any:
@@ -205,5 +194,5 @@ def _described(name: bytes, known: Command | None) -> list[Any] | None:
     if known is None:
         return None
     flags = [Status({"read": b"readonly", "write": b"write", "client": b"loading"}[known.kind])]
-    keys = (0, 0, 0) if known.kind == "client" or known.arity in (1, -1) else (1, 1, 1)
+    keys = (1, 1, 1) if known.kind != "client" and (known.by_key or name in (b"COPY", b"MOVE")) else (0, 0, 0)
     return [name.lower(), known.arity, flags, *keys]

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, Literal, NamedTuple
 
-from kvql_server.redis import channels, client, hashes, keys, language, multi, scan, strings, times
+from kvql_server.redis import channels, client, hashes, info, keys, language, messages, multi, scan, strings, times
+from kvql_server.redis.scripts import evaluation
 
 
 class Command(NamedTuple):
@@ -21,6 +22,9 @@ class Command(NamedTuple):
     """The KVQL statement that does the same, for the documents."""
     long: bool = False
     """Whether the command can take longer than a millisecond even if it has few arguments."""
+    by_key: bool = True
+    """Whether a command that reads or writes needs only the pairs that it names, in the current namespace. Only such
+    commands are carried out together with others."""
 
     def accepts(self, count: int) -> bool:
         """Return whether a request can have ``count`` arguments, with the name of the command."""
@@ -58,11 +62,14 @@ COMMANDS: Final = {
     b"TYPE": Command(keys.type_, 2, "read"),
     b"RENAME": Command(keys.rename, 3, "write", "RENAME KEY a TO b"),
     b"RENAMENX": Command(keys.renamenx, 3, "write", "RENAME KEY a TO b"),
-    b"COPY": Command(keys.copy, -3, "write"),
-    b"KEYS": Command(scan.keys, 2, "read", "SHOW KEYS LIKE 'a%'", long=True),
-    b"SCAN": Command(scan.scan, -2, "read", "SHOW KEYS LIKE 'a%'", long=True),
-    b"DBSIZE": Command(keys.dbsize, 1, "read", "COUNT", long=True),
-    b"FLUSHDB": Command(keys.flushdb, -1, "write", "DELETE FROM main", long=True),
+    b"COPY": Command(keys.copy, -3, "write", by_key=False),
+    b"MOVE": Command(keys.move, 3, "write", by_key=False),
+    b"KEYS": Command(scan.keys, 2, "read", "SHOW KEYS LIKE 'a%'", long=True, by_key=False),
+    b"SCAN": Command(scan.scan, -2, "read", "SHOW KEYS LIKE 'a%'", long=True, by_key=False),
+    b"DBSIZE": Command(keys.dbsize, 1, "read", "COUNT", long=True, by_key=False),
+    b"FLUSHDB": Command(keys.flushdb, -1, "write", "DELETE FROM main", long=True, by_key=False),
+    b"FLUSHALL": Command(keys.flushall, -1, "write", long=True, by_key=False),
+    b"MEMORY": Command(info.memory, -2, "read", by_key=False),
     # expiry
     b"EXPIRE": Command(times.expire, -3, "write", "EXPIRE k 60s"),
     b"PEXPIRE": Command(times.pexpire, -3, "write", "EXPIRE k 500ms"),
@@ -96,7 +103,15 @@ COMMANDS: Final = {
     b"WATCH": Command(multi.watch, -2, "client"),
     b"UNWATCH": Command(multi.unwatch, 1, "client"),
     b"KVQL": Command(language.kvql, -2, "client"),
+    # scripts
+    b"EVAL": Command(evaluation.eval_, -3, "write", long=True, by_key=False),
+    b"EVALSHA": Command(evaluation.evalsha, -3, "write", long=True, by_key=False),
+    b"EVAL_RO": Command(evaluation.eval_ro, -3, "read", long=True, by_key=False),
+    b"EVALSHA_RO": Command(evaluation.evalsha_ro, -3, "read", long=True, by_key=False),
+    b"SCRIPT": Command(evaluation.script, -2, "read", long=True, by_key=False),
     # channels
+    b"PUBLISH": Command(messages.publish, 3, "write", long=True, by_key=False),
+    b"PUBSUB": Command(messages.pubsub, -2, "read", long=True, by_key=False),
     b"SUBSCRIBE": Command(channels.subscribe, -2, "client", "WATCH main"),
     b"PSUBSCRIBE": Command(channels.psubscribe, -2, "client", "WATCH main"),
     b"UNSUBSCRIBE": Command(channels.unsubscribe, -1, "client"),
@@ -109,9 +124,9 @@ COMMANDS: Final = {
     b"PING": Command(client.ping, -1, "client"),
     b"ECHO": Command(client.echo, 2, "client"),
     b"SELECT": Command(client.select, 2, "client", "USE main"),
-    b"CLIENT": Command(client.client, -2, "client", "SHOW SESSIONS"),
+    b"CLIENT": Command(info.client, -2, "client", "SHOW SESSIONS"),
     b"TIME": Command(client.time_, 1, "client", "SELECT now()"),
-    b"INFO": Command(client.info, -1, "client"),
+    b"INFO": Command(info.info, -1, "read", long=True, by_key=False),
     b"CONFIG": Command(client.config, -2, "client", "DESCRIBE main"),
     b"COMMAND": Command(client.command, -1, "client"),
 }

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -14,8 +15,8 @@ from kvql_server.redis.channels import Channels
 from kvql_server.redis.commands import COMMANDS, SUBSCRIBED, WITHOUT_LOGIN, Command
 from kvql_server.redis.eager import begin
 from kvql_server.redis.listener import Client
-from kvql_server.redis.replies import Refusal, encode
-from kvql_server.redis.requests import Malformed, Requests
+from kvql_server.redis.replies import NESTED, Refusal, encode, encode_in_pieces
+from kvql_server.redis.requests import TOO_LARGE, Malformed, Requests
 from kvql_server.redis.session import RUN_MAX, Session
 from kvql_server.request.scheduler import TURN_S
 from kvql_server.request.sessions import FORCE_S
@@ -24,6 +25,7 @@ from kvql_server.system import audit
 if TYPE_CHECKING:
     from kvql_server.redis.server import RedisServer
 
+_LOG: Final = logging.getLogger("kvql.server")
 STRANGER_BYTES: Final = 8_192
 """The maximum number of bytes that a client can send before it has logged in."""
 REFUSED_MAX: Final = 20
@@ -33,6 +35,8 @@ SMALL_BYTES: Final = 64 * 1024
 UNREAD_BYTES: Final = 16 * 1024 * 1024
 """The size of unread replies above which further requests wait. Many clients send a long pipeline before they read the
 first reply, and would never read it if the server stopped to read their requests earlier."""
+MESSAGES_BYTES: Final = 32 * 1024 * 1024
+"""The size of unread messages above which a subscriber is cut off. Redis has the same limit."""
 AHEAD_BYTES: Final = 1024 * 1024
 """The number of received bytes above which no more are read until the requests among them are carried out."""
 ROOM_BYTES: Final = 1024 * 1024
@@ -41,8 +45,6 @@ _ARGUMENTS: Final = 3 * RUN_MAX
 """The number of arguments that are split at a time. It takes half a millisecond."""
 _PIECE_BYTES: Final = 256 * 1024
 """The number of bytes that are encrypted at a time. It takes a tenth of a millisecond."""
-_ITEMS: Final = 1_000
-"""The number of items of a list that are encoded at a time."""
 
 
 class Connection(Client, asyncio.BufferedProtocol):
@@ -53,14 +55,20 @@ class Connection(Client, asyncio.BufferedProtocol):
         self.number = number
         self.version = 2
         """The version of the protocol in which replies are encoded."""
+        self.server = server
         self.name = b""
+        self.library: dict[str, bytes] = {}
+        """The name and version of the client's library, if it has sent them."""
+        self.command = b""
+        """The name of the last command."""
+        self.active_s = time.monotonic()
+        """The time at which the client last sent something."""
         self.session: Session | None = None
         self.ends = False
         """Whether to close the connection after the reply to the current request."""
         self.channels = Channels(self)
         self.pause = server.backend.scheduler.pause
         """A function that lets others run. Commands with many arguments must call it often."""
-        self._server = server
         self._backend = server.backend
         self._transport: asyncio.Transport | None = None
         self._requests = Requests(STRANGER_BYTES)
@@ -68,6 +76,9 @@ class Connection(Client, asyncio.BufferedProtocol):
         self._out: list[bytes] = []
         self._unsent: list[bytes] = []
         self._unsent_bytes = 0
+        self._sending_bytes = 0
+        self._held: list[bytes] | None = None
+        """The messages that must wait for the reply to the running command, or None if they need not wait."""
         self._refused = 0
         self._drained = asyncio.Event()
         self._drained.set()
@@ -84,7 +95,7 @@ class Connection(Client, asyncio.BufferedProtocol):
         if self._task is not None:
             self._task.cancel()
         self._log_out()
-        self._server.leave(self)
+        self.server.leave(self)
 
     def pause_writing(self) -> None:
         self._drained.clear()
@@ -94,11 +105,11 @@ class Connection(Client, asyncio.BufferedProtocol):
         self.count_unread()
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        return self._server.buffer
+        return self.server.buffer
 
     def buffer_updated(self, nbytes: int) -> None:
-        self._requests.add(bytes(self._server.buffer[:nbytes]))
-        size, session = self._requests.size, self.session
+        self._requests.add(bytes(self.server.buffer[:nbytes]))
+        size, session, self.active_s = self._requests.size, self.session, time.monotonic()
         if session is None:
             if size > STRANGER_BYTES:
                 self.close(Refusal("ERR Protocol error: log in before you send so much"))
@@ -138,16 +149,17 @@ class Connection(Client, asyncio.BufferedProtocol):
             record = await backend.check_password(user, password, self.peer)
         finally:
             self.logs_in = False
-        session = Session(backend, user, record, self.peer, self._server.cursors.of(user), self)
+        session = Session(self, user, record)
         backend.executor.sessions.follow(user, record.limits)
         backend.enter(session)
         if self.session is not None:
             session.namespace = self.session.namespace
         self._log_out()
         self.session = session
-        self._requests.bytes_max = backend.settings.message_bytes_max
+        self._requests.bytes_max, self._requests.skips = backend.settings.message_bytes_max, True
+        session.usage.logins += 1
         self._refused = 0
-        self._server.know(self)
+        self.server.know(self)
         audit.event("login", "ok", actor=user, peer=self.peer)
 
     def _log_out(self) -> None:
@@ -160,9 +172,9 @@ class Connection(Client, asyncio.BufferedProtocol):
     def reset(self) -> None:
         """Bring the connection into the state in which it began, without a login."""
         self._log_out()
-        self._requests.bytes_max = STRANGER_BYTES
+        self._requests.bytes_max, self._requests.skips = STRANGER_BYTES, False
         self.version, self.name = 2, b""
-        self._server.forget(self)
+        self.server.forget(self)
 
     # ── requests ──────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -204,6 +216,9 @@ class Connection(Client, asyncio.BufferedProtocol):
             self._unsent.append(b"".join(self._out))
             self._unsent_bytes += len(self._unsent[-1])
             self._out.clear()
+            if self._held is not None:
+                self._unsent += self._held
+                self._held = None
             if self._unsent_bytes > ROOM_BYTES:
                 await self._send()
             if at < len(requests) and time.monotonic() > ends_s:
@@ -216,13 +231,15 @@ class Connection(Client, asyncio.BufferedProtocol):
         request, session, replies = requests[at], self.session, list[Any]()
         name = request[0].upper()
         command = COMMANDS.get(name)
-        if self._task is None and command is not None and command.kind != "read":
+        if self._task is None and command is not None and not (command.kind == "read" and command.by_key):
             await asyncio.sleep(0)  # go on in a task, because some functions of asyncio need one
+        if command is not None:
+            self.command = name
         if session is None and name not in WITHOUT_LOGIN:
             replies = [Refusal("NOAUTH Authentication required.")]
         elif command is None or not command.accepts(len(request)):
             wrong = f"ERR wrong number of arguments for '{name.decode(errors='replace').lower()}' command"
-            replies = [unsupported.refusal(request[0]) if command is None else Refusal(wrong)]
+            replies = [self._unknown(request) if command is None else Refusal(wrong)]
             if session is not None:
                 session.multi.failed = True
         elif session is not None and session.multi.steps is not None and name not in multi.AT_ONCE:
@@ -240,14 +257,21 @@ class Connection(Client, asyncio.BufferedProtocol):
             assert session is not None
             replies = await session.answer(requests, at, command)
         for reply in replies:
-            if type(reply) is list or type(reply) is dict:
-                await self._encode(reply)
+            if type(reply) in NESTED:
+                await encode_in_pieces(reply, self._out, self.version == 3, self.pause)
             else:
                 encode(reply, self._out, self.version == 3)
-        if self.session is None:
+        if self.session is not None:
+            self.session.usage.commands += len(replies)
+        else:
             self._refused += 1
             self.ends = self.ends or self._refused == REFUSED_MAX
         return len(replies)
+
+    def _unknown(self, request: list[bytes]) -> Refusal:
+        if request is TOO_LARGE:
+            return unsupported.too_large(self._requests.bytes_max)
+        return unsupported.refusal(request[0])
 
     async def _own(self, command: Command, request: list[bytes]) -> Any:
         """Carry out a command that concerns the connection, not pairs."""
@@ -256,51 +280,63 @@ class Connection(Client, asyncio.BufferedProtocol):
         except (Error, Refusal) as e:
             return e
 
-    async def push(self, message: bytes) -> None:
-        """Send something that the client has not asked for. Waits if the client reads slowly."""
-        self._unsent.append(message)
-        self._unsent_bytes += len(message)
-        if self._task is None:
-            self._task = asyncio.get_running_loop().create_task(self._answer_all())
-        if self._unsent_bytes > ROOM_BYTES:
-            await asyncio.wait({self._task})
-
     def _queue(self, session: Session, command: Command, request: list[bytes]) -> Any:
         try:
             return session.multi.add((command, request[1:]))
         except (Error, Refusal) as e:
             return e
 
-    # ── replies ───────────────────────────────────────────────────────────────────────────────────────────────
+    # ── messages ──────────────────────────────────────────────────────────────────────────────────────────────
 
-    async def _encode(self, reply: Any) -> None:
-        """Encode a list or dict. Other requests can run while a long one is encoded."""
-        resp3 = self.version == 3
-        if type(reply) is dict and len(reply) > _ITEMS:
-            self._out.append(b"%%%d\r\n" % len(reply) if resp3 else b"*%d\r\n" % (2 * len(reply)))
-            reply = [part for pair in reply.items() for part in pair]
-        elif type(reply) is list:
-            self._out.append(b"*%d\r\n" % len(reply))
-        else:  # a small dict
-            encode(reply, self._out, resp3)
+    def hold_messages(self) -> None:
+        """Send further messages only after the reply to the running command, which confirms their subscription."""
+        if self._held is None:
+            self._held = []
+
+    def deliver(self, message: bytes, revision: int) -> None:
+        """Send a published message when the commit ``revision`` is durable. Never waits: a client that reads too slowly
+        is cut off instead."""
+        session = self.session
+        if session is None or self._transport is None or self._transport.is_closing():
             return
-        for at, item in enumerate(reply, 1):
-            if type(item) is list or type(item) is dict:
-                await self._encode(item)
-            else:
-                encode(item, self._out, resp3)
-            if not at % _ITEMS:
-                await self.pause()
+        session.revision = max(session.revision, revision)
+        self._add(message)
+        self.count_unread()
+        is_full = session.account.used > session.account.bytes_max and session.unread > ROOM_BYTES
+        if is_full or session.unread > MESSAGES_BYTES:
+            _LOG.warning(
+                "a Redis client of user %s at %s was cut off: it has not read %s bytes of messages",
+                session.user, session.address, f"{session.unread:,}",
+            )  # fmt: skip
+            self.channels.close()
+            self.abort()
+
+    async def push(self, message: bytes) -> None:
+        """Send notifications about changed keys. Waits if the client reads slowly."""
+        task = self._add(message)
+        if self._unsent_bytes > ROOM_BYTES:
+            await asyncio.wait({task})
+
+    def _add(self, message: bytes) -> asyncio.Task[None]:
+        """Queue something that the client has not asked for, and return the task that sends it."""
+        (self._unsent if self._held is None else self._held).append(message)
+        self._unsent_bytes += len(message)
+        if self._task is None:
+            self._task = asyncio.get_running_loop().create_task(self._answer_all())
+        return self._task
+
+    # ── replies ───────────────────────────────────────────────────────────────────────────────────────────────
 
     async def _send(self) -> None:
         """Send all replies, as soon as the commits that they show are durable. Waits while the client does not read."""
         assert self._transport is not None
-        unsent, self._unsent, self._unsent_bytes = self._unsent, [], 0
+        unsent, self._sending_bytes, self._unsent, self._unsent_bytes = self._unsent, self._unsent_bytes, [], 0
         if self.session is not None:
             await self._backend.durable(self.session.revision)
         data = unsent[0] if len(unsent) == 1 else b"".join(unsent)
         for at in range(0, len(data), _PIECE_BYTES):
             self._transport.write(data[at : at + _PIECE_BYTES] if len(data) > _PIECE_BYTES else data)
+            self._sending_bytes = max(0, len(data) - at - _PIECE_BYTES)
             if at:
                 await self.pause()
             if not self._drained.is_set():
@@ -308,9 +344,20 @@ class Connection(Client, asyncio.BufferedProtocol):
                 await self._drained.wait()
         self.count_unread()
 
+    @property
+    def received_bytes(self) -> int:
+        """The size of the requests that have arrived, and are not carried out yet."""
+        return self._requests.size
+
+    @property
+    def unread_bytes(self) -> int:
+        """The size of the replies and messages that wait for the client."""
+        buffered = 0 if self._transport is None else self._transport.get_write_buffer_size()
+        return buffered + self._sending_bytes + self._unsent_bytes
+
     def count_unread(self) -> None:
         """Count the replies that the client has not read yet as memory of the user."""
-        if self.session is not None and self._transport is not None:
-            size = self._transport.get_write_buffer_size()
+        if self.session is not None:
+            size = self.unread_bytes
             if size > SMALL_BYTES or self.session.unread:
                 self.session.unread = size if size > SMALL_BYTES else 0

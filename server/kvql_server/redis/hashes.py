@@ -18,7 +18,7 @@ from kvql_server.redis.glob import LENGTH_MAX, TOGETHER, matcher
 from kvql_server.redis.pairs import Pairs
 from kvql_server.redis.replies import OK, Refusal
 from kvql_server.redis.strings import SYNTAX, decimal_sum, sum_of
-from kvql_server.redis.values import WRONG_TYPE, integer_of, is_hash, key_of, value_of
+from kvql_server.redis.values import WRONG_TYPE, integer_of, is_hash, key_of, position_of, value_of
 from kvql_server.statements.keys import AT_ONCE_MAX
 
 T = TypeVar("T")
@@ -40,8 +40,10 @@ def _text_of(data: bytes) -> Any:
 
 
 def _name_of(data: bytes) -> str:
-    name: str = key_of(data)
-    return name
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        raise errors.error(errors.INVALID, "the name of a field in a hash must be UTF-8 text") from None
 
 
 def _given(arguments: tuple[bytes, ...], command: str) -> Fields:
@@ -65,7 +67,7 @@ def _json_of(entry: Entry | None) -> Json | None:
 async def _read(pairs: Pairs, key: bytes, function: Callable[[Mapping[str, Any]], T], count: int = 1) -> T:
     """Return the result of ``function`` for the fields of a hash. There are no fields if the key does not exist.
     ``count`` is the number of arguments that the function uses."""
-    value = _json_of(await pairs.get(key_of(key)))
+    value = _json_of(pairs.count_lookup(await pairs.get(key_of(key))))
     return await _computed(pairs, value, count, lambda: function({} if value is None else value.load()))
 
 
@@ -146,7 +148,7 @@ async def hstrlen(pairs: Pairs, key: bytes, field: bytes) -> int:
 
 async def hscan(pairs: Pairs, key: bytes, cursor: bytes, *options: bytes) -> list[Any]:
     """Carry out HSCAN. It returns all fields at once, as Redis does for small hashes."""
-    integer_of(cursor, "ERR invalid cursor")
+    position_of(cursor)
     given = {name.upper(): value for name, value in zip(options[::2], options[1::2], strict=False)}
     bare = len(options) % 2 == 1 and options[-1].upper() == b"NOVALUES"
     if (len(options) % 2 and not bare) or given.keys() - {b"MATCH", b"COUNT"}:
@@ -165,17 +167,17 @@ async def hscan(pairs: Pairs, key: bytes, cursor: bytes, *options: bytes) -> lis
 # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-async def hset(pairs: Pairs, key: bytes, *arguments: bytes) -> int:
+async def hset(pairs: Pairs, key: bytes, *arguments: bytes, command: str = "hset") -> int:
     def add(fields: Fields) -> int:
         before = len(fields)
-        fields.update(_given(arguments, "hset"))
+        fields.update(_given(arguments, command))
         return len(fields) - before
 
     return await _change(pairs, key, add, len(arguments))
 
 
 async def hmset(pairs: Pairs, key: bytes, *arguments: bytes) -> Any:
-    await hset(pairs, key, *arguments)
+    await hset(pairs, key, *arguments, command="hmset")
     return OK
 
 

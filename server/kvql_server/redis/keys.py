@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
+from kvql_server.redis.client import namespace_of
 from kvql_server.redis.pairs import Pairs
 from kvql_server.redis.replies import OK, Refusal, Status
 from kvql_server.redis.strings import SYNTAX
-from kvql_server.redis.values import is_hash, key_of
+from kvql_server.redis.values import integer_of, is_hash, key_of
 
 
 async def delete(pairs: Pairs, *keys: bytes) -> int:
@@ -51,14 +52,38 @@ async def _move(pairs: Pairs, key: bytes, new: bytes, *, over: bool) -> int:
 
 
 async def copy(pairs: Pairs, key: bytes, new: bytes, *options: bytes) -> int:
-    if [option.upper() for option in options] not in ([], [b"REPLACE"]):
-        raise Refusal(SYNTAX)
-    if key == new:
+    """Carry out COPY with the options DB and REPLACE."""
+    namespace, over, left = pairs.namespace, False, list(options)[::-1]
+    while left:
+        option = left.pop().upper()
+        if option == b"DB" and left:
+            namespace = _numbered(left.pop())
+        elif option == b"REPLACE":
+            over = True
+        else:
+            raise Refusal(SYNTAX)
+    return await _copy(pairs, key_of(key), namespace, key_of(new), over=over)
+
+
+async def move(pairs: Pairs, key: bytes, database: bytes) -> int:
+    name = key_of(key)
+    return await _copy(pairs, name, _numbered(database), name, over=False) and await pairs.delete((name,))
+
+
+def _numbered(database: bytes) -> str:
+    if integer_of(database) < 0:
+        raise Refusal("ERR DB index is out of range")
+    return namespace_of(database)
+
+
+async def _copy(pairs: Pairs, key: str, namespace: str, new: str, *, over: bool) -> int:
+    if (namespace, new) == (pairs.namespace, key):
         raise Refusal("ERR source and destination objects are the same")
-    entry, there = await pairs.get_many((key_of(key), key_of(new)))
-    if entry is None or (there is not None and not options):
-        return 0
-    await pairs.put({key_of(new): entry.value}, entry.expires_at)
+    entry = await pairs.get(key)
+    with pairs.using(namespace):
+        if entry is None or (not over and await pairs.get(new) is not None):
+            return 0
+        await pairs.put({new: entry.value}, entry.expires_at)
     return 1
 
 
@@ -67,7 +92,18 @@ async def dbsize(pairs: Pairs) -> int:
 
 
 async def flushdb(pairs: Pairs, *options: bytes) -> Any:
+    return await _flush(pairs, [pairs.namespace], options)
+
+
+async def flushall(pairs: Pairs, *options: bytes) -> Any:
+    """Carry out FLUSHDB for each numbered database. Namespaces with other names belong to KVQL's own clients."""
+    return await _flush(pairs, await pairs.databases(), options)
+
+
+async def _flush(pairs: Pairs, namespaces: list[str], options: tuple[bytes, ...]) -> Any:
     if [option.upper() for option in options] not in ([], [b"ASYNC"], [b"SYNC"]):
         raise Refusal(SYNTAX)
-    await pairs.clear()
+    for namespace in namespaces:
+        with pairs.using(namespace):
+            await pairs.clear()
     return OK

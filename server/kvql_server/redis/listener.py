@@ -86,6 +86,10 @@ class Listener(Generic[C]):
         """The connections on which nobody has logged in, by the address of the client, oldest first."""
         self._tasks = {asyncio.create_task(self._accept(one)) for one in sockets}
 
+    @property
+    def connections(self) -> set[C]:
+        return self._open
+
     @abstractmethod
     def connection(self, number: int, peer: str) -> C:
         """Return the protocol for a new client."""

@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import errors
 from kvql.errors import Error
 from kvql.result import Result
-from kvql_server.redis import client
+from kvql_server.redis import channels, client, info
 from kvql_server.redis.replies import NO_ARRAY, OK, Refusal, Status, error_text
 from kvql_server.redis.requests import ARGUMENT_BYTES
+from kvql_server.redis.scripts import evaluation
 from kvql_server.redis.values import key_of
 from kvql_server.request.context import Call
 from kvql_server.system.accounts import Held
@@ -24,10 +25,14 @@ if TYPE_CHECKING:
     from kvql_server.redis.session import Session, Step
 
 QUEUED: Final = Status(b"QUEUED")
-AT_ONCE: Final = frozenset({b"MULTI", b"EXEC", b"DISCARD", b"WATCH", b"UNWATCH", b"QUIT", b"RESET"})
+AT_ONCE: Final = frozenset({b"MULTI", b"EXEC", b"DISCARD", b"WATCH", b"QUIT", b"RESET"})
 """The commands that are not queued after MULTI."""
-_QUEUED: Final = frozenset({client.select, client.ping, client.echo, client.time_})
-"""The commands without pairs that can be queued."""
+_QUEUED: Final = frozenset(
+    {client.select, client.ping, client.echo, client.time_, client.config, client.command, info.client}
+)
+"""The commands without pairs that can be queued. It does no harm if they are repeated."""
+_AFTER_COMMIT: Final = frozenset({channels.subscribe, channels.psubscribe, channels.unsubscribe, channels.punsubscribe})
+"""The commands that are carried out after the commit, because they cannot be undone."""
 _WATCHED_MAX: Final = 10_000
 _WATCHED_BYTES: Final = 200
 """The estimated memory that a watched key takes besides its bytes."""
@@ -50,7 +55,7 @@ class Multi:
         """Queue a command. Raises error 53400 if the user has no memory left."""
         assert self.steps is not None
         try:
-            if step[0].kind == "client" and step[0].function not in _QUEUED:
+            if step[0].kind == "client" and step[0].function not in (*_QUEUED, *_AFTER_COMMIT, unwatch):
                 raise Refusal("ERR this command is not allowed inside MULTI")
             self.held.take(sum(map(len, step[1])) + ARGUMENT_BYTES * (len(step[1]) + 4))
         except (Error, Refusal):
@@ -110,10 +115,7 @@ async def watch(connection: Connection, *keys: bytes) -> Any:
 
 async def unwatch(connection: Connection) -> Any:
     state = _multi(connection)
-    if state.steps is None:
-        state.end()
-    else:
-        state.watched.clear()
+    state.end()
     return OK
 
 
@@ -142,7 +144,9 @@ async def exec_(connection: Connection) -> Any:
         for command, arguments in steps:
             await call.work.turn()
             try:
-                if command.kind == "client":
+                if command.function in _AFTER_COMMIT or command.function is unwatch:
+                    replies.append(OK)
+                elif command.kind == "client":
                     replies.append(await command.function(connection, *arguments))
                     pairs.use(session.namespace)
                 else:
@@ -152,7 +156,6 @@ async def exec_(connection: Connection) -> Any:
             except (Error, Refusal) as e:
                 if isinstance(e, Error):
                     session.note(e)
-                session.namespace = start
                 raise Refusal(
                     f"EXECABORT Transaction discarded because command {len(replies) + 1} has failed: {error_text(e)}"
                 ) from None
@@ -161,7 +164,16 @@ async def exec_(connection: Connection) -> Any:
     try:
         if failed:
             raise Refusal("EXECABORT Transaction discarded because of previous errors.")
-        await session.execute(carry_out, max(1, len(steps)), writes=True)
+        has_scripts = any(step[0].function in (*evaluation.RUN_SCRIPTS, evaluation.script) for step in steps)
+        await session.execute(carry_out, max(1, len(steps)), writes=True, has_scripts=has_scripts)
+    except (Error, Refusal):
+        session.namespace = start
+        raise
     finally:
         state.end()
-    return NO_ARRAY if replies is None else replies
+    if replies is None:
+        return NO_ARRAY
+    for at, (command, arguments) in enumerate(steps):
+        if command.function in _AFTER_COMMIT:
+            replies[at] = await command.function(connection, *arguments)
+    return replies

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final
 
 from kvql import errors
@@ -12,6 +12,12 @@ from kvql.errors import Error
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]+")
 _CODES: Final = {errors.PERMISSION_DENIED: "NOPERM", errors.TOKEN_INVALID: "NOAUTH"}
 """The first word of an error, by its SQLSTATE. Redis clients choose the class of their exception by it."""
+_ITEMS: Final = 1_000
+"""The number of items of a list that are encoded at a time."""
+
+
+class Encoded(bytes):
+    """A reply that is encoded already."""
 
 
 class Status(bytes):
@@ -32,6 +38,8 @@ class Several(list[Any]):
 
 OK: Final = Status(b"OK")
 NO_ARRAY: Final = NoArray()
+NESTED: Final = frozenset({list, dict, Several})
+"""The types of replies that can have many items."""
 
 
 class Refusal(Exception):
@@ -74,6 +82,8 @@ def encode(value: Any, out: list[bytes], resp3: bool) -> None:
     elif kind is float:
         text = b"%b" % repr(value).encode()
         out.append(b",%b\r\n" % text if resp3 else b"$%d\r\n%b\r\n" % (len(text), text))
+    elif kind is Encoded:
+        out.append(value)
     elif kind is Several:
         _encode_all(value, out, resp3)
     elif kind is NoArray:
@@ -81,6 +91,26 @@ def encode(value: Any, out: list[bytes], resp3: bool) -> None:
     else:
         out.append((b">%d\r\n" if resp3 and kind is Push else b"*%d\r\n") % len(value))
         _encode_all(value, out, resp3)
+
+
+async def encode_in_pieces(value: Any, out: list[bytes], resp3: bool, pause: Callable[[], Awaitable[None]]) -> None:
+    """Append the encoded reply to ``out``. Calls ``pause`` while a long list or dict is encoded."""
+    kind = type(value)
+    if kind is dict and len(value) > _ITEMS:
+        out.append(b"%%%d\r\n" % len(value) if resp3 else b"*%d\r\n" % (2 * len(value)))
+        value = [part for pair in value.items() for part in pair]
+    elif kind is list:
+        out.append(b"*%d\r\n" % len(value))
+    elif kind is not Several:
+        encode(value, out, resp3)
+        return
+    for at, item in enumerate(value, 1):
+        if type(item) in NESTED:
+            await encode_in_pieces(item, out, resp3, pause)
+        else:
+            encode(item, out, resp3)
+        if not at % _ITEMS:
+            await pause()
 
 
 def _encode_all(values: Sequence[Any], out: list[bytes], resp3: bool) -> None:

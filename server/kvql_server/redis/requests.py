@@ -14,6 +14,11 @@ _LENGTH_MAX: Final = 20
 """The maximum length of a line that contains a number."""
 LINE_MAX: Final = 4_096
 """The maximum length of a request that a person types, in bytes. Terminals send no longer lines."""
+SKIPPED_MAX: Final = 512 * 1024 * 1024
+"""The size up to which a request that is too large is skipped, so that its client gets an error and can go on. Redis
+accepts no larger argument."""
+TOO_LARGE: Final = [b""]
+"""The request that ``take`` returns in place of a skipped one. Compare with ``is``."""
 _ARRAY, _BULK = b"*$"
 _PLAIN_BYTES: Final = 4_096
 """The number of bytes that are split at once as lines."""
@@ -25,18 +30,23 @@ _ESCAPES: Final = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"\b", b"a": b"\
 
 
 class Malformed(Exception):
-    """Raised if the client does not follow the protocol, or sends a request that is too large. The connection must then
+    """Raised if the client does not follow the protocol, or sends far too large a request. The connection must then
     end, because the beginning of the next request is unknown."""
 
 
 class Requests:
     """The requests of one connection that have arrived, but are not carried out yet."""
 
-    __slots__ = ("_arguments", "_at", "_left", "_more", "_needed", "_used", "_waiting", "bytes_max", "has_more")
+    __slots__ = (
+        "_arguments", "_at", "_left", "_more", "_needed", "_skipped", "_used", "_waiting", "bytes_max", "has_more",
+        "skips",
+    )  # fmt: skip
 
     def __init__(self, bytes_max: int) -> None:
         self.bytes_max = bytes_max
         """The maximum size of one request."""
+        self.skips = False
+        """Whether a larger request is skipped. Otherwise it is malformed."""
         self.has_more = False
         """Whether ``take`` has left data that it can split further."""
         self._more: list[bytes] = []
@@ -50,11 +60,13 @@ class Requests:
         """The first arguments of a request of which ``_left`` others are missing."""
         self._left = 0
         self._used = 0
+        self._skipped = 0
+        """The number of bytes of an argument that are still to be skipped."""
 
     @property
     def size(self) -> int:
         """The number of bytes in memory."""
-        return self._waiting + self._used
+        return self._waiting + (0 if self._arguments is TOO_LARGE else self._used)
 
     def add(self, data: bytes) -> None:
         self._more.append(data)
@@ -75,6 +87,11 @@ class Requests:
         self._needed = 0
         plain_until = at if self.bytes_max > 2 * _PLAIN_BYTES else length
         while most > 0 and at < length:
+            if self._skipped:
+                stop = min(length, at + self._skipped)
+                self._skipped, at, most = self._skipped - (stop - at), stop, most - 1
+                left -= not self._skipped
+                continue
             if not left and at >= plain_until:
                 plain_until = at + _PLAIN_BYTES
                 at, lines = _take_plain(data, at, out)
@@ -104,8 +121,9 @@ class Requests:
             if not left:
                 at = end + 2
                 if number > 0:
-                    self._check(number * ARGUMENT_BYTES)
                     arguments, left, used = [], number, 0
+                    if not self._fits(number * ARGUMENT_BYTES):
+                        out.append(arguments := TOO_LARGE)
                 else:
                     most -= 1
                 continue
@@ -113,7 +131,11 @@ class Requests:
                 raise Malformed(f"expected '$', got '{chr(data[at])}'")
             if number < 0:
                 raise Malformed("invalid bulk length")
-            self._check(used + number)
+            if not self._fits(used + number) and arguments is not TOO_LARGE:
+                out.append(arguments := TOO_LARGE)
+            if arguments is TOO_LARGE:
+                used, at, self._skipped = used + number, end + 2, number + 2
+                continue
             stop = end + 2 + number
             if stop + 2 > length:
                 self._needed = stop + 2 - at
@@ -132,9 +154,11 @@ class Requests:
         self.has_more = most <= 0 and at < length
         return out
 
-    def _check(self, size: int) -> None:
-        if size > self.bytes_max:
+    def _fits(self, size: int) -> bool:
+        """Return whether a request of this size is accepted. Raises Malformed if it cannot be skipped either."""
+        if size > self.bytes_max and (not self.skips or size > SKIPPED_MAX):
             raise Malformed(f"a request has at most {self.bytes_max:,} bytes here")
+        return size <= self.bytes_max
 
 
 def _take_plain(data: bytes, at: int, out: list[list[bytes]]) -> tuple[int, int]:

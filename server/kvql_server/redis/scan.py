@@ -17,7 +17,7 @@ from kvql_server.redis.keys import type_of
 from kvql_server.redis.pairs import Pairs
 from kvql_server.redis.replies import Refusal
 from kvql_server.redis.strings import SYNTAX
-from kvql_server.redis.values import integer_of, key_of
+from kvql_server.redis.values import integer_of, key_of, position_of
 
 _COUNT_MAX: Final = 10_000
 """The maximum number of keys that one SCAN looks at."""
@@ -87,7 +87,7 @@ async def keys(pairs: Pairs, pattern: bytes) -> list[bytes]:
 
 async def scan(pairs: Pairs, cursor: bytes, *options: bytes) -> list[Any]:
     """Carry out SCAN with the options MATCH, COUNT and TYPE."""
-    position = integer_of(cursor, "ERR invalid cursor")
+    position = position_of(cursor)
     given = {name.upper(): value for name, value in zip(options[::2], options[1::2], strict=False)}
     if len(options) % 2 or given.keys() - {b"MATCH", b"COUNT", b"TYPE"}:
         raise Refusal(SYNTAX)
@@ -97,13 +97,13 @@ async def scan(pairs: Pairs, cursor: bytes, *options: bytes) -> list[Any]:
         raise Refusal(SYNTAX)
     matches, prefix, last = matcher(pattern), prefix_of(pattern), ""
     start, found = prefix, list[bytes]()
-    if position and (after := await pairs.cursors.find(position, pairs)) is not None:
+    if position and (after := await pairs.session.cursors.find(position, pairs)) is not None:
         start = max(start, after + "\0")
     async for page in pairs.scan(start, prefix_end(prefix)):
         for key, entry in page:
             if not left:
                 pairs.count_reply(found)
-                return [b"%d" % pairs.cursors.add(last), found]
+                return [b"%d" % pairs.session.cursors.add(last), found]
             if not left % TOGETHER:
                 await pairs.call.work.turn()
             if matches(key) and (not kind or type_of(entry.value) == kind):

@@ -2,15 +2,24 @@
 
 from __future__ import annotations
 
+import logging
+import secrets
 import socket
 import ssl
+import time
+from collections import defaultdict
 from typing import Final
 
 from kvql_server.protocols.backend import Backend
 from kvql_server.redis.connection import Connection
+from kvql_server.redis.info import Usage
 from kvql_server.redis.listener import Listener
+from kvql_server.redis.messages import Hub
 from kvql_server.redis.scan import CursorsOfUsers
+from kvql_server.redis.scripts.pool import Pool
+from kvql_server.redis.scripts.process import INSTALL
 
+_LOG: Final = logging.getLogger("kvql.server")
 _BUFFER_BYTES: Final = 256 * 1024
 
 
@@ -25,6 +34,21 @@ class RedisServer(Listener[Connection]):
         self.cursors = CursorsOfUsers()
         self.buffer = memoryview(bytearray(_BUFFER_BYTES))
         """The memory into which all connections receive data. Each copies its data at once."""
+        self.hub = Hub(backend)
+        self.scripts = Pool(backend.settings)
+        self.usage = defaultdict[str, Usage](Usage)
+        self.begun_s = time.monotonic()
+        self.run_id = secrets.token_hex(20)
+        if sockets and self.scripts.packages is None:
+            _LOG.warning(
+                "Redis clients cannot run Lua scripts, which many libraries for locks, counters and rate limits need;"
+                " to allow them, run %s, and restart the server",
+                INSTALL,
+            )
 
     def connection(self, number: int, peer: str) -> Connection:
         return Connection(self, number, peer)
+
+    def close(self) -> None:
+        super().close()
+        self.scripts.close()

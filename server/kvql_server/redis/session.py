@@ -1,15 +1,18 @@
 """Carry out the commands of one client that has logged in.
 
-Commands that only read share a transaction if they have arrived together, and SETs without conditions share a request.
-Each other command has a transaction of its own. The executor repeats it if another commit has changed what it has read.
+Commands that only read share a transaction if they have arrived together, SETs without conditions share a request, and
+other short commands form a chain. Each remaining command has a transaction of its own. The executor repeats it if
+another commit has changed what it has read.
 """
 
 from __future__ import annotations
 
+import asyncio
 import time
-from collections.abc import Iterable, Sequence
-from contextlib import aclosing
-from typing import Any, Final, NamedTuple, Protocol
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import aclosing, closing
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from kvql.codec import encode_values
 from kvql.errors import Error
@@ -22,13 +25,15 @@ from kvql_server.engines.base import EngineError
 from kvql_server.executor import Lane, Steps, Watching, Work, engine_error
 from kvql_server.executor.executor import Statement
 from kvql_server.protocols import audited, text
-from kvql_server.protocols.backend import Backend
+from kvql_server.redis import chains
 from kvql_server.redis.commands import COMMANDS, Command
+from kvql_server.redis.eager import begin
 from kvql_server.redis.language import shown
 from kvql_server.redis.multi import Multi
 from kvql_server.redis.pairs import Pairs
 from kvql_server.redis.replies import OK, Refusal
-from kvql_server.redis.scan import Cursors
+from kvql_server.redis.scripts.evaluation import RUN_SCRIPTS
+from kvql_server.redis.scripts.pool import Lease
 from kvql_server.redis.values import key_of, value_of
 from kvql_server.request.context import Call
 from kvql_server.request.scheduler import TURN_S
@@ -37,12 +42,18 @@ from kvql_server.statements.keys import AT_ONCE_MAX
 from kvql_server.system.accounts import Held
 from kvql_server.transaction import Transaction
 
+if TYPE_CHECKING:
+    from kvql_server.redis.connection import Connection
+
+T = TypeVar("T")
 START_NAMESPACE: Final = "main"
 """The namespace of Redis' database 0."""
 RUN_MAX: Final = 512
 """The maximum number of SETs that are carried out together."""
 READS_MAX: Final = 128
 """The maximum number of commands that only read and are carried out together. They take half a millisecond."""
+SETS_MIN: Final = 16
+"""The number of SETs in a row below which they are part of a chain, with the commands that follow."""
 TOGETHER_BYTES: Final = 1024 * 1024
 """The number of bytes of replies after which no further commands are carried out together."""
 _UNITS: Final = {b"SETEX": b"EX", b"PSETEX": b"PX"}
@@ -51,16 +62,6 @@ _TTL_END: Final = 10**13
 Request = Sequence[bytes]
 Step = tuple[Command, Request]
 """A command with its arguments."""
-
-
-class Client(Protocol):
-    """The connection to which a session belongs."""
-
-    def close(self, error: Error) -> None:
-        """Close the connection. The client gets the error."""
-
-    def count_unread(self) -> None:
-        """Report to the session how much its client has not read yet."""
 
 
 class PlainSet(NamedTuple):
@@ -97,6 +98,18 @@ def _are_long(steps: Sequence[Step]) -> bool:
     return any(command.long or len(arguments) > AT_ONCE_MAX for command, arguments in steps)
 
 
+def _by_key(requests: Sequence[Request], at: int) -> Iterator[Step]:
+    """Yield the commands from the index ``at`` on, as long as they are valid, short, and name all their pairs."""
+    for index in range(at, len(requests)):
+        request = requests[index]
+        command, count = COMMANDS.get(request[0].upper()), len(request)
+        if command is None or command.kind == "client" or not command.by_key or not command.accepts(count):
+            return
+        if count > AT_ONCE_MAX:
+            return
+        yield command, request[1:]
+
+
 async def _replies(pairs: Pairs, steps: Sequence[Step]) -> list[Any]:
     """Carry out commands that only read, and return a reply or an error for each. Stops after a millisecond, or if the
     replies are large."""
@@ -119,8 +132,11 @@ async def _replies(pairs: Pairs, steps: Sequence[Step]) -> list[Any]:
 class Session(OpenSession):
     """The session of a user who has logged in with the Redis protocol."""
 
-    def __init__(self, backend: Backend, user: str, record: User, peer: str, cursors: Cursors, client: Client) -> None:
-        super().__init__(backend.executor.sessions.account(user), host_of(peer))
+    def __init__(self, connection: Connection, user: str, record: User) -> None:
+        server = connection.server
+        backend = server.backend
+        super().__init__(backend.executor.sessions.account(user), host_of(connection.peer))
+        self.connection = connection
         self.namespace = START_NAMESPACE
         self.revision = 0
         """The newest revision that the replies show. It must be durable before they are sent."""
@@ -128,13 +144,18 @@ class Session(OpenSession):
         self.received = Held(self.account)
         """Counts the memory of requests that have not been carried out yet."""
         self.principal = Principal(user, generation=record.generation, id=record.id, text_keys=True)
+        self.subscribed = Held(self.account)
+        """Counts the memory of subscriptions."""
+        self.cursors = server.cursors.of(user)
+        self.usage = server.usage[user]
+        self.lua = Lease(server.scripts, server.scripts.of(self.principal, self.account))
         self._backend = backend
-        self._peer = peer
-        self._cursors = cursors
-        self._client = client
+        self._peer = connection.peer
         self._unread = 0
-        self._cleared: list[str] = []
-        """The namespaces for which the last attempt of the running command has run FLUSHDB."""
+        self._pairs: Pairs | None = None
+        """The pairs of the last attempt of the running command."""
+        self._alone = 0
+        """The number of writing commands that are still to be carried out alone, because their chain has failed."""
         self._lane = Lane(group=self, account=self.account)
         self._call = backend.executor.call(pb.Request(), self._lane, self.principal, Work(float("inf")))
         """The call of all short commands that only read."""
@@ -155,7 +176,7 @@ class Session(OpenSession):
 
     @property
     def memory(self) -> int:
-        return super().memory + self.received.bytes + self.multi.held.bytes + self._unread
+        return super().memory + self.received.bytes + self.multi.held.bytes + self.subscribed.bytes + self._unread
 
     @property
     def busy(self) -> bool:
@@ -171,7 +192,7 @@ class Session(OpenSession):
             self._lane.transaction.abandon(STOPPED)
 
     def end(self, error: Error) -> None:
-        self._client.close(error)
+        self.connection.close(error)
 
     @property
     def unread(self) -> int:
@@ -185,7 +206,7 @@ class Session(OpenSession):
         self._unread = size
 
     def tick(self, now_s: float) -> None:
-        self._client.count_unread()
+        self.connection.count_unread()
         transaction, idle_s = self._lane.transaction, self._backend.settings.transaction_idle_s
         if transaction is not None and self._work is None and transaction.last_used_s < now_s - idle_s:
             transaction.abandon("the transaction was idle for too long and has been rolled back")
@@ -196,6 +217,7 @@ class Session(OpenSession):
             self._work.cancel()
         self.multi.end()
         self.received.free()
+        self.subscribed.free()
         self.unread = 0
         self._lane.rollback()
 
@@ -205,23 +227,49 @@ class Session(OpenSession):
         """Carry out the request with the index ``at``, and those behind it that can be carried out together with it.
         Returns their replies."""
         steps: list[Step] = [(command, requests[at][1:])]
+        if not command.by_key:
+            return await self._carry_out(steps)
         if command.kind == "read":
-            for request in requests[at + 1 : at + READS_MAX]:
-                known = COMMANDS.get(request[0].upper())
-                if known is None or known.kind != "read" or not known.accepts(len(request)):
+            for step in islice(_by_key(requests, at + 1), READS_MAX - 1) if at + 1 < len(requests) else ():
+                if step[0].kind != "read":
                     break
-                steps.append((known, request[1:]))
+                steps.append(step)
             return await self._read(steps)
         first = plain_set(requests[at])
         if first is None:
-            return await self._carry_out(steps)
+            return await self._chain(requests, at) or await self._carry_out(steps)
         run = [first]
         for request in requests[at + 1 : at + RUN_MAX]:
             following = plain_set(request)
             if following is None or following.ttl_ms != first.ttl_ms:
                 break
             run.append(following)
-        return await self._set_all(run)
+        return (len(run) < SETS_MIN and await self._chain(requests, at)) or await self._set_all(run)
+
+    async def _chain(self, requests: Sequence[Request], at: int) -> list[Any]:
+        """Carry out commands from the index ``at`` on as a chain, and return their replies. Returns none if the first
+        command must be carried out alone."""
+        if self._alone:
+            self._alone -= 1
+            return []
+        if self._lane.transaction is not None or self.account.pace is not None:
+            return []
+        if at + 1 == len(requests) or len(list(islice(_by_key(requests, at), 2))) < 2:
+            return []
+        replies: list[Any] = []
+
+        async def function(transaction: Transaction, call: Call) -> Result:
+            await chains.carry_out(Pairs(transaction, call, self), _by_key(requests, at), replies)
+            return Result()
+
+        try:
+            await self._execute(pb.Request(namespace=self.namespace), Steps(function), long=True)
+        except chains.NotCommitted:
+            self._alone = len(replies) - 1
+            return []
+        except Error as e:
+            return [e] * max(1, len(replies))
+        return replies
 
     async def _read(self, steps: Sequence[Step]) -> list[Any]:
         """Carry out commands that only read, in one transaction. Returns a reply or an error for each, but may stop
@@ -239,7 +287,7 @@ class Session(OpenSession):
         except EngineError as e:
             return [engine_error(e)]
         try:
-            return await _replies(Pairs(transaction, self._call, self._cursors), steps)
+            return await _replies(Pairs(transaction, self._call, self), steps)
         finally:
             self.revision = max(self.revision, transaction.revision)
             transaction.close()
@@ -256,7 +304,8 @@ class Session(OpenSession):
             return Result()
 
         try:
-            await self.execute(function, len(steps), writes=writes, long=_are_long(steps))
+            has_scripts = steps[0][0].function in RUN_SCRIPTS
+            await self.execute(function, len(steps), writes=writes, long=_are_long(steps), has_scripts=has_scripts)
         except (Error, Refusal) as e:
             return [e] * len(steps)
         return replies
@@ -291,24 +340,38 @@ class Session(OpenSession):
 
     def pairs(self, transaction: Transaction, call: Call) -> Pairs:
         """Return the pairs that a transaction sees."""
-        pairs = Pairs(transaction, call, self._cursors)
-        self._cleared = pairs.cleared
-        return pairs
+        self._pairs = Pairs(transaction, call, self)
+        return self._pairs
 
-    async def execute(self, function: Statement, count: int, *, writes: bool, long: bool = True) -> Result:
-        """Carry out a function that stands for ``count`` commands as one transaction. It is called again after a
-        conflict with another commit."""
-        request, outcome, self._cleared = pb.Request(namespace=self.namespace), "failed", []
+    async def look(self, function: Callable[[Pairs], Awaitable[T]], namespace: str = "") -> T:
+        """Call a short function that reads the newest commits, even while a command is running."""
+        request = pb.Request(namespace=namespace or self.namespace)
+        call = self._backend.executor.call(request, self._lane, self.principal, Work(float("inf")))
+        with closing(Transaction(self._backend.engine, self.user, tracked=False, read_only=True)) as transaction:
+            self.revision = max(self.revision, transaction.revision)
+            return await function(Pairs(transaction, call, self))
+
+    async def execute(
+        self, function: Statement, count: int, *, writes: bool, long: bool = True, has_scripts: bool = False
+    ) -> Result:
+        """Carry out a function that stands for ``count`` commands as one transaction, and deliver the messages that it
+        has published. It is called again after a conflict with another commit."""
+        request, outcome = pb.Request(namespace=self.namespace), "failed"
         try:
-            result = await self._execute(request, Steps(function, count, writes), long=long)
+            result = await self._execute(request, Steps(function, count, writes), long=long, has_scripts=has_scripts)
             outcome = "ok"
-            return result
         except Error as e:
             outcome = f"failed {e.sqlstate}"
             raise
         finally:
-            for namespace in self._cleared:
+            pairs, self._pairs = self._pairs, None
+            for namespace in () if pairs is None else pairs.cleared:
                 audited.record("flushdb", outcome, self.user, self._peer, self._lane, namespace)
+        if pairs is not None and pairs.messages:
+            delivery = begin(self.connection.server.hub.deliver(pairs.messages, self.revision))
+            if delivery is not None:
+                await asyncio.shield(delivery)  # go on even if the publisher disconnects
+        return result
 
     def note(self, error: Error) -> None:
         """Log the error of a command inside MULTI if it was denied. The client gets another error."""
@@ -336,11 +399,15 @@ class Session(OpenSession):
             self._ended(work)
         return reply
 
-    async def _execute(self, request: pb.Request, steps: Steps | None = None, *, long: bool) -> Result:
+    async def _execute(
+        self, request: pb.Request, steps: Steps | None = None, *, long: bool, has_scripts: bool = False
+    ) -> Result:
         backend, executor = self._backend, self._backend.executor
         work = executor.work()
         try:
             self._begin(work, long=long)
+            if has_scripts:  # wait before the transaction begins, or its snapshot would be outdated
+                await self.lua.process(work)
             return await executor.execute(request, self._lane, self.principal, work, steps)
         except Error as e:
             backend.note(self.user, self._peer, request, e, self._lane)
@@ -348,14 +415,14 @@ class Session(OpenSession):
         finally:
             self._ended(work)
 
-    async def watch(self, namespace: str) -> tuple[Watching, Work]:
-        """Begin to watch a namespace. Call ``watched`` at the end."""
+    async def watch(self, namespace: str, since: int | None) -> tuple[Watching, Work]:
+        """Begin to watch a namespace after the revision ``since``, or from now on. Call ``watched`` at the end."""
         executor, work = self._backend.executor, self._backend.executor.work()
         self._backend.check_serving()
         work.share(self._backend.scheduler, self.account)
         self._watches.add(work)
         try:
-            request = pb.Request(namespace=namespace, watch=pb.WatchCommand())
+            request = pb.Request(namespace=namespace, watch=pb.WatchCommand(from_revision=since))
             result = await executor.execute(request, Lane(group=self), self.principal, work)
         except Error:
             self.watched(work)
@@ -378,6 +445,7 @@ class Session(OpenSession):
 
     def _ended(self, work: Work) -> None:
         self._work = None
+        self.lua.end()
         work.free()
         if self._stopped:
             self._stopped = False

@@ -18,6 +18,7 @@ from kvql_server.statements.keys import AT_ONCE_MAX
 SYNTAX: Final = "ERR syntax error"
 _NOT_FLOAT: Final = "ERR value is not a valid float"
 _DIGITS_MAX: Final = 5_000
+_INFINITY: Final = re.compile(rb"[+-]?inf(inity)?", re.IGNORECASE)
 _FLOAT: Final = re.compile(rb"[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]+)?")
 """The numbers that Redis and ``Decimal`` both accept. ``Decimal`` also accepts spaces, underscores and other digits."""
 
@@ -36,14 +37,14 @@ def _string(entry: Entry | None) -> bytes | None:
 
 async def get(pairs: Pairs, key: bytes) -> bytes | None:
     """Carry out GET. Unlike all other commands for strings, it accepts a hash, so that clients can read documents."""
-    entry = await pairs.get(key_of(key))
+    entry = pairs.count_lookup(await pairs.get(key_of(key)))
     return None if entry is None else bytes_of(entry.value)
 
 
 async def mget(pairs: Pairs, *keys: bytes) -> list[bytes | None]:
     names, out = await pairs.names(keys), list[bytes | None]()
     for at in range(0, len(names), AT_ONCE_MAX):
-        entries = await pairs.get_many(names[at : at + AT_ONCE_MAX])
+        entries = map(pairs.count_lookup, await pairs.get_many(names[at : at + AT_ONCE_MAX]))
         values = [None if entry is None or is_hash(entry.value) else bytes_of(entry.value) for entry in entries]
         pairs.call.work.take(sum([len(value) for value in values if value is not None]))
         out += values
@@ -232,6 +233,8 @@ async def incrbyfloat(pairs: Pairs, key: bytes, number: bytes) -> bytes:
 
 def decimal_sum(old: bytes, number: bytes, message: str = _NOT_FLOAT) -> bytes:
     """Return the exact sum of two numbers as text. Raises Refusal, with ``message`` if ``old`` is not a number."""
+    if _INFINITY.fullmatch(number) or _INFINITY.fullmatch(old):
+        raise Refusal("ERR increment would produce NaN or Infinity")
     term = _decimal_of(number, _NOT_FLOAT)
     try:
         total = format(check_decimal(EXACT.add(_decimal_of(old, message), term)), "f")

@@ -49,8 +49,10 @@ async def _expire(pairs: Pairs, key: bytes, at: int, options: tuple[bytes, ...])
     conditions = {option.upper() for option in options}
     if unknown := conditions - _CONDITIONS:
         raise Refusal(f"ERR Unsupported option {unknown.pop().decode(errors='replace')}")
-    if (b"NX" in conditions and len(conditions) > 1) or conditions >= {b"GT", b"LT"}:
+    if b"NX" in conditions and len(conditions) > 1:
         raise Refusal("ERR NX and XX, GT or LT options at the same time are not compatible")
+    if conditions >= {b"GT", b"LT"}:
+        raise Refusal("ERR GT and LT options at the same time are not compatible")
     name = key_of(key)
     entry = await pairs.get(name)
     if entry is None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from kvql.values import VALUE_BYTES_MAX
 from kvql_server.redis.replies import Refusal
 
 _QUEUE: Final = "INSERT INTO jobs VALUES ('job1', 'x')"
@@ -48,20 +49,29 @@ STATEMENTS: Final = {
     b"XADD": "INSERT INTO events VALUES ('e1', 'x')", b"XRANGE": "SELECT key, value FROM events WHERE key > 'k'",
     b"XREVRANGE": "SELECT key, value FROM events ORDER BY key DESC", b"XLEN": "SELECT count(*) FROM events",
     b"XREAD": "WATCH events", b"XREADGROUP": "WATCH events", b"XGROUP": "WATCH events", b"XACK": "WATCH events",
-    b"XDEL": "DELETE k", b"XTRIM": "DELETE FROM events WHERE key < 'k'", b"PUBLISH": _MESSAGE, b"SPUBLISH": _MESSAGE,
-    b"SSUBSCRIBE": "WATCH messages", b"PUBSUB": "SHOW SESSIONS",
-    # scripts
-    b"EVAL": _BLOCK, b"EVALSHA": _BLOCK, b"EVAL_RO": _BLOCK, b"EVALSHA_RO": _BLOCK, b"SCRIPT": _BLOCK, b"FCALL": _BLOCK,
-    b"FUNCTION": _BLOCK,
+    b"XDEL": "DELETE k", b"XTRIM": "DELETE FROM events WHERE key < 'k'", b"SPUBLISH": _MESSAGE,
+    b"SSUBSCRIBE": "WATCH messages",
+    # functions
+    b"FCALL": _BLOCK, b"FCALL_RO": _BLOCK, b"FUNCTION": _BLOCK,
     # others
     b"SORT": "SELECT value FROM main ORDER BY value", b"RANDOMKEY": "SHOW KEYS LIMIT 1", b"PFADD": _MEMBER,
-    b"PFCOUNT": "COUNT", b"FLUSHALL": "DELETE FROM main", b"MOVE": _BLOCK, b"SWAPDB": _BLOCK,
-    b"MONITOR": "WATCH main", b"ACL": "SHOW GRANTS", b"SLOWLOG": "SHOW SESSIONS", b"MEMORY": "DESCRIBE main",
+    b"PFCOUNT": "COUNT", b"SWAPDB": _BLOCK,
+    b"MONITOR": "WATCH main", b"ACL": "SHOW GRANTS", b"SLOWLOG": "SHOW SESSIONS",
     b"OBJECT": "SELECT key.version, key.updated_at WHERE key = 'k'", b"HEXPIRE": "EXPIRE k 60s",
     b"HRANDFIELD": "GET k", b"LCS": "GET a, b",
 }  # fmt: skip
 """An example of a KVQL statement for each command."""
 _SHOWN_MAX: Final = 64
+
+
+def subcommand(name: bytes, known: str) -> Refusal:
+    """Return the error for a subcommand that the server does not have, or that has the wrong arguments."""
+    shown = name[:_SHOWN_MAX].decode(errors="replace")
+    return Refusal(f"ERR unknown subcommand or wrong number of arguments for '{shown}'. This server has {known}.")
+
+
+def too_large(bytes_max: int) -> Refusal:
+    return Refusal(f"ERR a request has at most {bytes_max:,} bytes, and a value at most {VALUE_BYTES_MAX:,}")
 
 
 def refusal(name: bytes) -> Refusal:

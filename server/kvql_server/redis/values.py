@@ -30,6 +30,13 @@ def integer_of(data: bytes, message: str = NOT_INTEGER) -> int:
     return number
 
 
+def position_of(cursor: bytes) -> int:
+    """Return the number that a client has sent as the cursor of a scan. It has 64 bits and no sign."""
+    if not cursor.isdigit() or len(cursor) > 20 or int(cursor) >= 2**64:
+        raise Refusal("ERR invalid cursor")
+    return int(cursor)
+
+
 def is_hash(value: Any) -> bool:
     """Return whether Redis clients can read the value as a hash: it is a JSON object."""
     return type(value) is Json and value.text.startswith("{")

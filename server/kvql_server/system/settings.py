@@ -62,6 +62,10 @@ class Settings:
     ``owners`` (each for their own namespaces)."""
     statement_timeout_s: float = 60.0
     """The time limit, in seconds, of one statement."""
+    script_timeout_s: float = 5.0
+    """The time limit, in seconds, of one Lua script of a Redis client."""
+    script_bytes_max: int = 64 * MEBIBYTE
+    """The maximum memory, in bytes, of one Lua script of a Redis client."""
     transaction_idle_s: float = 300.0
     """The time, in seconds, after which a transaction without new statements is rolled back."""
     transaction_writes_max: int = 200_000
