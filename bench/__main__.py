@@ -50,6 +50,7 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
     "cluster": (cluster.measure, "three members of etcd on this machine, with TLS everywhere."),
     "repeats": (etcd.repeat_keys, "over TLS, the store in one member of etcd 3.4 without TLS."),
     "redis": (redis_clients.measure, "both over TLS; KVQL durable, redis-server AOF everysec."),
+    "commands": (redis_clients.commands, "CPU time of the server and its Lua processes; durable over TLS; 1,000 keys."),
     "foreign": (foreign.measure, "a million pairs in redis-server, plain TCP; the peer is SCAN and MGET in Python."),
     "parse": (language.parse, "no two statements of one shape."),
     "shape": (language.shape, "the same tokens with other literals; sqlglot parses each anew."),
@@ -98,6 +99,7 @@ GOALS = {
     "inprocess": "at most 1.5 times the time of sqlite3 for GET (0.67×), 3 times for SELECT (0.33×), and twice for "
     "UPSERT (0.5×).",
     "processes": "0.4× against sqlite3.",
+    "commands": "at most twice a SET in a pipeline (0.5×), and for the script four times an INCR (0.25×).",
     "reopen": "at most 1.5 times the time of Redis (0.67×).",
     "memory": "at most 3 times the memory of Redis for integers (0.33×), and twice for texts (0.5×).",
     "families": "3× against SQLite for each repeated query, and at most twice the time of DuckDB (0.5×) in the mean. A "
