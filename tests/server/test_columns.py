@@ -140,8 +140,8 @@ def test_a_snapshot_stays_the_same_while_others_write(seed: int, tmp_path: Path)
             else:
                 with columns.without():
                     expected = step(_answer(store, lane, text, None))
-                parts = 1 if columns.stops_early(text) else 2
-                assert found[:parts] == expected[:parts], f"{text}\n{found}\n{expected}"
+
+                assert found == expected, f"{text}\n{found}\n{expected}"
             lane.rollback()
         running -= 1
 

@@ -16,7 +16,6 @@ from typing import Any
 from kvql_server import local
 from kvql_server.engines.columns import frame
 from kvql_server.engines.hashtable.frame_cache import Frames
-from kvql_server.expressions.library.aggregates import AGGREGATES
 from kvql_server.operators import batches, sources
 from kvql_server.operators.columnar import evaluation
 from kvql_server.vectors import decoding, dictionary, documents, kinds, numbering, ordering, piles
@@ -68,20 +67,13 @@ def without() -> Iterator[None]:
 
 
 def answer(connection: Any, text: str) -> tuple[Any, ...]:
-    """Return all that a user sees of a statement. If rows are grouped or sorted, and several fail, any of them may
-    be reported."""
+    """Return all that a user sees of a statement."""
     try:
         cursor = connection.execute(text)
         rows = repr(cursor.fetchall() if cursor.description else cursor.rowcount)
         return rows, repr(cursor.notices)
     except kvql.Error as e:
-        is_unordered = "ORDER BY" in text or any(f"{name}(" in text for name in AGGREGATES)
-        return ("Error",) if is_unordered else ("Error", str(e).partition("\n")[0])
-
-
-def stops_early(text: str) -> bool:
-    """Return whether the notices of a statement count the rows that it has read ahead, which depends on its batches."""
-    return "EXISTS" in text or ("LIMIT" in text and ("AS OF" in text or "WHERE" not in text or "GROUP BY" in text))
+        return "Error", str(e)
 
 
 class Comparison:
@@ -157,11 +149,9 @@ class Comparison:
                 answers.append(answer(connection, text))
             if undone or connection is not self._one:
                 connection.execute(end)
-        if stops_early(text):
-            answers = [found[0] for found in answers]
         assert answers[0] == answers[1], f"{text}\n without columns: {answers[0]}\n with columns:    {answers[1]}"
         self.compared += 1
-        self.failed += "Error" in answers[0][:1] or answers[0] == "Error"
+        self.failed += answers[0][0] == "Error"
 
 
 def run(seed: int, steps: int) -> tuple[int, int]:

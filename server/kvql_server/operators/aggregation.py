@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
+from itertools import compress
 from typing import Any, Final, NamedTuple
 
 from kvql.errors import Error
@@ -56,6 +57,42 @@ class Call(NamedTuple):
             raise blamed(e, self.node) from None
 
 
+async def first_error(owner: Operator, calls: Sequence[Call], error: Error) -> Error:
+    """Return the error of the first row of the input that a call refuses, or ``error`` if there is no such row.
+
+    Calls get their rows by batches and groups, so ``error`` can be that of any row. This reads the input again."""
+    context = owner.context
+    if context.seeks_error or not error.sqlstate.startswith(("22", "42")):
+        return error
+    slots = {slot for call in calls for slot in call.reads}
+    context.seeks_error = True  # or each operator below would read its own input twice
+    try:
+        async for whole in owner.inputs[0].batches():
+            async for piece in whole.pieces(slots, owner.work):
+                if _refusal(calls, piece) is not None:
+                    for at in range(piece.size):
+                        await owner.work.turn()
+                        if (found := _refusal(calls, piece.part(at, at + 1))) is not None:
+                            return found
+    except Error as e:
+        return error if e.sqlstate.startswith(("22", "42")) else e
+    finally:
+        context.seeks_error = False
+    return error
+
+
+def _refusal(calls: Sequence[Call], batch: Batch) -> Error | None:
+    for call in calls:
+        values = call.values(batch)
+        try:
+            make(call.name, False).add_many(
+                list(values if call.condition is None else compress(values, batch[call.condition]))
+            )
+        except Error as e:
+            return blamed(e, call.node)
+    return None
+
+
 class Aggregate(Operator):
     """Returns a row for each group of rows that are equal in ``keys``. It has the results of ``calls``, and the values
     that the first row of the group has in ``keys`` and ``carried``.
@@ -89,10 +126,13 @@ class Aggregate(Operator):
 
     async def run(self) -> Batches:
         self.memory.free()
-        is_columnar, stream = await peeked(self.inputs[0].batches())
-        is_columnar = is_columnar or any(batch.is_columnar for batch in self.first_rows())
-        async for batch in columnar().grouping.aggregated(self, stream) if is_columnar else self._by_rows(stream):
-            yield batch
+        try:
+            is_columnar, stream = await peeked(self.inputs[0].batches())
+            is_columnar = is_columnar or any(batch.is_columnar for batch in self.first_rows())
+            async for batch in columnar().grouping.aggregated(self, stream) if is_columnar else self._by_rows(stream):
+                yield batch
+        except Error as e:
+            raise await first_error(self, self.calls, e) from None
         self.memory.free()
 
     async def _by_rows(self, stream: Batches) -> Batches:

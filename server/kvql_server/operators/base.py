@@ -58,6 +58,8 @@ class Context:
         self.hides_pairs = False
         """Whether the user may not read all pairs of a source. Columns have their values too, so neither the work of
         the statement nor its plan may depend on what else a column has."""
+        self.seeks_error = False
+        """Whether an operator reads its input again to find the first row that fails."""
         self.spent: Any = None
         """Counts the memory of results in vectors, as soon as there are any."""
         self.scans: list[Any] = []

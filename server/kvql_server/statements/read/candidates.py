@@ -12,6 +12,7 @@ from kvql_server.engines.base import Order, Page
 from kvql_server.expressions.access_path import Path
 from kvql_server.expressions.items import malformed
 from kvql_server.expressions.trees import VOLATILE
+from kvql_server.history import as_of
 from kvql_server.operators.base import Context
 from kvql_server.operators.evaluation import Evaluator
 from kvql_server.operators.sources import Scan
@@ -44,11 +45,12 @@ class Candidates:
         record: Namespace,
         where: pb.Expression,
         path: Path,
+        reader: as_of.Reader | None = None,
     ) -> Candidates | None:
         """``source`` has the namespace and its name in the statement. Return None if all pairs must be read."""
         context = Context(transaction, call)
         context.builder.places = {}
-        table = Table(transaction, source[0], record, transaction, 0)
+        table = Table(transaction, source[0], record, reader or transaction, 0)
         pairs = Pairs(context, source[1], table, nullable=False)
 
         def translated() -> Evaluator | None:

@@ -89,12 +89,14 @@ class Planner(Stages):
             self.count = None if command.distinct else count
         elif count and not command.distinct and (lookup := index_choice.for_order(self, orders, count)) is not None:
             self.lookup, self.rows.wanted = lookup, count
-        order: Order = by_key or ("any" if orders and not command.distinct else "key")
+        # in the order of keys, the first row that fails is the same with and without columns
+        is_free = orders and not command.distinct and not self.transaction.abilities.sorts_keys
+        order: Order = by_key or ("any" if is_free else "key")
         row, reverse = cells(builder, items), None
         if orders and not by_key:
             tie = ("k", "e.revision") if self.history else ("k",)
             key, reverse = _sort_key(builder, orders, tie)
-            row = f"({key}, {row})"
+            row = f"({row}, {key})[::-1]"  # as in the operators, the SELECT list fails before ORDER BY
         translate = expressions.page_function if self.count is None else first_function
         function = translate(builder, row, self.condition)
         recipe = index_choice.recipe(command.where, self.scope, self.record, self.lookup)

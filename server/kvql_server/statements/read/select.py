@@ -145,12 +145,14 @@ async def _with_candidates(planner: Planner, plan: Plan) -> bool:
     from kvql_server.statements.read.candidates import Candidates
 
     command, scope = planner.command, planner.scope
-    if not planner.condition or planner.reader is not planner.transaction:
-        return False
+    if not planner.condition:
+        return planner.count is not None
     if (planner.count is None and not planner.tells_expiry) or any(scope.alias([name]) for name in command.where.names):
         return False
     source = planner.namespace, command.alias or planner.namespace
-    found = await Candidates.of(planner.transaction, planner.call, source, planner.record, command.where, planner.path)
+    found = await Candidates.of(
+        planner.transaction, planner.call, source, planner.record, command.where, planner.path, planner.reader
+    )
     if found is not None:
         planner.candidates, plan.stages[0].detail = found, found.detail
     return True
