@@ -32,7 +32,7 @@ SMALL: dict[Any, dict[str, Any]] = {
     decoding: {"LENGTH_MAX": 90},
     dictionary: {"STEP": 7},
     numbering: {"_DIRECT_FREE": 64, "_DIRECT_MAX": 512},
-    ordering: {"_FEW": 6},
+    ordering: {"_FEW": 6, "_SAMPLE": 2},
     choice: {"_SEARCHED_MIN": 10},
     searches: {"_PAGE_TEXTS": 15, "STEP": 7},
     **{module: {"RARE": 8} for module in (kinds, piles, numbers)},

@@ -66,10 +66,13 @@ class Evaluator:
         self._terms = self._terms or columnar().evaluation.Terms(self._context, self._nodes, self._items, self.slow)
         return self._terms
 
-    async def passing(self, batch: Batch) -> tuple[Any, Error | None]:
-        """Return the numbers of the rows for which the expression is TRUE, up to the first error, and this error."""
+    async def passing(self, batch: Batch, *, only_count: bool = False) -> tuple[Any, Error | None]:
+        """Return the numbers of the rows for which the expression is TRUE, up to the first error, and this error. With
+        ``only_count``, they may be any numbers, but as many."""
         terms = self.terms(batch)
         found = None if terms is None else await terms.passing(batch)
+        if found is not None and not len(found[1]):
+            return range(columnar().evaluation.count(found[0])) if only_count else found[0].nonzero()[0], None
         checked = batch if found is None else batch.take(found[1], self.slots)
         self.slow[WHOLE] += checked.size * (terms is not None)
         out: list[int] = []
@@ -96,6 +99,9 @@ class Evaluator:
                 yield both
             return
         vectors, doubtful = found
+        if not len(doubtful):
+            yield batch, vectors
+            return
         self.slow[WHOLE] += len(doubtful)
         start = done = 0
         error = None

@@ -27,7 +27,7 @@ class Filter(Operator):
 
     async def run(self) -> Batches:
         async for batch in self.inputs[0].batches():
-            rows, error = await self.condition.passing(batch)
+            rows, error = await self.condition.passing(batch, only_count=self.wanted.isdisjoint(batch.columns))
             if len(rows):
                 yield batch if len(rows) == batch.size else batch.take(rows, self.wanted)
             if error is not None:

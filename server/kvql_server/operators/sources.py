@@ -95,8 +95,8 @@ class Scan(Operator):
         wishes = self.context.fields_of(self.entries, "value")
 
         async def batches() -> Batches:
-            reverse = self.order == "reverse"
-            for batch in columnar().batches.of_view(view, self.keys, self.entries, wishes, reverse=reverse):
+            how = {"reverse": self.order == "reverse", "is_alone": not (self.work.yields or self.may_stop)}
+            for batch in columnar().batches.of_view(view, self.keys, self.entries, wishes, **how):
                 await self.work.turn()
                 self.work.page_done()
                 yield batch

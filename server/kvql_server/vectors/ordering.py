@@ -21,6 +21,7 @@ from kvql_server.vectors.numbering import different, heavy
 Digit: TypeAlias = Callable[[Any], Array]
 """Returns the integers of one column for a slice or an array of rows."""
 ALL: Final = slice(None)
+_SAMPLE = 32
 _FEW: Final = 256
 """Python sorts so many different values faster than numpy."""
 _TEXT: Final = order_key("")[0]
@@ -190,6 +191,11 @@ async def first_rows(keys: Sequence[Key], size: int, count: int, work: Work, *, 
                 break
             await work.turn()
             column = digit(own)
+            if size > 4 * _SAMPLE * count:  # a sample shows which rows are too far from the first ones
+                near = np.flatnonzero(column <= np.partition(column[::_SAMPLE], count - 1)[count - 1])
+                if len(near) < size:
+                    rows, own = near if rows is None else rows.take(near), near if own is ALL else own.take(near)
+                    column, size = column.take(near), len(near)
             low = column.min()
             is_low = column == low
             if np.count_nonzero(is_low) < count:

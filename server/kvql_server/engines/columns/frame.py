@@ -10,6 +10,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 
 import numpy as np
@@ -68,10 +69,13 @@ class View:
     def __len__(self) -> int:
         return sum(map(len, self.chunks))
 
+    def _chunk_of(self, key: str) -> int:
+        keys = self.frame.keys
+        return max(0, bisect_right(self.chunks, key, key=lambda chunk: keys[chunk[0]]) - 1)
+
     def _place(self, key: str) -> tuple[int, int]:
         """Return the chunk in which a key is or belongs, and its place there."""
-        keys = self.frame.keys
-        at = max(0, bisect_right(self.chunks, key, key=lambda chunk: keys[chunk[0]]) - 1)
+        keys, at = self.frame.keys, self._chunk_of(key)
         chunk = self.chunks[at]
         if isinstance(chunk, range):
             return at, bisect_left(keys, key, chunk.start, chunk.stop) - chunk.start
@@ -87,26 +91,56 @@ class View:
                 out.append(self.chunks[at][low if at == first else 0 : high if at == last else None])
         return View(self.frame, out)
 
+    def joined(self, count: int) -> Iterator[Rows]:
+        """Yield the rows of ``count`` chunks at a time."""
+        for at in range(0, len(self.chunks), count):
+            some = self.chunks[at : at + count]
+            whole = range(some[0][0], some[-1][-1] + 1)
+            is_whole = all(isinstance(one, range) for one in some) and len(whole) == sum(map(len, some))
+            yield some[0] if len(some) == 1 else whole if is_whole else np.concatenate(list(map(as_array, some)))
+
     def change(self, pairs: Iterable[tuple[str, Any]]) -> None:
         """Give some different keys other entries. None stands for no pair."""
-        frame, chunks = self.frame, self.chunks
-        edits: dict[int, tuple[list[int], list[int], list[int]]] = {}
-        for key, entry in sorted(pairs):
-            at, place = self._place(key) if chunks else (0, 0)
-            old = int(chunks[at][place]) if chunks and place < len(chunks[at]) else 0
-            exists = frame.keys[old] == key
-            if entry is (frame.entries[old] if exists else None):
-                continue
-            removed, places, rows = edits.setdefault(at, ([], [], []))
-            if entry is not None:
-                places.append(place - len(removed))
-                rows.append(frame.row_of(key, entry))
-            if exists:
-                removed.append(place)
-                frame.spare[id(frame.entries[old])] = old
-        for at, (removed, places, rows) in sorted(edits.items(), reverse=True):
-            chunk = np.insert(np.delete(as_array(chunks[at] if chunks else range(0)), removed), places, rows)
-            chunks[at : at + 1] = np.array_split(chunk, 1 + len(chunk) * 2 // (3 * CHUNK_ROWS)) if len(chunk) else []
+        keys, waiting = self.frame.keys, sorted(pairs, key=itemgetter(0))
+        while waiting:  # from the last key, so that the chunks before keep their numbers
+            at = self._chunk_of(waiting[-1][0])
+            start = bisect_left(waiting, keys[self.chunks[at][0]], key=itemgetter(0)) if at else 0
+            chunk = self._changed(self.chunks[at] if self.chunks else range(0), waiting[start:])
+            del waiting[start:]
+            if 2 * len(chunk) >= 3 * CHUNK_ROWS:
+                self.chunks[at : at + 1] = np.array_split(chunk, 1 + len(chunk) * 2 // (3 * CHUNK_ROWS))
+            else:
+                self.chunks[at : at + 1] = [chunk] if len(chunk) else []
+
+    def _changed(self, chunk: Rows, pairs: list[tuple[str, Any]]) -> Rows:
+        """Return a chunk with other entries for some keys, which must be in order."""
+        frame, rows = self.frame, chunk if isinstance(chunk, range) else chunk.data
+        keys, entries, key_of = frame.keys, frame.entries, frame.keys.__getitem__
+        places: list[int] = []
+        new: list[int] = []
+        """The row that replaces the one at each place, or 0. If it is negative, it is inserted there."""
+        for key, entry in pairs:
+            place = bisect_left(rows, key, key=key_of)  # always from 0, so that the first steps are in the CPU's cache
+            old = rows[place] if place < len(rows) and keys[rows[place]] == key else 0
+            if entry is not entries[old]:
+                row = 0 if entry is None else frame.row_of(key, entry)
+                places.append(place)
+                new.append(row if old else -row)
+                if old:
+                    frame.spare[id(entries[old])] = old
+        if not places:
+            return chunk
+        out = as_array(chunk)
+        if min(new) > 0:
+            out = out.copy()
+            out[places] = new
+            return out
+        pieces: list[Any] = []
+        done = 0
+        for place, row in zip(places, new, strict=True):
+            pieces += (out[done:place], (abs(row),)) if row else (out[done:place],)
+            done = place + (row >= 0)
+        return np.concatenate([*pieces, out[done:]])
 
     def drop_expired(self, time: int) -> Iterator[None]:
         """Leave out the pairs that have expired at ``time``. Other requests may run at each ``yield``."""
@@ -153,7 +187,9 @@ class Frame:
         self._revisions: list[int] = []
         self._taken = 0
         """The number of changed keys that ``_newest`` shows."""
-        self._forgotten = 0
+        self._sorted: list[str] = []
+        """The keys that are still needed before ``_taken`` becomes ``_sorted_end``."""
+        self._sorted_end = self._forgotten = 0
 
     def note(self, keys: Sequence[str], revision: int) -> None:
         """Note that these keys have changed, in this revision or an earlier one."""
@@ -194,11 +230,16 @@ class Frame:
             yield
         end = self._taken + self.pending
         while self._taken < end:
-            first = self._taken - self._forgotten
-            keys = self._changed[first : first + CHANGES]
-            self._taken += len(keys)
-            pairs = [(key, self.table.entries.get(key)) for key in set(keys)]
+            if not self._sorted:  # keys that are near each other are found faster, and change few chunks
+                first = self._taken - self._forgotten
+                keys = self._changed[first : first + STEP]
+                self._sorted, self._sorted_end = sorted(set(keys)), self._taken + len(keys)
+                yield
+            pairs = [(key, self.table.entries.get(key)) for key in self._sorted[-CHANGES:]]
+            del self._sorted[-CHANGES:]
             self._newest.change([(key, None if type(entry) is Tombstone else entry) for key, entry in pairs])
+            if not self._sorted:
+                self._taken = self._sorted_end
             yield
 
     def view(self, revision: int) -> tuple[View, list[str]]:

@@ -16,10 +16,15 @@ from kvql_server.request.context import Work
 from kvql_server.vectors import documents
 from kvql_server.vectors.documents import Documents, Objects, Path
 
+CHUNKS = 4
+"""The number of chunks in a batch if no other request waits. Python then needs less time than numpy."""
 
-def of_view(view: View, keys: Slot, entries: Slot, wishes: Sequence[Path], *, reverse: bool = False) -> Iterator[Batch]:
+
+def of_view(
+    view: View, keys: Slot, entries: Slot, wishes: Sequence[Path], *, reverse: bool, is_alone: bool
+) -> Iterator[Batch]:
     source = Objects.of_frame(view.frame)
-    for chunk in reversed(view.chunks) if reverse else view.chunks:
+    for chunk in reversed(view.chunks) if reverse else view.joined(CHUNKS if is_alone else 1):
         pairs = Documents(source, ("",), as_array(chunk)[::-1].copy() if reverse else chunk, wishes)
         yield Batch({keys: pairs.at(("key",)), entries: pairs}, len(chunk), is_columnar=True)
 

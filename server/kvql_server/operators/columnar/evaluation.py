@@ -23,6 +23,10 @@ from kvql_server.vectors.programs import Program
 from kvql_server.vectors.terms import Run, Term
 
 
+def count(mask: Array) -> int:
+    return int(np.count_nonzero(mask))
+
+
 class Terms:
     """The terms of some expressions. Their methods also return the numbers of the doubtful rows, or return None if the
     code for single rows should compute all rows."""

@@ -45,7 +45,7 @@ async def aggregated(owner: Aggregate, stream: Batches) -> Batches:
 
     async def groups_of(batch: Batch) -> Grouped:
         if not owner.keys and carried.size:
-            return Grouped(np.zeros(batch.size, np.intp), 1)
+            return Grouped(np.broadcast_to(np.intp(0), batch.size), 1)
         groups, firsts = await rows.number(batch, owner.keys)
         if len(firsts):
             memory.take(len(firsts) * _KEY_BYTES * len(calls))
