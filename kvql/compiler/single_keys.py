@@ -7,6 +7,7 @@ to live, a comment, an expression, a large value or named parameters cannot have
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Final, NamedTuple
 
@@ -24,15 +25,13 @@ TEXT_LENGTH_MAX: Final = 4096
 a longer value is sent in a request of its own, which costs little in comparison."""
 
 
-class SingleKeyStatement(NamedTuple):
+@dataclass(slots=True)
+class SingleKeyStatement:
     mode: int
     key: str
     value: Any
-
-    @property
-    def size(self) -> int:
-        """The approximate size of the statement in a request, in bytes."""
-        return 16 + len(self.key) + _length(self.value)
+    size: int
+    """The approximate size of the statement in a request, in bytes."""
 
 
 class SingleKeyTemplate(NamedTuple):
@@ -62,7 +61,7 @@ class SingleKeyTemplate(NamedTuple):
         if type(key) is not str or not (key.isascii() or _encodable(key)):
             return None
         if self.mode == GET:
-            return SingleKeyStatement(GET, key, None)
+            return SingleKeyStatement(GET, key, None, 16 + len(key))
         value = self.value if self.value_index is None else given[self.value_index]
         kind = type(value)
         if kind is int:
@@ -78,7 +77,7 @@ class SingleKeyTemplate(NamedTuple):
                 return None
             if type(value) is timedelta or _length(value) > TEXT_LENGTH_MAX:
                 return None
-        return SingleKeyStatement(self.mode, key, value)
+        return SingleKeyStatement(self.mode, key, value, 16 + len(key) + (kind is not int and _length(value)))
 
 
 _SIMPLE: Final = frozenset({float, bool, type(None)})
@@ -86,8 +85,8 @@ _MODES: Final[dict[type, int]] = {ast.Put: pb.WRITE_MODE_PUT, ast.Upsert: pb.WRI
 
 
 def _length(value: Any) -> int:
-    text = value.text if type(value) is Json else value
-    return len(text) if isinstance(text, str | bytes) else 0
+    kind = type(value)
+    return len(value) if kind is str or kind is bytes else len(value.text) if kind is Json else 0
 
 
 def _encodable(text: str) -> bool:

@@ -139,7 +139,7 @@ def test_a_cancelled_task_takes_its_statement_back(server: Server) -> None:
 def test_a_request_takes_few_long_values() -> None:
     queue, loop = SingleKeyQueue(), asyncio.new_event_loop()
     for at in range(50):
-        statement = SingleKeyStatement(pb.WRITE_MODE_PUT, f"k{at}", "x" * TEXT_LENGTH_MAX)
+        statement = single_key_template(parse("PUT ? ?")[0]).bind([f"k{at}", "x" * TEXT_LENGTH_MAX])
         queue.add(Waiting(statement, "shop", 0, loop.create_future()))
     requests = queue.take(2**20, lambda: 1)
     assert max(request.bytes for request in requests) < SHARED_BYTES_MAX + 2 * TEXT_LENGTH_MAX
@@ -161,13 +161,13 @@ def test_more_than_a_message_holds(server: Server) -> None:
 @pytest.mark.parametrize(
     ("text", "parameters", "expected"),
     [
-        ("GET a", None, SingleKeyStatement(GET, "a", None)),
-        ("PUT ? ?", ["a", 1], SingleKeyStatement(pb.WRITE_MODE_PUT, "a", 1)),
-        ("UPSERT ?2 ?1", (1.5, "b"), SingleKeyStatement(pb.WRITE_MODE_UPSERT, "b", 1.5)),
+        ("GET a", None, SingleKeyStatement(GET, "a", None, 17)),
+        ("PUT ? ?", ["a", 1], SingleKeyStatement(pb.WRITE_MODE_PUT, "a", 1, 17)),
+        ("UPSERT ?2 ?1", (1.5, "b"), SingleKeyStatement(pb.WRITE_MODE_UPSERT, "b", 1.5, 17)),
         ("PUT a ?", [2**63], None),
         ("PUT a ?", ["\ud800"], None),
-        ("PUT a ?", [b"bytes"], SingleKeyStatement(pb.WRITE_MODE_PUT, "a", b"bytes")),
-        ("PUT a ?", [{"b": [1]}], SingleKeyStatement(pb.WRITE_MODE_PUT, "a", Json('{"b": [1]}'))),
+        ("PUT a ?", [b"bytes"], SingleKeyStatement(pb.WRITE_MODE_PUT, "a", b"bytes", 22)),
+        ("PUT a ?", [{"b": [1]}], SingleKeyStatement(pb.WRITE_MODE_PUT, "a", Json('{"b": [1]}'), 27)),
         ("PUT a ?", [{"b": "x" * TEXT_LENGTH_MAX}], None),
         ("PUT a ?", [{"b": object()}], None),
         ("PUT a ?", [timedelta(1)], None),
