@@ -47,6 +47,27 @@ def test_random_statements_answer_as_without_columns(seed: int) -> None:
     assert answered > 250, "vectors have computed too few of them"
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        "SELECT g, sum(b), sum(a) FROM t GROUP BY g",
+        "SELECT g, median(a) FROM t GROUP BY g",
+        "SELECT abs(a) FROM t ORDER BY abs(b)",
+    ],
+)
+def test_the_first_row_that_fails_is_reported(text: str) -> None:
+    odd = {5: {"a": True}, 6: {"a": "x"}, 8: {"b": "y"}}
+    with columns.forced(columns.SMALL), kvql.connect(":memory:", autocommit=True) as connection:
+        connection.execute("CREATE NAMESPACE t")
+        connection.execute("USE t")
+        pairs = [(f"k{n:02}", {"g": n % 2, "a": n, "b": n} | odd.get(n, {})) for n in reversed(range(90))]
+        connection.executemany("PUT ? ?", pairs)
+        with columns.without():
+            expected = columns.answer(connection, text)
+        assert "BOOLEAN" in expected[1]
+        assert columns.answer(connection, text) == expected
+
+
 FAULTS = {
     "round to the floor": (numbers, "_ROUNDINGS", {**numbers._ROUNDINGS, "round": numbers._ROUNDINGS["floor"]}),
     "< as <=": (comparisons, "TESTS", {**comparisons.TESTS, pb.OP_LT: comparisons.TESTS[pb.OP_LE]}),
