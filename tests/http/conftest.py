@@ -19,7 +19,7 @@ import_bytes_max = 5_000_000
 def web(tmp_path_factory):
     folder = tmp_path_factory.mktemp("web")
     (folder / "settings.toml").write_text(SETTINGS)
-    server = Server(folder, arguments=(*HTTP, "--config", "settings.toml")).start()
+    server = Server(folder, arguments=(*HTTP, "--redis", "127.0.0.1:0", "--config", "settings.toml")).start()
     yield server
     assert server.stop() == 0
     assert " ERROR " not in server.logs[-1].read_text()

@@ -5,6 +5,7 @@ import re
 from pathlib import Path
 
 import pytest
+import redis
 from kvql_server.executor.meter import Meter
 from kvql_server.system.figures import DESCRIPTIONS, Figures, Timer
 from prometheus_client.parser import text_string_to_metric_families
@@ -13,7 +14,7 @@ import kvql
 from tests.cluster.members import EtcdCluster
 from tests.http.client import HTTP, Http, basic
 from tests.rights.examples import EXAMPLES
-from tests.servers import Server, wait_until
+from tests.servers import PASSWORD, Server, wait_until
 
 
 def scraped(port):
@@ -43,6 +44,14 @@ def test_statements_of_all_protocols_are_counted(admin, web):
     assert grown["conflicts_total",] == 1 and grown["commits_total",] >= 4 and grown["sync_seconds_count",] >= 2
     assert (after["pairs",], after["leader",]) == (3, 1) and after["watches",] >= 1 and after["sessions",] >= 3
     assert 30 < after["certificate_days",] < 4000
+
+
+def test_redis_commands_are_counted(admin, web):
+    before = scraped(web.http_port).get(("statements_total", "redis", "ok"), 0)
+    with redis.Redis("127.0.0.1", web.redis_port, username="admin", password=PASSWORD) as client:
+        assert (client.incr("n"), client.get("n")) == (1, b"1")
+        assert client.pipeline(transaction=False).incr("n").incr("n").get("n").execute() == [2, 3, b"3"]
+    assert scraped(web.http_port)["statements_total", "redis", "ok"] == before + 5
 
 
 def test_show_status_has_the_same_figures(admin, web):

@@ -150,6 +150,7 @@ class Session(OpenSession):
         self.usage = server.usage[user]
         self.lua = Lease(server.scripts, server.scripts.of(self.principal, self.account))
         self._backend = backend
+        self._counted = backend.executor.sessions.figures.statements["redis"]
         self._peer = connection.peer
         self._unread = 0
         self._pairs: Pairs | None = None
@@ -260,7 +261,7 @@ class Session(OpenSession):
 
         async def function(transaction: Transaction, call: Call) -> Result:
             await chains.carry_out(Pairs(transaction, call, self), _by_key(requests, at), replies)
-            return Result()
+            return Result(completed=len(replies))
 
         try:
             await self._execute(pb.Request(namespace=self.namespace), Steps(function), long=True)
@@ -287,7 +288,9 @@ class Session(OpenSession):
         except EngineError as e:
             return [engine_error(e)]
         try:
-            return await _replies(Pairs(transaction, self._call, self), steps)
+            replies = await _replies(Pairs(transaction, self._call, self), steps)
+            self._counted.succeeded += len(replies)
+            return replies
         finally:
             self.revision = max(self.revision, transaction.revision)
             transaction.close()
@@ -301,7 +304,7 @@ class Session(OpenSession):
         async def function(transaction: Transaction, call: Call) -> Result:
             pairs = self.pairs(transaction, call)
             replies[:] = [await steps[0][0].function(pairs, *steps[0][1])] if writes else await _replies(pairs, steps)
-            return Result()
+            return Result(completed=len(replies))
 
         try:
             has_scripts = steps[0][0].function in RUN_SCRIPTS
