@@ -21,7 +21,7 @@ SECONDS ?= 1800
 # without the compiled files of tests and of changed modules, each process compiles them again
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install shell cluster cluster-down edge edge-down test test-long test-all check check-types check-others format proto grammar sync reference pictures golden bench fuzz logictest soak soak-kill mutants examples lock dist clean
+.PHONY: help install shell cluster cluster-down edge edge-down test test-long test-all check check-types check-others format proto grammar sync reference pictures console check-console golden bench fuzz logictest soak soak-kill mutants examples lock dist clean
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## (.*)/  make \1\t\2/' | expand -t 20
@@ -110,14 +110,26 @@ reference: $(STAMP) ## write docs/reference from the grammar and by running its 
 	@$(RUN) tools/make_reference.py
 	@$(RUN) tools/make_settings.py
 
-pictures: $(STAMP) ## draw the pictures in docs from a real shell; look at them
+pictures: $(STAMP) ## draw the pictures in docs from a real shell and a real browser; look at them
 	@$(RUN) tools/make_pictures.py
+	@$(RUN) -m tests.console.picture docs/console.png
+
+CONSOLE_TOOLS := tools/console/node_modules/.package-lock.json
+
+$(CONSOLE_TOOLS): tools/console/package-lock.json
+	@npm ci --silent --prefix tools/console
+
+console: $(CONSOLE_TOOLS) ## format the JavaScript of the console, and bundle CodeMirror for it; needs npm
+	@cd tools/console && npm run --silent build && npm run --silent format
+
+check-console: $(CONSOLE_TOOLS) ## format and lint of the console, and drift of the bundle; needs npm
+	@cd tools/console && npm run --silent check
 
 golden: $(STAMP) ## rewrite the transcripts in tests/golden and tests/shell/sessions; read the diff
 	@$(RUN) -m pytest -q tests/golden tests/shell/test_sessions.py --golden-rewrite -p no:xdist
 	@git --no-pager diff --stat -- tests/golden tests/shell/sessions || true
 
-bench: $(STAMP) ## measure, and rewrite the figures in docs/benchmarks.md: ROW=load|load200k|load1m|import|gets|put64|get64|executemany|cluster|repeats|redis|commands|foreign|parse|shape|inprocess|processes|reopen|memory|history|checkpoint|snapshots|count|queries|families|indexes|prefix|where|stream|watch|turns|edge|start|all
+bench: $(STAMP) ## measure, and rewrite the figures in docs/benchmarks.md: ROW=load|load200k|load1m|import|gets|put64|get64|executemany|cluster|repeats|redis|commands|foreign|parse|shape|inprocess|processes|reopen|memory|history|checkpoint|snapshots|count|queries|families|indexes|prefix|where|stream|watch|turns|edge|http|start|all
 	@$(RUN) -m bench $(ROW)
 
 fuzz: $(STAMP) ## N=20000 statements and wire messages from the grammar, mutated; SEED= repeats a run
@@ -135,7 +147,8 @@ mutants: $(STAMP) ## plant every fault of tests/engine/mutants.py in the store a
 soak-kill: $(STAMP) ## ROUNDS=500: kill -9 under four writers, and look for lost or invented writes
 	@$(RUN) tools/soak_kill.py --rounds $(ROUNDS)
 
-examples: $(STAMP) ## write examples/unicode.kvql and examples/manifest.kvql
+examples: $(STAMP) ## write examples/unicode.kvql, examples/manifest.kvql and examples/orders.csv
+	@$(RUN) examples/make_orders.py examples/orders.csv
 	@$(RUN) examples/make_unicode.py examples/unicode.kvql
 	@$(RUN) examples/make_manifest.py examples/manifest.kvql
 

@@ -38,7 +38,9 @@ def test_the_description_has_all_routes_and_options():
     from kvql_server.http import asking, assist, imports
 
     routes = {(min(route.methods), route.path) for route in Site(StandingBy(Settings())).routes}
-    assert routes - {("GET", "/"), ("GET", "/console/{name}")} == {(method, path) for method, path, _ in OPERATIONS}
+    assert routes - {("GET", "/"), ("GET", "/console/{name:path}")} == {
+        (method, path) for method, path, _ in OPERATIONS
+    }
     assert (*SCHEMAS["Query"]["properties"],) == asking.Query.__struct_fields__
     assert (*SCHEMAS["Text"]["properties"],) == assist.Text.__struct_fields__
     named = [one["name"] for one in DESCRIPTION["paths"]["/v1/import"]["post"]["parameters"]]

@@ -32,6 +32,7 @@ Handler = Callable[[Request, Send], Awaitable[Response | None]]
 """Returns the answer, or sends it in pieces and returns None."""
 
 _FOLDER: Final = Path(__file__).parent
+_CONSOLE: Final = _FOLDER / "console"
 _TYPES: Final = {".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml", ".txt": "text/plain"}
 _POLICY: Final = (
     "default-src 'none'; script-src 'self'; style-src 'self' 'nonce-{}'; img-src 'self'; connect-src 'self'; "
@@ -52,7 +53,7 @@ class Site:
     def __init__(self, door: Door, hosts: Callable[[], Iterable[str]] = tuple) -> None:
         self.door = door
         self._imports = Imports()
-        self._files = {path.name: path.read_bytes() for path in (_FOLDER / "console").glob("*.*")}
+        self._files = {path.relative_to(_CONSOLE).as_posix(): path.read_bytes() for path in _CONSOLE.rglob("*.*")}
         self._description = (_FOLDER / "openapi.json").read_bytes()
         self.routes = [
             Route(path, _Endpoint(handler), methods=[method])
@@ -69,7 +70,7 @@ class Site:
                 ("GET", "/health", self._health),
                 ("GET", "/metrics", self._metrics),
                 ("GET", "/", self._page),
-                ("GET", "/console/{name}", self._file),
+                ("GET", "/console/{name:path}", self._file),
             )
         ]
         origins = door.settings.http_origins.replace(",", " ").split()

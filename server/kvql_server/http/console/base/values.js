@@ -1,0 +1,95 @@
+// Reads cells, which are values in the exact form of the HTTP interface: null, a boolean, an integer, a text, or an
+// object such as {$decimal: "0.10"}. A missing field is undefined. JSON stays text, so no number is ever rounded.
+
+import { el } from "./dom.js";
+import { cut } from "./words.js";
+
+const PIECE = /"[^"\\]*(?:\\.[^"\\]*)*"|[[\]{},:]|[^\s"[\]{},:]+/g;
+const ISO_TIME = /^\d{4}-\d\d(-\d\d([T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)?)?)?$/;
+const KINDS = { $integer: "number", $decimal: "number", $float: "number", $timestamp: "time", $json: "json" };
+const ORDER = ["missing", "null", "boolean", "number", "time", "other", "text", "json"];
+
+export function kindOf(cell) {
+  if (cell == null) return cell === null ? "null" : "missing";
+  if (typeof cell !== "object") return typeof cell === "string" ? "text" : typeof cell;
+  return KINDS[Object.keys(cell)[0]] ?? "other";
+}
+
+export function textOf(cell) {
+  if (cell == null) return cell === null ? "NULL" : "";
+  if (typeof cell !== "object") return String(cell);
+  if (cell.$bytes !== undefined) return `x'${cell.$bytes}'`;
+  return cell.$interval === undefined ? Object.values(cell)[0] : intervalText(BigInt(cell.$interval));
+}
+
+function intervalText(micros) {
+  const size = micros < 0 ? -micros : micros;
+  const days = size / 86_400_000_000n;
+  const clock = new Date(Number((size % 86_400_000_000n) / 1000n)).toISOString().slice(11, 19);
+  const fraction = `.${String(size % 1_000_000n).padStart(6, "0")}`.replace(/\.?0*$/, "");
+  return `${micros < 0 ? "-" : ""}${days ? `${days}d ` : ""}${clock}${fraction}`;
+}
+
+/** Returns a cell as JSON text, with all digits of its numbers. */
+export function jsonOf(cell) {
+  const kind = kindOf(cell);
+  if (cell == null) return "null";
+  const isBare = kind === "json" || kind === "boolean" || (kind === "number" && /\d$/.test(textOf(cell)));
+  return isBare ? textOf(cell) : JSON.stringify(cell.$bytes ?? textOf(cell));
+}
+
+/** Returns the nearest number, or NaN. */
+export const numberOf = (cell) =>
+  typeof cell === "number" ? cell : kindOf(cell) === "number" ? Number(textOf(cell)) : NaN;
+
+/** Returns the milliseconds of a timestamp, or of a text in ISO 8601, or NaN. A time without a zone is in UTC. */
+export function timeOf(cell) {
+  const text = typeof cell === "string" ? cell : cell?.$timestamp;
+  const found = text && ISO_TIME.exec(text);
+  return found ? Date.parse(text.replace(" ", "T") + (found[2] && !found[5] ? "Z" : "")) : NaN;
+}
+
+export const isObject = (cell) => cell?.$json?.[0] === "{";
+
+/** Returns the members of a JSON object or array as [name or index, cell], in their order. */
+export function members({ $json: text }) {
+  const found = [];
+  let [depth, start, name] = [0, 0, null];
+  const add = (cell) => {
+    found.push([name ?? found.length, cell]);
+    name = null;
+  };
+  PIECE.lastIndex = 0;
+  for (let match; (match = PIECE.exec(text));) {
+    const piece = match[0];
+    if (piece === "{" || piece === "[") {
+      if (++depth === 2) start = match.index;
+    } else if (piece === "}" || piece === "]") {
+      if (--depth === 1) add({ $json: text.slice(start, match.index + 1) });
+    } else if (depth === 1 && piece !== "," && piece !== ":") {
+      if (text[0] === "{" && name === null) name = scalar(piece);
+      else add(scalar(piece));
+    }
+  }
+  return found;
+}
+
+function scalar(piece) {
+  if (piece[0] === '"' && !piece.includes("\\")) return piece.slice(1, -1);
+  return /^(["tfn]|-?[1-9]\d{0,14}$|0$)/.test(piece) ? JSON.parse(piece) : { $decimal: piece };
+}
+
+/** Returns what to sort a cell by: the rank of its kind, and a number or a text. */
+export function sortKey(cell) {
+  const kind = kindOf(cell);
+  const number = kind === "time" ? timeOf(cell) : cell?.$interval ? Number(cell.$interval) : numberOf(cell);
+  return [ORDER.indexOf(kind), Number.isNaN(number) ? textOf(cell) : number];
+}
+
+/** Returns an element with a cell in the colour of its kind, on one line. */
+export function shown(cell, most = 200) {
+  return el(
+    `span.value.is-${kindOf(cell)}`,
+    cell === "" ? el("i", "empty") : cut(textOf(cell), most).replaceAll("\n", "↵"),
+  );
+}

@@ -1,0 +1,82 @@
+// Shows what statements would change, and asks whether to carry them out.
+
+import { query } from "../base/api.js";
+import { dialog, el, message } from "../base/dom.js";
+import { counted, cut, number } from "../base/words.js";
+import { change } from "./changes.js";
+
+const SHOWN_MAX = 100;
+const PREFIX = "DRY RUN ";
+/** The errors that the statement itself may not have, such as a limit that BATCHES avoids. */
+const OF_DRY_RUN = /^(0A|53|54|57014)/;
+
+/**
+ * Returns the text that previews statements, or null. Several run in a transaction that is rolled back, so that each
+ * dry run sees the changes before it. A text with a rollback of its own has no preview.
+ */
+function previewText(statements) {
+  const last = statements.findLastIndex((one) => one.dry_run);
+  if (last < 0 || statements.some(({ kind }) => ["Rollback", "Savepoint"].includes(kind))) return null;
+  const needed = statements.slice(0, last).filter(({ kind, writes }) => writes || kind === "Use");
+  const before = needed.flatMap(({ text, dry_run }) => (dry_run ? [PREFIX + text, text] : [text]));
+  const all = [...before, PREFIX + statements[last].text];
+  return (needed.some(({ writes }) => writes) ? ["BEGIN", ...all, "ROLLBACK"] : all).join("\n;");
+}
+
+/**
+ * Returns whether the user wants the changes. Each statement has its `text`, and what /v1/assist says about it. If the
+ * dry run of a single statement fails, that error is thrown, with its span in this statement.
+ */
+export async function confirmChanges(statements, options) {
+  const text = previewText(statements);
+  let [results, failure] = [[], null];
+  try {
+    if (text) results = await query(text, { ...options, most: SHOWN_MAX });
+  } catch (error) {
+    if (error.name === "AbortError" || (statements.length === 1 && !OF_DRY_RUN.test(error.sqlstate))) {
+      throw Object.assign(error, { results: [], span: error.span?.map((at) => Math.max(0, at - PREFIX.length)) });
+    }
+    failure = error;
+  }
+  const previews = results.filter(({ columns }) => columns?.[0].name === "change" && columns.length === 4);
+  const count = previews.reduce((sum, { row_count }) => sum + row_count, 0);
+  const shown = previews.flatMap(({ rows }) => rows).slice(0, SHOWN_MAX);
+  const others = statements.filter(({ writes, dry_run }) => writes && !(dry_run && text && !failure));
+  const notices = previews.flatMap((result) => result.notices ?? []).slice(0, 5);
+  const isRisky = failure || others.length > 0 || count > SHOWN_MAX || shown.some(([event]) => event === "DELETE");
+  const content = el(
+    "div.content",
+    { tabindex: 0, role: "group", "aria-label": "Changes" },
+    failure && message({ ...failure, message: `the dry run failed: ${failure.message}` }),
+    notices.map((notice) => message(notice, "notice")),
+    others.length > 0 && [
+      el("p.muted", "Without a dry run:"),
+      others.slice(0, SHOWN_MAX).map((one) => el("pre", withoutPassword(one))),
+    ],
+    el(
+      "ol.changes",
+      shown.map((row) => change(...row)),
+    ),
+    count > shown.length && el("p.muted", `and ${number(count - shown.length)} more`),
+    previews.length > 0 && !count && el("p.muted", "The dry run has found no pair to change."),
+  );
+  const apply = el(
+    isRisky ? "button.danger" : "button.primary",
+    { autofocus: true, onclick: () => made.close("apply") },
+    "Apply ",
+    el("kbd", "↵"),
+  );
+  const cancel = el("button", { onclick: () => made.close() }, "Cancel ", el("kbd", "Esc"));
+  const title = previews.length ? `This changes ${counted(count, "pair")}` : "Carry this out?";
+  const made = dialog(
+    "dialog.wide",
+    title,
+    content,
+    el("div.bar", el("span.muted", "Nothing has changed yet."), cancel, apply),
+  );
+  // a key that is still held down from Ctrl+Enter must not confirm
+  made.addEventListener("keydown", (event) => event.repeat && event.key === "Enter" && event.preventDefault());
+  return new Promise((resolve) => made.addEventListener("close", () => resolve(made.returnValue === "apply")));
+}
+
+const withoutPassword = ({ text }) => cut(text.replace(/(\bPASSWORD\b).*/is, "$1 …"), 300);
