@@ -67,6 +67,17 @@ def test_a_server_as_the_target(open_console, admin, shop):
         assert Http(ui.port, admin.authorization).query("SELECT 1").status == 401
 
 
+def test_a_file_as_the_target(tmp_path):
+    (tmp_path / "fruit.csv").write_text("name,n\napple,1\n")
+    with Ui(tmp_path / "fruit.csv") as ui:
+        client = ui.client()
+        watch = client.watch()
+        client.run("UPDATE fruit SET n = 2")
+        assert next(watch)["value"] == {"name": "apple", "n": 2}
+        watch.close()
+    assert (tmp_path / "fruit.csv").read_text() == "name,n\napple,1\n"
+
+
 def test_a_folder_named_ui_still_opens(tmp_path):
     def shell(*arguments):
         done = subprocess.run([BIN / "kvql", *arguments], cwd=tmp_path, input="GET a", capture_output=True, text=True)

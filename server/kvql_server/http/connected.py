@@ -161,7 +161,8 @@ class _Call(Caller):
     async def _working(self, one: text.TextStatement) -> _Worker:
         worker = self._worker = self._worker or await self._borrow()
         self.work.check()
-        self._namespace = worker.client.namespace = one.request.namespace or self._namespace
+        self._namespace = one.request.namespace or self._namespace
+        worker.client.namespace = one.request.namespace = self._namespace
         return worker
 
     async def run(self, one: text.TextStatement) -> Result:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
+from contextlib import suppress
 from typing import Any, Final
 
 import uvicorn
@@ -79,6 +80,9 @@ class Connection(Client, http.Protocol):
 
     def connection_made(self, transport: Any) -> None:
         self.abort = transport.abort
+        # asyncio does not do this for our sockets, and then each body waits 40 ms behind its headers
+        with suppress(OSError):
+            transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         super().connection_made(transport)
 
     def connection_lost(self, exc: Exception | None) -> None:

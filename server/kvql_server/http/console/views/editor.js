@@ -71,7 +71,7 @@ export class Editor {
   set text(text) {
     this.#view.dispatch({
       changes: { from: 0, to: this.#view.state.doc.length, insert: text },
-      selection: { anchor: text.length },
+      selection: { anchor: this.#view.state.toText(text).length },
       annotations: cm.isolateHistory.of("full"),
     });
   }
