@@ -16,6 +16,7 @@ from bench import (
     families,
     foreign,
     history,
+    http,
     imports,
     indexes,
     language,
@@ -85,9 +86,14 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
     "watch": (watching.measure, "durable over TLS; the peer of the last rows is the same load with nobody watching."),
     "turns": (turns.measure, "over TLS, the reader in a process of its own; medians of three rounds."),
     "edge": (edge.measure, "values of 1 KiB, one nginx worker; wrk, nginx and the servers share the machine."),
+    "http": (
+        http.measure,
+        "Basic without TLS on one connection; gRPC with TLS and a session; medians of three rounds.",
+    ),
     "start": (start.measure, "median of 15; ratio below 1 means that the peer starts faster."),
 }
 GOALS = {
+    "http": "counting costs at most 2 % of a GET.",
     "load200k": "0.75× against `redis-cli --pipe`, and 1.5× against sqlite3.",
     "load1m": "1× against `redis-cli --pipe`, and 3× against sqlite3.",
     "import": "at most 6 times the time of sqlite3 for CSV (0.17×), and 5× against sqlite-utils.",
