@@ -37,6 +37,12 @@ def test_a_large_table_draws_only_what_is_seen(console):
     expect(console["#summary"]).to_contain_text("200,000 rows")
     console.press("Alt+r", "End")
     assert console.rows()[-1] == ["200000", "3", "x200000"] and len(console.rows()) < 50
+    for step in (-100, -2000, 300):
+        console[".grid"].evaluate(
+            "(grid, step) => { grid.scrollTop += step; grid.dispatchEvent(new Event('scroll')) }", step
+        )
+        keys = [int(row[0]) for row in console.rows()]
+        assert keys == list(range(keys[0], keys[0] + len(keys))) and 15 < len(keys) < 50
     console.press("s", "s", "Home")
     assert console.rows()[0][0] == "200000"
 

@@ -54,7 +54,8 @@ SUPPORTED: Final[dict[str, set[str]]] = {
 }
 """The commands that a foreign store supports, each with the fields of its message that it may use."""
 _NAMES: Final = {
-    "rename": "RENAME KEY", "access_list": "SHOW USERS, ROLES, GRANTS or SESSIONS", "rotate_key": "ALTER SYSTEM",
+    "rename": "RENAME KEY", "access_list": "SHOW USERS, ROLES, GRANTS, SESSIONS or STATUS",
+    "rotate_key": "ALTER SYSTEM",
     "as_of": "AS OF", "history": "HISTORY OF", "idempotency_key": "an idempotency key", "repeat_key": "a repeat key",
 }  # fmt: skip
 

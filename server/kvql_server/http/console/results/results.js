@@ -82,6 +82,7 @@ function arrange() {
   const hasPicture = Boolean(view?.hasPicture) && !hasRow;
   const shown = { table: view?.hasTable, picture: hasPicture, inspector: hasRow, nothing: !view, "result-tools": view };
   for (const [id, isShown] of Object.entries(shown)) byId(id).hidden = !isShown;
+  byId("table").classList.toggle("beside", hasPicture);
   byId("show-table").setAttribute("aria-pressed", Boolean(view?.hasTable));
   fill(byId("show-chart"), isPlanned ? "Plan" : "Chart").setAttribute("aria-pressed", hasPicture);
   byId("show-chart").disabled = !view?.chosen;

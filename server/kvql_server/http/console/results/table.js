@@ -18,6 +18,7 @@ export class Table {
   #sort = null;
   #at = [0, 0];
   #numbers = [];
+  #drawn = new Map();
 
   /** `onChoose` gets a row, and whether the user has asked to open it. */
   constructor(parent, onChoose) {
@@ -89,17 +90,22 @@ export class Table {
         columns.map(header),
       ),
     );
-    this.#draw();
+    this.#draw(true);
   }
 
-  #draw() {
+  #draw(anew = false) {
     if (!this.#sheet) return;
     const first = Math.max(0, Math.floor(this.#grid.scrollTop / ROW_PX) - SPARE_ROWS);
     const rows = this.rows.slice(first, first + Math.ceil(this.#grid.clientHeight / ROW_PX) + 2 * SPARE_ROWS);
-    fill(
-      this.#rows,
-      rows.map((row, n) => this.#row(row, first + n)),
-    );
+    // keep the rows that are drawn already, so that scrolling builds only a few
+    const isKept = (index) => !anew && index >= first && index < first + rows.length;
+    for (const [index, element] of this.#drawn) if (!isKept(index) && this.#drawn.delete(index)) element.remove();
+    rows.forEach((row, n) => {
+      if (this.#drawn.has(first + n)) return;
+      this.#drawn.set(first + n, this.#row(row, first + n));
+      if (n) this.#drawn.get(first + n - 1).after(this.#drawn.get(first + n));
+      else this.#rows.prepend(this.#drawn.get(first));
+    });
     const active = this.#rows.querySelector("[aria-selected]");
     if (active) this.#grid.setAttribute("aria-activedescendant", active.id);
     else this.#grid.removeAttribute("aria-activedescendant");
@@ -112,7 +118,12 @@ export class Table {
       return el(this.#numbers[column] ? "div.right" : "div", properties, shown(row[at]));
     });
     const properties = { role: "row", "aria-rowindex": index + 2, style: { top: `${index * ROW_PX}px` } };
-    return el("div", properties, el("div.index", { role: "rowheader" }, index + 1), cells);
+    return el(
+      index === this.#at[0] ? "div.active" : "div",
+      properties,
+      el("div.index", { role: "rowheader" }, index + 1),
+      cells,
+    );
   }
 
   #sortBy(column) {
@@ -136,7 +147,7 @@ export class Table {
       top,
       Math.max(grid.scrollTop, top + ROW_PX + this.#head.offsetHeight - grid.clientHeight),
     );
-    this.#draw();
+    this.#draw(true);
     this.#rows.querySelector("[aria-selected]")?.scrollIntoView({ block: "nearest", inline: "nearest" });
     if (this.rows.length) this.#onChoose(this.rows[this.#at[0]], opens);
   }

@@ -52,7 +52,10 @@ async function follow() {
     if (signal.aborted) return;
     own.place = {};
     setWatching(false);
-    note(message(error, "notice"), el("button", { onclick: follow }, "Watch from now on"));
+    note(
+      message(error, "notice"),
+      error.sqlstate !== "0A000" && el("button", { onclick: follow }, "Watch from now on"),
+    );
   }
 }
 
