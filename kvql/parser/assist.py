@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from kvql import ast, errors
 from kvql.parser.checks import walk
 from kvql.parser.hints import misread
+from kvql.parser.loop import Check
 from kvql.parser.scripts import _blank, extent, parse
 from kvql.parser.tables import KEYWORDS, NAMES, ROWS, RULES, SYMBOLS
 from kvql.parser.trace import Seen, Trace, possible, skip, trace
@@ -53,21 +54,24 @@ _ROUGH: Final = re.compile(
 )
 
 
-def tokens(text: str, *, cached: bool = True) -> list[Token]:
+def tokens(text: str, check: Check | None = None) -> list[Token]:
     """Split a text into words and signs, so that an editor can colour them.
 
-    A text with syntax errors is allowed: the kinds of the words after an error are a guess.
+    A text with syntax errors is allowed: the kinds of the words after an error are a guess. A server passes
+    ``check``, which is called before each statement and may raise an error. Then no text is kept in the cache.
     """
     found: list[Token] = []
     at = 0
     while at < len(text):
+        if check is not None:
+            check()
         end = min(extent(text, at).end + 1, len(text))
-        found.extend(_shifted(text[at:end], at, cached))
+        found.extend(_shifted(text[at:end], at, cached=check is None))
         at = end
     return found
 
 
-def _shifted(statement: str, offset: int, cached: bool) -> list[Token]:
+def _shifted(statement: str, offset: int, *, cached: bool) -> list[Token]:
     made = (_statement_tokens if cached else _statement_tokens.__wrapped__)(statement)
     if not offset:
         return list(made)

@@ -124,6 +124,7 @@ def test_assist(client):
     assert effects == [(False, False), (True, True), (None, None), (True, False), (True, False)]
     assert read["statements"][2]["error"]["span"] == [27, 33]
     assert "namespace" in ask(text="SELECT * FROM sh", cursor=16)["kinds"]
+    assert len(ask(text="x y;" * 100)["statements"]) == 20
 
 
 def upload(client, body, **options):

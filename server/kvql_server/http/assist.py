@@ -5,15 +5,19 @@ from __future__ import annotations
 from typing import Annotated, Any, Final
 
 import msgspec
+from starlette.responses import Response
 
 from kvql import ast
 from kvql._gen.topics import TOPICS
 from kvql.commands import COMMANDS
 from kvql.errors import Error
 from kvql.parser import expected, parse_script, tokens
-from kvql_server.http.answers import described
+from kvql_server.executor import Work
+from kvql_server.http.answers import described, reply
 
 LENGTH_MAX: Final = 200_000
+_ERRORS_MAX: Final = 20
+"""The number of syntax errors after which no further statements are listed."""
 _FUNCTIONS: Final = [
     {"name": names[0], "signature": heading, "text": text}
     for kind, names, heading, text, _ in TOPICS
@@ -29,7 +33,12 @@ class Text(msgspec.Struct, forbid_unknown_fields=True):
     cursor: Annotated[int, msgspec.Meta(ge=0)] | None = None
 
 
-def about(asked: Text) -> dict[str, Any]:
+def answer(asked: Text, work: Work) -> Response:
+    """Return the answer. Call this in a thread, because a long text takes a second."""
+    return reply(_about(asked, work))
+
+
+def _about(asked: Text, work: Work) -> dict[str, Any]:
     if asked.cursor is not None:
         found = expected(asked.text, min(asked.cursor, len(asked.text)))
         functions = _FUNCTIONS if "function" in found.notions else []
@@ -39,9 +48,12 @@ def about(asked: Text) -> dict[str, Any]:
             "functions": functions,
             "start": found.replace_start,
         }
-    statements = []
+    statements, mistakes = [], 0
     try:
         for parsed in parse_script(asked.text):
+            if work.cancelled or mistakes == _ERRORS_MAX:
+                break
+            mistakes += parsed.error is not None
             if parsed.error is None:
                 statements.append({"span": parsed.span, **_effect(parsed.statement)})
             else:
@@ -49,8 +61,8 @@ def about(asked: Text) -> dict[str, Any]:
                 statements.append({"span": parsed.span, "error": described(parsed.error)})
     except Error as e:
         statements.append({"span": (0, len(asked.text)), "error": described(e)})
-    # the cache of the shell would keep the texts of all users
-    return {"tokens": tokens(asked.text, cached=False), "statements": statements}
+    work.check()
+    return {"tokens": tokens(asked.text, work.check), "statements": statements}
 
 
 def _effect(statement: Any) -> dict[str, Any]:

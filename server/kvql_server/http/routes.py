@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import aclosing, asynccontextmanager
@@ -169,7 +170,8 @@ class Site:
         async with self._call(request) as caller:
             body = await asking.body(request, caller, self.door.settings)
             work = await caller.begin(len(body))
-            return reply(await work.aside(assist.about, asking.decoded(body, assist.Text)))
+            answer = partial(assist.answer, asking.decoded(body, assist.Text), work)
+            return await (work.aside(answer) if work.yields else asyncio.to_thread(answer))
 
     # ── logins ────────────────────────────────────────────────────────────────────────────────────────────────
 
