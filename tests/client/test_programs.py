@@ -21,11 +21,13 @@ from click.testing import CliRunner
 from kvql_server import local
 from kvql_server.engines import base
 from kvql_server.engines.disk import program_lock
-from kvql_server.engines.hashtable import HashTableEngine, checkpoint_schedule, shared
+from kvql_server.engines.hashtable import HashTableEngine, shared
 from kvql_server.tools.commands import verify
 
 import kvql
 from tests.client.forking import in_child
+from tests.engine.layers import tiny_layers
+from tests.hash_tables import commit
 from tests.isolation.append_clients import Client, History, IndexedClient, in_turns
 from tests.isolation.appends import check
 from tests.servers import WAIT_S, wait_until
@@ -42,8 +44,10 @@ def folder(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def program(folder: Path) -> Iterator[Program]:
-    """Return a function that opens the folder as another program would: with an engine and locks of its own."""
+def program(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Program]:
+    """Return a function that opens the folder as another program would: with an engine and locks of its own. Pairs
+    leave its memory as soon as a layer has them."""
+    tiny_layers(monkeypatch, pairs=64)
     with ExitStack() as stack:
 
         def connect(**options: Any) -> kvql.Connection:
@@ -159,6 +163,34 @@ def test_a_watch_gets_the_commits_of_others(program: Program, text: str, read_on
                 assert [getattr(watch.next(WAIT_S), "value", None) for _ in expected] == expected
 
 
+def test_a_purge_fails_if_it_cannot_rewrite_the_files(
+    program: Program, folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(shared, "WAIT_S", 0.05)
+    one, other = program(), program()
+    one.execute("INSERT INTO cards VALUES ('ann', 'a secret')")
+    with engine(other)._changing(saves=False), pytest.raises(kvql.Error, match="still in the files") as caught:
+        one.execute("DROP NAMESPACE cards PURGE")
+    assert caught.value.sqlstate == "55P03" and str(os.getpid()) in str(caught.value)
+    one.execute("VACUUM")
+    assert not any(b"a secret" in path.read_bytes() for path in folder.iterdir())
+
+
+def test_a_read_waits_for_a_write_that_extends_the_time_to_live(
+    program: Program, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(shared, "EXTEND_S", WAIT_S)
+    writer, reader = program(), program()
+    writer.execute("PUT a 1 TTL 1h")
+    assert reader.get("a") == 1
+    extending, clock = engine(writer), engine(reader)._clock
+    extending.hold()
+    commit(extending, base.Put("main", "a", 1), sync=False)
+    clock.advance_to(clock.now() + 2 * base.HISTORY_US)
+    monkeypatch.setattr(program_lock.time, "sleep", lambda _: extending.release())
+    assert reader.get("a") == 1
+
+
 def test_a_stopped_writer_blocks_only_writers(program: Program, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shared, "WAIT_S", 0.05)
     one = program()
@@ -234,17 +266,17 @@ def test_the_checkpoint_of_another_program_does_not_bring_purged_values_back(pro
     assert b"secret" not in b"".join(contents(folder).values())
 
 
-def test_one_program_writes_the_checkpoint_that_is_due(program: Program, folder: Path) -> None:
+def test_an_idle_program_follows_the_log_that_layers_have_replaced(program: Program, folder: Path) -> None:
     one, other = program(), program()
-    one.execute("PUT a 1")
-    schedules: list[checkpoint_schedule.Checkpoints] = [engine(each)._checkpoints for each in (one, other)]
-    assert other.get("a") == 1
-    schedules[0]._next = schedules[1]._next = 0
-    for each, schedule in zip((one, other), schedules, strict=True):
-        engine(each).tick()
-        each.execute("UPDATE a (value + 1)")
-        schedule.finish()
-    assert sorted(path.name for path in folder.glob("*.kv?")) == ["checkpoint-0000000000000001.kvc", "log-00000002.kvl"]
+    one.execute("PUT a 0")
+    engine(one).save()
+    assert other.get("a") == 0
+    store = engine(other)._store
+    for _ in range(3):
+        one.execute("UPDATE a (value + 1)")
+        engine(one).save()
+    assert not engine(one).merge() and len(list(folder.glob("layer-*"))) == 1
+    assert other.get("a") == 3 and engine(other)._store is store
     assert program().get("a") == 3
 
 

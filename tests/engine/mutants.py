@@ -21,6 +21,7 @@ from typing import Any, Final, NamedTuple
 
 import pytest
 
+from tests.engine import test_layers
 from tests.engine.damage import harm
 from tests.engine.powerloss import explore
 from tests.engine.test_clock import test_a_system_clock_that_is_years_ahead_for_a_moment_is_not_followed
@@ -36,7 +37,7 @@ from tests.engine.test_large import (
     test_a_later_change_breaks_guards_while_a_large_commit_is_applied,
 )
 from tests.engine.test_log_ends import test_data_that_a_failed_sync_left_in_the_cache_is_written_again
-from tests.engine.test_shared import read_alone, take_over, test_a_writer_is_killed_at_each_change_of_the_disk
+from tests.engine.test_shared import leave, read_alone, take_over, test_a_writer_is_killed_at_each_change_of_the_disk
 from tests.engine.workload import MODES
 
 PACKAGE: Final = "kvql_server.engines"
@@ -263,7 +264,7 @@ MUTANTS: Final = (
         "checkpoint",
     ),
     Mutant(
-        "a reservation is not repeated at a checkpoint", "hashtable.engine", "HashTableEngine._begin",
+        "a reservation is not repeated at a checkpoint", "hashtable.engine", "HashTableEngine._reserve_again",
         "self._append(record.RESERVE, payload, self._clock.now())", "pass",
         "checkpoint",
     ),
@@ -282,7 +283,7 @@ MUTANTS: Final = (
         "writer.add_payload(checkpoint_file.HISTORY, payload, steps)", "pass",
     ),
     Mutant(
-        "recovery takes a step for a put where there was a state before", "hashtable.checkpoint_history", "Past.add",
+        "recovery takes a step for a put where there was a state before", "hashtable.checkpoint_history", "read_steps",
         "if flags & _HAD else None", "if flags & _HAD and not flags & _GONE else None",
     ),
     Mutant(
@@ -317,7 +318,7 @@ MUTANTS: Final = (
         "row.floor < revision", "0",
     ),
     Mutant(
-        "a checkpoint forgets what expired and what was deleted", "hashtable.checkpoint_history", "_encode_steps",
+        "a checkpoint forgets what expired and what was deleted", "hashtable.checkpoint_history", "encode_steps",
         "(_EXPIRED if step.expired else 0)", "0",
     ),
     Mutant(
@@ -347,9 +348,29 @@ MUTANTS: Final = (
         "folder.files.sync_folder(folder.path)", "pass", "shared",
     ),
     Mutant(
-        "the next checkpoint removes files before MANIFEST is durable", "hashtable.shared", "SharedEngine._tidy_folder",
+        "spare log files go before MANIFEST is durable", "hashtable.shared", "SharedEngine._leave",
         "folder.files.sync_folder(folder.path)", "pass", "shared",
     ),
+    # ── layers ────────────────────────────────────────────────────────────────────────────────────────────────────
+    Mutant("a layer is not synced", "hashtable.layers.writer", "Writer.sync", "self.file.sync()", "pass", "layers"),
+    Mutant("a layer is not finished on the disk", "hashtable.layers.writer", "Writer.finish", "self.sync()",
+           "self._write()", "layers"),
+    Mutant("a step of a merge is not synced", "hashtable.layers.merging", "Merge.step", "writer.sync()",
+           "writer._write()", "layers"),
+    Mutant("the name of a layer is not synced", "hashtable.layers.engine", "LayeredEngine._writer",
+           "folder.files.sync_folder(folder.path)", "pass", "layers"),
+    Mutant("the removal of merged layers is not synced", "hashtable.layers.engine", "LayeredEngine._remove_unlisted",
+           "folder.files.sync_folder(folder.path)", "pass", "layers"),
+    Mutant("merged layers go before MANIFEST is written", "hashtable.layers.engine", "LayeredEngine._publish_files",
+           "folder.write(new)", "folder.manifest = new; self._remove_unlisted(keeps_log=False); folder.write(new)",
+           "layers"),
+    Mutant("a merge drops removals that older layers need", "hashtable.layers.merging", "Merge.step",
+           "if section.is_whole else", "if True else", "layers"),
+    Mutant("a layer forgets TRUNCATE", "hashtable.layers.saving", "save", "or table.born > after", "", "layers"),
+    Mutant("a pair of a layer never expires", "hashtable.layers.writer", "_OpenPart.add", "if may_expire:", "if 0:",
+           "layers"),
+    Mutant("the checksum of a piece is not checked", "hashtable.layers.file", "Pieces.piece",
+           "checksum(payload, self.header.salt, offset) != expected", "0", "layers"),
 )  # fmt: skip
 
 
@@ -409,8 +430,12 @@ def judges(seeds: int) -> dict[str, list[Callable[[], object]]]:
         partial(test_damage_in_a_write_of_many_commits, 5000),
         partial(test_data_that_a_failed_sync_left_in_the_cache_is_written_again, "always", 3),
     ]
+    found["layers"] = [
+        partial(test_layers.with_tiny_layers, test)
+        for test in (test_layers.lose_power_during_merges, test_layers.compare_with_memory, test_layers.damage_bytes)
+    ]
     found["shared"] = [
-        partial(test_a_writer_is_killed_at_each_change_of_the_disk, on) for on in (take_over, read_alone)
+        partial(test_a_writer_is_killed_at_each_change_of_the_disk, on) for on in (take_over, read_alone, leave)
     ]
     return found
 

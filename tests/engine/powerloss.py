@@ -27,9 +27,10 @@ from kvql_server.engines.disk.log import SyncMode
 from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.system.clock import ManualClock
 
-from tests.engine import crash_states
+from tests.engine import crash_states, workload
 from tests.engine.disk import MUTATING, Disk
 from tests.engine.history_model import expected, reported, wrong_watch
+from tests.engine.layers import Stepping, tiny_layers
 from tests.engine.workload import (
     HISTORIES,
     MODES,
@@ -239,10 +240,10 @@ class Explorer:
         return photo._replace(states={**states, revision: after}, floor=revision, given_out=revision, now=now)
 
 
-def explore(seed: int, mode: SyncMode | None, steps: int, *, whole: bool) -> Counts:
+def explore(seed: int, mode: SyncMode | None, steps: int, *, whole: bool, layers: bool = False) -> Counts:
     """Run a workload and judge all its crashes. Raise :class:`Violation`, with the seed, for the first failure.
 
-    With the mode ``None``, each opening uses another mode.
+    With the mode ``None``, each opening uses another mode. With ``layers``, the store is that of a program.
     """
     explorer = Explorer(seed, whole=whole, draws=mode is None)
     photos: list[Photo] = []
@@ -250,6 +251,10 @@ def explore(seed: int, mode: SyncMode | None, steps: int, *, whole: bool) -> Cou
         # stop the log's own thread from waking, so that each run is the same; do not log the warnings about torn ends
         patch.setattr(log, "INTERVAL_S", 3600.0)
         patch.setattr(logging.root.manager, "disable", logging.CRITICAL)
+        if layers:
+            tiny_layers(patch, pairs=4)
+            patch.setattr(workload, "HashTableEngine", Stepping)
+            patch.setattr(workload, "CHECKPOINTS", 7)
         try:
             Workload(seed, mode, steps, photos.append).run()
             for photo in photos:

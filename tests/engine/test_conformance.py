@@ -17,9 +17,11 @@ from kvql_server.system.clock import ManualClock
 
 from tests.cluster.members import EtcdCluster
 from tests.engine.conformance import Conformance
+from tests.engine.disk import Disk
 from tests.engine.fake_etcd import FakeEtcd, Faults
 from tests.engine.history_conformance import HistoryConformance
 from tests.engine.index_conformance import IndexConformance
+from tests.engine.layers import Restless, tiny_layers
 from tests.engine.oracle import Oracle
 
 
@@ -53,6 +55,21 @@ class TestHashTablesFromACheckpoint(IndexConformance, HistoryConformance):
         await engine.commit_many([Transaction((), [Delete("warm", "k")])])
         await engine.close()
         return HashTableEngine.open(tmp_path, clock=clock)
+
+
+@pytest.mark.long
+class TestLayers(IndexConformance, HistoryConformance):
+    """Each commit goes into a layer at once, and leaves the memory."""
+
+    # a history in layers needs no memory, and unique indexes are built later, too (``test_layers.py``)
+    test_history_is_deleted_when_space_is_needed = test_an_index_is_incomplete_until_it_is_needed = None
+
+    @pytest.fixture(autouse=True)
+    def _tiny(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        tiny_layers(monkeypatch, pairs=64)
+
+    async def make(self, clock: ManualClock, tmp_path: Any) -> HashTableEngine:
+        return Restless.open("/store", clock=clock, files=Disk())
 
 
 class TestHashTablesInEtcd(IndexConformance, HistoryConformance):

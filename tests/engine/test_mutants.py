@@ -34,10 +34,12 @@ def test_the_fault_still_fits_the_source(mutant: Mutant) -> None:
 def calls() -> Iterator[tuple[str, str, str]]:
     """Return (module, function, call) for each such call in the store."""
     root = Path(package.__path__[0])
-    for path in sorted([*root.glob("hashtable/*.py"), *root.glob("disk/*.py")]):
+    for path in sorted([*root.glob("hashtable/**/*.py"), *root.glob("disk/*.py")]):
         if path.stem == "os_files":
             continue
-        yield from _calls(f"{path.parent.name}.{path.stem}", ast.parse(path.read_text(encoding="utf-8")), "")
+        yield from _calls(
+            ".".join(path.relative_to(root).with_suffix("").parts), ast.parse(path.read_text(encoding="utf-8")), ""
+        )
 
 
 def _calls(module: str, node: ast.AST, inside: str) -> Iterator[tuple[str, str, str]]:

@@ -34,6 +34,13 @@ def test_every_state_with_another_mode_at_each_opening() -> None:
     judged(SEEDS[-1], None)
 
 
+@pytest.mark.long
+def test_every_state_with_layers_and_merges() -> None:
+    counts = explore(SEEDS[-1], None, 21, whole=False, layers=True)
+    print(counts)
+    assert counts.all_states >= STATES_MIN and counts.kills > 100
+
+
 def judged(seed: int, mode: SyncMode | None) -> None:
     counts = explore(seed, mode, 40, whole=False)
     print(f"seed {seed}, sync {mode or 'of all kinds'}: {counts}")

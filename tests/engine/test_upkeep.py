@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -9,7 +10,9 @@ from pathlib import Path
 
 import pytest
 from kvql_server.engines.base import Clear, Delete, Put, PutRun, Transaction
-from kvql_server.engines.hashtable import HashTableEngine, checkpoint_file, checkpoint_schedule
+from kvql_server.engines.hashtable import HashTableEngine
+from kvql_server.engines.hashtable.layers import engine as layered
+from kvql_server.engines.hashtable.layers import writer
 from kvql_server.engines.hashtable.store import EXPIRE_STEP, FEW_STEPS, FORGET_STEP, FREE_STEP, UPKEEP_STEPS
 from kvql_server.engines.journal_records import Puts
 from kvql_server.system.clock import ManualClock
@@ -104,11 +107,11 @@ async def test_truncated_pairs(untidy: Untidy) -> None:
 def test_a_store_that_is_only_opened_for_short_times_stays_small(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(checkpoint_schedule, "LOG_FILES", 5)
+    monkeypatch.setattr(layered, "LOG_FILES", 5)
     for number in range(20):
         with kvql.connect(tmp_path / "store", autocommit=True) as connection:
             revision = connection.execute("UPSERT k ?", [number]).revision
-    assert len(os.listdir(tmp_path / "store")) < 10
+    assert len(os.listdir(tmp_path / "store")) < 14
     with kvql.connect(tmp_path / "store") as connection:
         assert connection.execute("GET k").fetchone() == ("k", 19)
         earlier = connection.execute(f"SELECT * FROM main AS OF REVISION {revision - 15}")
@@ -119,11 +122,11 @@ def test_a_store_that_is_only_opened_for_short_times_stays_small(
 def test_a_long_log_is_replaced_when_the_store_is_closed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fails: bool
 ) -> None:
-    monkeypatch.setattr(checkpoint_schedule, "LOG_BYTES", 100_000)
     if fails:
-        monkeypatch.setattr(checkpoint_file, "verify", lambda files, path: 0)
+        numbers = itertools.count()
+        monkeypatch.setattr(writer, "crc32", lambda *data: next(numbers))
     with kvql.connect(tmp_path / "store", autocommit=True) as connection:
         connection.executemany("UPSERT ? ?", [(f"k{n % 7}", "x" * 1_000) for n in range(200)])
-    assert any(name.startswith("checkpoint-") for name in os.listdir(tmp_path / "store")) != fails
+    assert any(name.startswith("layer-") for name in os.listdir(tmp_path / "store")) != fails
     with kvql.connect(tmp_path / "store") as connection:
         assert connection.execute("SELECT count(*)").fetchone() == (7,)

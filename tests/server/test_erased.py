@@ -21,7 +21,7 @@ def has_secret(folder: Path) -> bool:
 
 
 def checkpoints(folder: Path) -> list[tuple[str, int]]:
-    return [(path.name, path.stat().st_mtime_ns) for path in folder.glob("checkpoint-*")]
+    return [(path.name, path.stat().st_mtime_ns) for path in folder.glob("layer-*")]
 
 
 def program(folder: Path, *statements: str) -> None:

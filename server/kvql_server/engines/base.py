@@ -35,6 +35,7 @@ from kvql_server.engines.errors import Busy as Busy
 from kvql_server.engines.errors import Closed as Closed
 from kvql_server.engines.errors import Compacted as Compacted
 from kvql_server.engines.errors import Corrupted as Corrupted
+from kvql_server.engines.errors import DamagedLayer as DamagedLayer
 from kvql_server.engines.errors import DiskFailed as DiskFailed
 from kvql_server.engines.errors import EngineError as EngineError
 from kvql_server.engines.errors import Locked as Locked

@@ -23,6 +23,10 @@ class Corrupted(EngineError):
     """The files of the store are damaged. The message names the file and the offset of the damage (SQLSTATE XX001)."""
 
 
+class DamagedLayer(Corrupted):
+    """A program has read a damaged part of its own folder. Its user may see the message."""
+
+
 class NewerFormat(Corrupted):
     """The files of the store were written by a newer release, in a format that this release cannot read."""
 

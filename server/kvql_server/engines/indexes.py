@@ -11,7 +11,7 @@ server declares the indexes of a namespace when it starts, and after each commit
 
 from __future__ import annotations
 
-from collections.abc import Collection, Hashable, Iterator, Sequence
+from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
 from typing import Any, Final, Protocol
 
 from kvql_server.engines import base
@@ -33,7 +33,7 @@ class Pairs(Protocol):
     def live(self, namespace: str, key: str) -> base.Entry | None:
         """Return the newest value and metadata of a key, or None if it does not exist."""
 
-    def live_keys(self, namespace: str) -> list[str]:
+    def live_keys(self, namespace: str) -> Iterable[str]:
         """Return the keys of all pairs, in any order."""
 
     def add_bytes(self, namespace: str, size: int) -> None:
@@ -43,8 +43,10 @@ class Pairs(Protocol):
 class Indexes:
     """The indexes of all namespaces of a store."""
 
-    def __init__(self, pairs: Pairs) -> None:
+    def __init__(self, pairs: Pairs, *, is_lazy: bool = False) -> None:
+        """If ``is_lazy``, a unique index is built before the first write that it must check."""
         self.pairs = pairs
+        self._is_lazy = is_lazy
         self._of: dict[str, dict[Hashable, Index]] = {}
         self.enforced = 0
         """The number of unique indexes that are enforced. If it is 0, commits need no check."""
@@ -120,13 +122,15 @@ class Indexes:
             index = self._add(namespace, definition)
             index.is_kept = True
             if index.unique:
-                self._load(namespace, index)
+                if not self._is_lazy:
+                    self.load(index)
                 self._enforce(index)
 
-    def _load(self, namespace: str, index: Index) -> None:
-        """Add all pairs to a new index at once."""
+    def load(self, index: Index) -> None:
+        """Add all pairs to an index at once, unless it is complete."""
         if index.complete:
             return
+        namespace = index.namespace
         entries: list[str] = []
         for key in self.pairs.live_keys(namespace):
             entry = self.pairs.live(namespace, key)
@@ -219,6 +223,7 @@ class Indexes:
         self._checked_run = run
         for index in self.of(run.namespace).values():
             if index.enforced:
+                self.load(index)
                 terms = self._checked[index] = list(map(index.term, run.keys, run.values))
                 unique = [term for term in terms if term is not None and not is_null(term)]
                 if len(set(unique)) < len(unique) or any(map(index.has, unique)):

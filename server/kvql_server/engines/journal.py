@@ -5,7 +5,8 @@ earlier state. To read a namespace as it was at a revision, undo all later steps
 size: the oldest commits are removed first. ``floor`` is the revision of the last one that was removed.
 
 Some changes have no step of their own. If a bulk load creates many pairs, they are one :class:`Puts` record. If a pair
-was created before the store was opened, ``implied`` finds its creation in the tables.
+was created before the store was opened, ``implied`` finds its creation in the tables. If the oldest changes are in
+files, ``stored`` reads them when they are first needed.
 """
 
 from __future__ import annotations
@@ -50,8 +51,8 @@ class Journal:
     """The recent changes of one namespace. Call all methods from the engine's thread."""
 
     __slots__ = (
-        "_limit", "_records", "_start", "bytes", "floor", "floor_time", "implied", "implied_until", "keep_us",
-        "namespace", "newest", "on_change", "pending", "trimmed",
+        "_records", "_start", "bytes", "floor", "floor_time", "implied", "implied_until", "keep_us", "limit",
+        "namespace", "newest", "on_change", "pending", "stored", "stored_until", "trimmed",
     )  # fmt: skip
 
     def __init__(self, namespace: str, floor: int = 0, floor_time: int | None = None) -> None:
@@ -67,6 +68,9 @@ class Journal:
         self.implied: Callable[[int, int], Iterable[tuple[str, Any]]] | None = None
         self.implied_until = 0
         """Pairs created up to this revision may be missing here. ``implied(after, until)`` finds them in the tables."""
+        self.stored: Callable[[int], tuple[int, int | None, list[Step]]] | None = None
+        self.stored_until = 0
+        """The changes up to this revision are in files. ``stored(after)`` returns their floor, its time, and them."""
         self.on_change: Callable[[Sequence[Record]], None] | None = None
         """A function that is called with all new records, while somebody watches the namespace."""
         self.pending: Pending | None = None
@@ -75,7 +79,7 @@ class Journal:
         """The number of times that old changes were removed from the journal."""
         self._records: list[Record] = []
         self._start = 0  # records before this index were removed from the history, and their memory is free
-        self._limit = base.HISTORY_BYTES
+        self.limit = base.HISTORY_BYTES
 
     def figures(self, now: int, revision: int) -> dict[str, int | None]:
         """Return the size and age of the history, for operators. A bulk load of many pairs counts as one change."""
@@ -95,7 +99,7 @@ class Journal:
         self._records.append(record)
         self.newest = record.revision
         self.bytes += bytes_of(record)
-        if self.bytes > self._limit:
+        if self.bytes > self.limit:
             self._trim_bytes()
         if self.on_change is not None:
             self.on_change((record,))
@@ -142,16 +146,16 @@ class Journal:
     def keep(self, keep_us: int, bytes_max: int) -> None:
         """Set for how many microseconds changes are kept, and how many bytes they may need (at least 1 MB)."""
         self.keep_us = keep_us if bytes_max else 0
-        self._limit = max(bytes_max, WATCH_BYTES) if self.keep_us else WATCH_BYTES
+        self.limit = max(bytes_max, WATCH_BYTES) if self.keep_us else WATCH_BYTES
         self._trim_bytes()
 
     def keep_all(self) -> None:
         """Keep the history without a limit while the store opens, because the limits are read only after that."""
-        self.keep_us, self._limit = UNSET_US, UNSET_BYTES
+        self.keep_us, self.limit = UNSET_US, UNSET_BYTES
 
     def settle(self) -> None:
         """Set the default limits, unless :meth:`keep` has set others."""
-        if self._limit == UNSET_BYTES:
+        if self.limit == UNSET_BYTES:
             self.keep(base.HISTORY_US, base.HISTORY_BYTES)
 
     def load(self, floor: int, floor_time: int | None, steps: Iterable[Step]) -> None:
@@ -159,6 +163,32 @@ class Journal:
         self.floor, self.floor_time = floor, floor_time
         for step in steps:
             self.add(step)
+
+    def shed(self, revision: int, floor: int, floor_time: int | None) -> None:
+        """Free the changes up to ``revision``, because files have those after ``floor``. Then set ``stored``."""
+        end = bisect_right(self._records, revision, lo=self._start, key=_revision)
+        # do not call ``Sweep.forget``, because a watcher may still read the removed pairs
+        self.bytes -= sum(map(bytes_of, self._records[self._start : end]))
+        self._records, self._start, self.stored, self.implied = self._records[end:], 0, None, None
+        if floor > self.floor:
+            self.floor, self.floor_time, self.newest = floor, floor_time, max(self.newest, floor)
+
+    def fetch(self, after: int) -> None:
+        """Read the changes after a revision that are only in files. This may raise ``floor``."""
+        after = max(after, self.floor)
+        if self.stored is None or after >= self.stored_until:
+            return
+        floor, floor_time, steps = self.stored(after)
+        steps = [step for step in steps if step.revision <= self.stored_until]
+        self._records, self._start = [*steps, *self._records[self._start :]], 0
+        self.bytes += sum(map(step_bytes, steps))
+        if floor > self.floor:
+            self.floor, self.floor_time = floor, floor_time
+        self.newest = max(self.newest, self.floor, steps[-1].revision if steps else 0)
+        self.stored_until = after
+        if after <= self.floor:
+            self.stored = None
+        self._trim_bytes(len(steps) + 1)
 
     # ── forgetting ────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -187,7 +217,7 @@ class Journal:
     def _trim_bytes(self, limit: int = TRIM_CHANGES) -> bool:
         """Remove the oldest commits if the journal is too large. Free the memory of about ``limit`` changes. Return
         false if there is more to free."""
-        while self.bytes > self._limit:
+        while self.bytes > self.limit:
             limit = self._free(limit)
             if not limit:
                 return False
@@ -216,6 +246,8 @@ class Journal:
         self.trimmed += 1
         if self.floor >= self.implied_until:
             self.implied = None
+        if self.floor >= self.stored_until:
+            self.stored = None
         return True
 
     def _free(self, limit: int) -> int:
@@ -241,6 +273,7 @@ class Journal:
         """Return the oldest revision that can be read in the namespace. ``revision`` is the newest one of the store."""
         if self.keep_us == 0:
             return revision
+        self.fetch(self.floor)
         self.trim(now)
         return self.floor
 
@@ -279,6 +312,8 @@ class Journal:
 
     def between(self, after: int, until: int) -> list[Record]:
         """Return the changes between two revisions, also those of a large commit that is not completely applied."""
+        if self.stored is not None:
+            self.fetch(after)
         records = self._records
         first = bisect_right(records, after, lo=self._start, key=_revision)
         last = len(records) if self.newest <= until else bisect_right(records, until, lo=first, key=_revision)
@@ -335,10 +370,13 @@ class Journal:
 
         They have about ``WATCH_CHANGES`` changes. Raises :class:`base.Compacted` if some commits were removed.
         """
+        if self.stored is not None:
+            self.fetch(after)
         self.check_kept(after)
         until = self.shown(until)
         if self.implied is not None and after < self.implied_until:
-            self._recall()
+            # files are read only as far as it is necessary, but the tables must be searched as a whole
+            self._recall(after if self.stored_until else self.floor)
         records = self._records
         at = bisect_right(records, after, lo=self._start, key=_revision)
         out: list[base.Commit] = []
@@ -374,17 +412,19 @@ class Journal:
                 self.floor,
             )
 
-    def _recall(self) -> None:
-        """Add the creation of the pairs that were read from a checkpoint. These changes are found in the tables."""
+    def _recall(self, after: int) -> None:
+        """Add the creation of those pairs after a revision that were read from files. They are found in the tables."""
         assert self.implied is not None
         here = self._records[self._start :]
-        known = {(record.revision, record.key) for record in here if type(record) is Step}
-        steps = [
-            Step(state.revision, state.meta, key, state, None)
-            for key, state in self.implied(self.floor, self.implied_until)
-            if (state.revision, key) not in known
-        ]
-        self.implied = None
+        found = {(state.revision, key): state for key, state in self.implied(after, self.implied_until)}
+        for record in here:
+            if type(record) is Step:
+                found.pop((record.revision, record.key), None)
+        steps = [Step(revision, state.meta, key, state, None) for (revision, key), state in found.items()]
+        self.newest = max(self.newest, *(step.revision for step in steps), 0)
+        self.implied_until = after
+        if after <= self.floor:
+            self.implied = None
         self._records = sorted(here + steps, key=_revision)  # type: ignore[operator]  # steps are records
         self._start = 0
         self.bytes += STEP_BYTES * len(steps)

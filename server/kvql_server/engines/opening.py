@@ -61,13 +61,12 @@ def in_memory(clock: Clock) -> LockedEngine:
 def in_folder(path: str, clock: Clock, *, is_brief: bool = False, **options: Any) -> LockedEngine:
     """Open the store in a folder, or create it. ``options`` and errors are those of ``HashTableEngine.open``.
 
-    ``is_brief`` says that the store may be closed before its first checkpoint is due, as programs and shells do.
+    ``is_brief`` is for programs and shells, which must open the store at once. It then gets layers.
     """
     from kvql_server.engines.hashtable import HashTableEngine
+    from kvql_server.engines.hashtable.layers.engine import LayeredEngine
 
-    engine = HashTableEngine.open(path, clock=clock, **options)
-    engine.shortens_log = is_brief
-    return engine
+    return (LayeredEngine if is_brief else HashTableEngine).open(path, clock=clock, **options)
 
 
 def beside_others(path: str, clock: Clock, *, read_only: bool) -> base.Engine:

@@ -56,6 +56,8 @@ class Shared:
         self.is_inherited = False
         """Whether this is a forked child's copy of its parent's store."""
         self._clock = clock
+        if hasattr(engine, "on_growth"):
+            engine.on_growth = partial(setattr, self, "statements", 0)  # the next statement begins with ``tick``
         if KEYS_VARIABLE in os.environ:
             settings()  # fail now if it is invalid
 
@@ -94,7 +96,8 @@ class Shared:
         """Run the store's maintenance, such as the removal of expired pairs. The caller must hold the lock."""
         self.engine.tick()
         self._remove_due()
-        self.erase()
+        with suppress(errors.Error):  # the engine tries it again
+            self.erase()
 
     def _remove_due(self) -> None:
         from kvql_server.executor import step
@@ -114,7 +117,12 @@ class Shared:
         if self.engine.has_purged:
             self._remove_due()
             self.release()
-            self.engine.shorten_log()
+            try:
+                self.engine.shorten_log()
+            except base.EngineError as e:
+                sqlstate = {base.Busy: errors.LOCK_NOT_AVAILABLE, base.StoreFull: errors.DISK_FULL}.get(type(e))
+                message = f"the namespace was dropped, but its values are still in the files: {e}"
+                raise errors.error(sqlstate or errors.CORRUPTED, message, hint="to remove them, run: VACUUM") from e
 
     def sync(self, revision: int) -> None:
         """Wait until the commit with this revision, and all commits before it, are durable."""

@@ -192,6 +192,8 @@ class LocalSession:
                 self._shared.lock.take(work)
                 try:
                     page = pages.next_page()
+                except base.EngineError as e:
+                    raise _engine_error(e) from e
                 finally:
                     self._shared.lock.release()
                 if page is None:

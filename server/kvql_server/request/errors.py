@@ -25,4 +25,6 @@ def engine_error(error: base.EngineError) -> Error:
         return errors.error(errors.COMPACTED, str(error))
     if isinstance(error, base.Closed):
         return errors.error(errors.SHUTTING_DOWN, "the store is closing")
+    if isinstance(error, base.DamagedLayer):
+        return errors.error(errors.CORRUPTED, str(error))
     return errors.error(errors.CORRUPTED, "the data is damaged", hint="see the server's log")

@@ -16,6 +16,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import dataclass
 from typing import Final
 
@@ -26,7 +27,11 @@ from kvql_server.engines.disk.files import File, Files, Reader
 from kvql_server.engines.disk.manifest import Manifest, Segment
 from kvql_server.engines.disk.record import SEGMENT_HEADER_BYTES
 from kvql_server.engines.hashtable import checkpoint_file
+from kvql_server.engines.hashtable.layers.file import HEADER_BYTES, Layer
+from kvql_server.engines.hashtable.layers.resident import Resident
+from kvql_server.engines.hashtable.layers.stack import Stack
 from kvql_server.engines.hashtable.recovery import not_a_crash
+from kvql_server.engines.hashtable.store import Store
 from kvql_server.tools.copying import copy_bytes, write_all
 from kvql_server.tools.examine import Examination, examine
 from kvql_server.tools.sequence import Sequence
@@ -110,9 +115,7 @@ class _Progress:
 def _open_all(reader: Reader, folder: str) -> _Source:
     for _ in range(OPEN_AGAIN):
         found = _manifest(reader, folder)
-        names = [segment.file for segment in found.segments]
-        if found.checkpoint is not None:
-            names.append(found.checkpoint.file)
+        names = [segment.file for segment in found.segments] + [each.file for each in found.saved]
         source = _Source(found, {})
         try:
             for name in names:
@@ -140,7 +143,7 @@ def _manifest(reader: Reader, folder: str) -> Manifest:
 
 def _write(files: Files, folder: str, source: _Source, half: str, progress: _Progress) -> int:
     """Write all files of the copy. Return the number of damaged bytes at the end of the log that were not copied."""
-    found = msgspec.structs.replace(source.manifest, store=os.urandom(8).hex())
+    found = msgspec.structs.replace(source.manifest, store=os.urandom(8).hex(), merges=())
     left_out = 0
     for listed in reversed(found.segments):
         path = os.path.join(folder, listed.file)
@@ -152,6 +155,12 @@ def _write(files: Files, folder: str, source: _Source, half: str, progress: _Pro
         name = found.checkpoint.file
         path, to = os.path.join(folder, name), os.path.join(half, name)
         _copy_checkpoint(files, source.opened[name], path, to, found.store, progress)
+    layers = [Layer(source.opened[each.file], os.path.join(folder, each.file)) for each in found.layers]
+    if layers and files.compresses:
+        found = _convert(files, layers, half, found)
+    for layer in layers if found.layers else ():
+        _copy_layer(files, layer, os.path.join(half, layer.name), source.manifest.store, found.store)
+        progress.add(layer.size)
     manifest.write(files, half, found)
     return left_out
 
@@ -196,8 +205,7 @@ def _known(source: _Source, listed: Segment) -> int:
     If a record after the damaged part shows that a newer revision was on the disk, the damage has destroyed valid
     records.
     """
-    point = source.manifest.checkpoint
-    sequence = Sequence(0 if point is None else point.revision)
+    sequence = Sequence(source.manifest.revision)
     for segment in source.manifest.segments:
         for _, read in record.read_records(source.opened[segment.file], SEGMENT_HEADER_BYTES):
             sequence.take(read)
@@ -233,6 +241,29 @@ def _copy_checkpoint(files: Files, file: File, path: str, to: str, store: str, p
         progress.add(file.size() - copied)
     finally:
         copy.close()
+
+
+def _copy_layer(files: Files, layer: Layer, to: str, old_store: str, store: str) -> None:
+    if layer.header.store.hex() != old_store:
+        raise NoBackup(f"{layer.path} belongs to another store; run kvql-server verify", damaged=True)
+    with closing(files.create(to)) as copy:
+        write_all(copy, layer.header._replace(store=bytes.fromhex(store)).encode(), 0)
+        copy_bytes(layer.file, copy, HEADER_BYTES, layer.size)
+        copy.sync()
+
+
+def _convert(files: Files, layers: list[Layer], half: str, found: Manifest) -> Manifest:
+    """Write layers as one compressed checkpoint, because stores in etcd have none. Return the new MANIFEST."""
+    store, newest = Store(), layers[-1].directory
+    resident = Resident(store, 0)
+    resident.attach(Stack(layers))
+    resident.load_all()
+    header = checkpoint_file.Header(found.epoch, bytes.fromhex(found.store), newest.revision, newest.time, True)
+    path = checkpoint_file.path_of(half, newest.revision)
+    with closing(files.create(path)) as file:
+        checkpoint_file.Writer(file, header).add_store(store, newest.time, newest.revision)
+    named = manifest.Checkpoint(os.path.basename(path), newest.revision)
+    return msgspec.structs.replace(found, checkpoint=named, layers=())
 
 
 def _examined(reader: Reader, half: str) -> Examination:

@@ -12,7 +12,7 @@ from kvql.values import Json, Type
 from kvql_server.engines import base
 from kvql_server.engines.disk.files import Reader
 from kvql_server.engines.hashtable import checkpoint_file
-from kvql_server.engines.hashtable.checkpoint_columns import numbers_of
+from kvql_server.engines.hashtable.checkpoint_columns import UNREADABLE, numbers_of
 from kvql_server.engines.hashtable.checkpoint_file import Block, Columns, Damaged, Header
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.tools.findings import Effect, FileLine, Finding, count
@@ -80,7 +80,7 @@ class CheckpointCheck:
             columns = checkpoint_file.decode_block(block.payload)
             why = self._why_out_of_order(columns) or _why_wrong(columns, block.members, newest)
             self._last = (columns.namespace, columns.keys[-1]) if columns.keys else self._last
-        except checkpoint_file.UNREADABLE as e:
+        except UNREADABLE as e:
             why = f"a block cannot be read ({e})"
         if why is not None and self.finding is None:
             self.finding = Finding(self.name, block.offset, why, Effect.UNSEEN)

@@ -90,7 +90,7 @@ class LogCheck:
         self.behind = Sequence(start)
         """Checks the revisions and times of the records after the first damage in the log."""
         self._store = found.store
-        self._checkpointed = found.checkpoint is not None
+        self._checkpointed = bool(found.saved)
         # the damaged places after the last valid record, each with the index of its log file
         self._pending: list[tuple[int, Finding]] = []
         for listed in found.segments:

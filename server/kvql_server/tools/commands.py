@@ -143,6 +143,8 @@ def _verdict(done: Examination) -> str:
         case Effect.REFUSED:
             whole = f"; it is intact up to revision {done.revision}" if done.log is not None else ""
             return f"damaged: the server will not start with this store{whole}"
+        case Effect.READ:
+            return "damaged: statements fail if they read the damaged part, and a server may not start"
         case Effect.UNSEEN:
             return "damaged: a start does not notice it, and serves the data as they are"
 
@@ -350,7 +352,7 @@ def _status_lines(found: dict[str, Any]) -> Iterator[tuple[str, str]]:
         return
     pairs = found["checkpoint_pairs"]
     yield (
-        "checkpoint",
+        count(found["layers"], "layer") if "layers" in found else "checkpoint",
         f"revision {found['checkpoint_revision']}, {'no footer' if pairs is None else count(pairs, 'pair')}, "
         f"{found['checkpoint_bytes']:,} bytes, {_age(found['checkpoint_age_s'])} old",
     )

@@ -13,6 +13,7 @@ from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.hashtable.checkpoint_file import checkpoint_name
 from kvql_server.engines.hashtable.recovery import OURS, why_unknown
 from kvql_server.tools.check_checkpoint import CheckpointCheck
+from kvql_server.tools.check_layers import LayersCheck
 from kvql_server.tools.check_log import LogCheck
 from kvql_server.tools.findings import Effect, FileLine, Finding, count
 
@@ -30,6 +31,7 @@ class Examination:
     manifest: Manifest | None = None
     manifest_size: int = 0
     checkpoint: CheckpointCheck | None = None
+    layers: LayersCheck | None = None
     log: LogCheck | None = None
     findings: list[Finding] = field(default_factory=list)
     newer: bool = False
@@ -42,7 +44,9 @@ class Examination:
     def effect(self) -> Effect | None:
         """Return the worst effect of the damage when the server starts next, or None if there is no damage."""
         found = {finding.effect for finding in self.findings}
-        return next((effect for effect in (Effect.REFUSED, Effect.UNSEEN, Effect.CUT) if effect in found), None)
+        return next(
+            (effect for effect in (Effect.REFUSED, Effect.READ, Effect.UNSEEN, Effect.CUT) if effect in found), None
+        )
 
     @property
     def only_the_log(self) -> bool:
@@ -73,6 +77,8 @@ class Examination:
             lines.append(FileLine(manifest.NAME, self.manifest_size, what))
         if self.checkpoint is not None:
             lines.append(self.checkpoint.line())
+        if self.layers is not None:
+            lines += self.layers.lines
         if self.log is not None:
             lines += [segment.line() for segment in self.log.segments]
         return lines
@@ -96,13 +102,13 @@ def examine(files: Reader, folder: str, instead: Manifest | None = None) -> Exam
     if found is None:
         return done
     done.findings += _why_odd(found)
-    start = 0
     if found.checkpoint is not None:
         done.checkpoint = _checkpoint(files, done, found, found.checkpoint)
-        start = found.checkpoint.revision
-    done.log = LogCheck(files, folder, found, start)
+    done.layers = LayersCheck(files, folder, found)
+    done.findings += done.layers.findings
+    done.log = LogCheck(files, folder, found, found.revision)
     done.findings += done.log.findings
-    done.newer = done.log.newer or (done.checkpoint is not None and done.checkpoint.newer)
+    done.newer = done.log.newer or done.layers.newer or (done.checkpoint is not None and done.checkpoint.newer)
     _unlisted(files, done, found)
     return done
 
@@ -158,7 +164,7 @@ def _checkpoint(files: Reader, done: Examination, found: Manifest, named: manife
 
 
 def _unlisted(files: Reader, done: Examination, found: Manifest) -> None:
-    known = {segment.file for segment in found.segments} | ({found.checkpoint.file} if found.checkpoint else set())
+    known = found.files
     revision = done.revision
     if done.log is not None and found.segments:
         revision = done.log.sequence.known(found.segments[-1].epoch)

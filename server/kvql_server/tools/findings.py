@@ -11,6 +11,7 @@ class Effect(enum.Enum):
 
     CUT = "the next start removes it"
     REFUSED = "the server will not start"
+    READ = "the server will not start if it needs this part; a program fails when it reads it"
     UNSEEN = "a start does not notice it"
 
 

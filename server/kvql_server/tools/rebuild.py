@@ -13,10 +13,11 @@ from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 from kvql_server.engines import base
-from kvql_server.engines.disk import record
+from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.files import File, Reader
 from kvql_server.engines.disk.manifest import Checkpoint, Manifest, Segment
 from kvql_server.engines.hashtable import checkpoint_file
+from kvql_server.engines.hashtable.layers.file import Layer
 from kvql_server.engines.hashtable.recovery import OURS
 from kvql_server.tools.examine import Examination, examine
 from kvql_server.tools.findings import Effect
@@ -30,6 +31,8 @@ class _Found(NamedTuple):
     epoch: int
     position: int
     """The number of a log file, or the revision of a checkpoint. Files are sorted by it."""
+    after: int | None = None
+    """For a layer, the revision of the layer before it."""
 
 
 def rebuilt(files: Reader, folder: str, store: str | None = None) -> Examination | None:
@@ -45,6 +48,9 @@ def rebuilt(files: Reader, folder: str, store: str | None = None) -> Examination
     ]
     points = [
         found for name in names if name.startswith("checkpoint-") and (found := _described(files, folder, name, _point))
+    ]
+    points += [
+        found for name in names if name.startswith("layer-") and (found := _described(files, folder, name, _layer))
     ]
     stores = {found.store for found in (*segments, *points)}
     if store is None and len(stores) == 1:
@@ -96,6 +102,23 @@ def _point(file: File, path: str) -> _Found | None:
     return _Found(checkpoint_file.checkpoint_name(header.revision), header.store.hex(), header.epoch, header.revision)
 
 
+def _layer(file: File, path: str) -> _Found | None:
+    layer = Layer(file, path)
+    header, directory = layer.header, layer.directory
+    return _Found(layer.name, header.store.hex(), header.epoch, directory.revision, directory.after)
+
+
+def _chain(points: list[_Found], last: _Found) -> tuple[manifest.Layer, ...] | None:
+    """Return the fewest successive layers that end with ``last``, or None if one is missing."""
+    chain = [last]
+    while after := chain[0].after:
+        before = [one for one in points if one.position == after and one.after is not None and one.after < after]
+        if not before:
+            return None
+        chain.insert(0, min(before, key=lambda one: one.after or 0))
+    return tuple(manifest.Layer(one.name, one.position) for one in chain)
+
+
 def _candidates(
     files: Reader, folder: str, store: str, segments: list[_Found], points: list[_Found]
 ) -> Iterator[Manifest]:
@@ -109,6 +132,9 @@ def _candidates(
     numbers = [int(match[1]) for name in files.names(folder) if (match := re.match(r"log-([0-9]{8})\.kvl", name))]
     epoch = max(found.epoch for found in (*segments, *points))
     for point in (*points, None):
+        layers = () if point is None or point.after is None else _chain(points, point)
+        if layers is None:
+            continue
         for first in range(len(segments) + 1):
             if first == len(segments) and (point is None or segments):
                 # do not propose a checkpoint without any log file, because the commits after the checkpoint would be
@@ -118,6 +144,7 @@ def _candidates(
                 store=store,
                 epoch=epoch,
                 next_number=max(numbers, default=0) + 1,
-                checkpoint=None if point is None else Checkpoint(point.name, point.position),
+                checkpoint=None if point is None or layers else Checkpoint(point.name, point.position),
+                layers=layers,
                 segments=tuple(Segment(found.name, found.position, found.epoch) for found in segments[first:]),
             )

@@ -1,5 +1,5 @@
 """Repair a store if there is only one safe way: cut off a damaged log, write a missing MANIFEST (the list of files)
-again, or remove the files of an interrupted change.
+again, rebuild the hash tables of a layer, or remove the files of an interrupted change.
 
 :func:`plan` changes nothing, so that users can read the plan and confirm it. :func:`carry_out` makes the changes. Each
 file that is changed or removed is first copied to a file whose name ends in ``.before-repair``. If a repair is
@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 import msgspec
@@ -18,6 +18,7 @@ import msgspec
 from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.files import Files, Reader
 from kvql_server.engines.disk.manifest import Manifest, Segment
+from kvql_server.tools import check_layers
 from kvql_server.tools.check_log import LogCheck, SegmentCheck
 from kvql_server.tools.copying import copy_file
 from kvql_server.tools.examine import Examination
@@ -47,6 +48,8 @@ class Plan:
     """The names of the files to shorten, each with its new length in bytes."""
     aside: list[str] = field(default_factory=list)
     """The names of the files to remove from the store."""
+    layers: list[str] = field(default_factory=list)
+    """The names of the layers to write again from their blocks."""
     reservation: bytes = b""
     """The content of an additional log file, which tells the server which revisions are lost and must not be used
     again. It is empty if no such file is needed."""
@@ -73,8 +76,11 @@ def plan(files: Reader, done: Examination) -> Plan:
         raise Unrepairable(
             f"{done.folder} was written by a newer release, or its headers are damaged; use the newer release"
         )
-    chosen, said = done, []
-    if done.effect in (Effect.REFUSED, Effect.UNSEEN):
+    mendable = [] if done.layers is None else done.layers.rebuildable
+    layers = sorted({finding.file for finding in mendable})
+    chosen = done = replace(done, findings=[finding for finding in done.findings if finding not in mendable])
+    said = [f"{name}: written again from its blocks; nothing is lost" for name in layers]
+    if done.effect not in (None, Effect.CUT):
         found = rebuilt(files, done.folder, None if done.manifest is None else done.manifest.store)
         fits = done.manifest is not None and done.only_the_log
         if found is not None and (not fits or found.revision > done.revision):
@@ -91,6 +97,9 @@ def plan(files: Reader, done: Examination) -> Plan:
     made = Plan(done.folder, chosen.manifest, rewrite=chosen is not done, said=said)
     if chosen.effect is not None:
         _cut(made, chosen)
+    if layers and chosen is done:
+        made.layers, made.rewrite = layers, True
+        made.aside += [*layers, *(merge.file for merge in made.manifest.merges)]
     _tidy(made, done, chosen)
     return made
 
@@ -103,8 +112,8 @@ def _why_unrepairable(done: Examination) -> str:
 
 def _describe_manifest(chosen: Examination) -> str:
     assert chosen.manifest is not None
-    point = chosen.manifest.checkpoint
-    on = "no checkpoint" if point is None else point.file
+    point, layers = chosen.manifest.checkpoint, chosen.manifest.layers
+    on = count(len(layers), "layer") if layers else "no checkpoint" if point is None else point.file
     log = count(len(chosen.manifest.segments), "segment")
     return (
         f"MANIFEST is written again from {on} and {log} of the log, up to revision {chosen.revision}; "
@@ -199,9 +208,7 @@ def _reserve(made: Plan, chosen: Examination, until: int) -> None:
 
 
 def _tidy(made: Plan, done: Examination, chosen: Examination) -> None:
-    named = {segment.file for segment in made.manifest.segments}
-    if made.manifest.checkpoint is not None:
-        named.add(made.manifest.checkpoint.file)
+    named = made.manifest.files
     unlisted = {*done.leftovers, *chosen.leftovers, *(f.file for f in done.findings if f.file in done.names)}
     known = {*named, *made.aside, manifest.NAME}
     for name in sorted(unlisted - known):
@@ -221,6 +228,11 @@ def carry_out(files: Files, made: Plan) -> list[str]:
     if made.reservation:
         manifest.write_whole(files, os.path.join(folder, made.manifest.segments[-1].file), made.reservation)
         files.sync_folder(folder)
+    if made.layers:
+        names = {name: check_layers.rebuild(files, folder, name) for name in made.layers}
+        files.sync_folder(folder)
+        layers = tuple(manifest.Layer(names.get(one.file, one.file), one.revision) for one in made.manifest.layers)
+        made.manifest = msgspec.structs.replace(made.manifest, layers=layers, merges=())
     if made.rewrite:
         manifest.write(files, folder, made.manifest)
     store = bytes.fromhex(made.manifest.store)

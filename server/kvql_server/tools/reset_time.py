@@ -69,9 +69,7 @@ def _replace(files: Files, found: Found) -> list[str]:
     folder, before = found.folder, found.manifest
     path = checkpoint_file.path_of(folder, found.revision)
     beside = path + ".tmp"
-    old = [segment.file for segment in before.segments]
-    if before.checkpoint is not None:
-        old.append(before.checkpoint.file)
+    old = sorted(before.files)
     try:
         _write(files.create(beside), found)
         checkpoint_file.verify(files, beside)
@@ -85,7 +83,7 @@ def _replace(files: Files, found: Found) -> list[str]:
             files.remove(beside)
         raise
     named = manifest.Checkpoint(os.path.basename(path), found.revision)
-    manifest.write(files, folder, msgspec.structs.replace(before, checkpoint=named, segments=()))
+    manifest.write(files, folder, msgspec.structs.replace(before, checkpoint=named, segments=(), layers=(), merges=()))
     for name in old:
         if name != named.file:
             files.remove(os.path.join(folder, name))
@@ -99,15 +97,7 @@ def _write(file: File, found: Found) -> None:
     right = max((time for time in _times(store) if time <= found.now), default=0)
     header = checkpoint_file.Header(found.manifest.epoch, bytes.fromhex(found.manifest.store), revision, found.now)
     try:
-        writer = _Writer(file, header, _Moved(found.now, found.time - found.now, right))
-        for namespace in sorted(store.tables):
-            writer.add(namespace, sorted(store.tables[namespace].entries.items()))
-        kept = checkpoint_history.keep(list(store.journals.values()), found.now, revision)
-        for journal in kept:
-            for payload, steps in checkpoint_history.step_blocks(journal):
-                writer.add_payload(checkpoint_file.HISTORY, payload, steps)
-        writer.add_payload(checkpoint_file.JOURNALS, checkpoint_history.journals_payload(kept), len(kept))
-        writer.finish()
+        _Writer(file, header, _Moved(found.now, found.time - found.now, right)).add_store(store, found.now, revision)
     finally:
         file.close()
 

@@ -12,6 +12,7 @@ from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.files import SEE, Reader
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.hashtable import checkpoint_file
+from kvql_server.engines.hashtable.layers.stack import Stack
 from kvql_server.tools.examine import NoStore
 
 AGAIN: Final = 20
@@ -52,7 +53,7 @@ def _store(folder: str, found: Manifest) -> dict[str, Any]:
 
 
 def _log(reader: Reader, folder: str, found: Manifest) -> dict[str, Any]:
-    revision = 0 if found.checkpoint is None else found.checkpoint.revision
+    revision = found.revision
     closed = not found.segments
     size = used = records = newest = 0
     for segment in found.segments:
@@ -81,7 +82,29 @@ def _log(reader: Reader, folder: str, found: Manifest) -> dict[str, Any]:
     }
 
 
+def _layers(stack: Stack, now: float) -> dict[str, Any]:
+    """Describe all layers together as one checkpoint."""
+    history, newest = dict[str, Any](), stack.layers[-1]
+    for namespace in stack.sections:
+        if blocks := [block for _, block in stack.blocks(namespace)]:
+            sizes = {"changes": sum(one.steps for one in blocks), "bytes": sum(one.bytes for one in blocks)}
+            floor, floor_time = stack.floor(namespace)
+            history[namespace] = {**sizes, "oldest_revision": floor, "oldest_time": floor_time}
+    return {
+        "checkpoint": newest.name,
+        "layers": len(stack.layers),
+        "checkpoint_revision": stack.revision,
+        "checkpoint_bytes": sum(layer.size for layer in stack.layers),
+        "checkpoint_pairs": sum(sections[-1][1].totals.pairs for sections in stack.sections.values()),
+        "checkpoint_time": newest.directory.time,
+        "checkpoint_age_s": max(0, round(now - newest.directory.time / 1_000_000)),
+        "history": history,
+    }
+
+
 def _checkpoint(reader: Reader, folder: str, found: Manifest, now: float) -> dict[str, Any]:
+    if found.layers:
+        return _layers(Stack.open(reader, folder, found), now)
     if found.checkpoint is None:
         return {"checkpoint": None}
     path = os.path.join(folder, found.checkpoint.file)

@@ -1,8 +1,9 @@
-"""Load all pairs of a store from its files, and compute a hash over them. This does not change the files."""
+"""Read all pairs of a store from its files, and compute a hash over them. This does not change the files."""
 
 from __future__ import annotations
 
 import gc
+from itertools import chain
 from typing import NamedTuple
 
 from kvql_server.engines.disk.files import Reader
@@ -22,9 +23,9 @@ def contents(files: Reader, folder: str, found: Manifest) -> Contents:
     collecting = gc.isenabled()
     gc.disable()
     try:
-        store = Store()
+        store = Store(budget=0)
         recovery.load(files, folder, found, store)
-        tables = ((name, sorted(store.tables[name].entries.items())) for name in sorted(store.tables))
+        tables = ((name, chain.from_iterable(store.tables[name].pages())) for name in sorted(store.tables))
         return Contents(content_hash(tables), store.pairs)
     finally:
         if collecting:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+from collections.abc import Sequence
 from typing import Annotated, Final, TypeAlias
 from zlib import crc32
 
@@ -12,13 +13,16 @@ import msgspec
 from kvql_server.engines import base
 from kvql_server.engines.disk.files import SEE, File, Files, Reader
 
-FORMAT: Final = 6
+FORMAT: Final = 7
 """The format of a store's files. It is increased when older releases would misread a new store. Since format 2, dropped
 namespaces keep their pairs under another name. Since format 3, data in the log may be escaped (``record.escape``).
 Since format 4, namespaces can have indexes: an older release would let pairs violate the unique ones. Since format 6,
-declared fields can have defaults: an older release would ignore them, and lose them when it changes the namespace."""
+declared fields can have defaults: an older release would ignore them, and lose them when it changes the namespace.
+Since format 7, layers can take the place of the checkpoint."""
 COMPRESSED: Final = 5
 """The lowest format in etcd, where the log is compressed. It is otherwise the same as format 4."""
+WITHOUT_LAYERS: Final = 6
+"""The highest format in etcd, where a store has no layers."""
 NAME: Final = "MANIFEST"
 
 
@@ -43,6 +47,27 @@ class Checkpoint(msgspec.Struct, frozen=True):
     revision: Annotated[int, msgspec.Meta(ge=0, lt=10**16)]
 
 
+_LayerName: TypeAlias = Annotated[str, msgspec.Meta(pattern=r"^layer-[0-9]{16}-[0-9a-f]{8}\.kvt$")]
+_Offset: TypeAlias = Annotated[int, msgspec.Meta(gt=0, le=2**62)]
+
+
+class Layer(msgspec.Struct, frozen=True):
+    """A file with the changes after the layer before it, up to ``revision``."""
+
+    file: _LayerName
+    revision: Annotated[int, msgspec.Meta(ge=0, lt=10**16)]
+
+
+class Merge(msgspec.Struct, frozen=True):
+    """An unfinished layer that will replace the layers ``inputs``. The store is complete without it."""
+
+    file: _LayerName
+    inputs: tuple[_LayerName, ...]
+    note: _Offset
+    """The offset of the note with which the last step ended."""
+    length: _Offset
+
+
 class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     format: int = FORMAT
     store: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{16}$")]
@@ -53,6 +78,30 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     """The number of the next log file. A number is never used twice."""
     checkpoint: Checkpoint | None = None
     segments: tuple[Segment, ...] = ()
+    layers: tuple[Layer, ...] = ()
+    """A store has either layers or a checkpoint. The oldest layer comes first."""
+    merges: tuple[Merge, ...] = ()
+
+    def __post_init__(self) -> None:
+        names = "/".join(["", *(layer.file for layer in self.layers), ""])
+        if self.checkpoint is not None and self.layers:
+            raise ValueError("it names a checkpoint and layers")
+        if not all(merge.inputs and "/".join(["", *merge.inputs, ""]) in names for merge in self.merges):
+            raise ValueError("the inputs of a merge are not successive layers")
+
+    @property
+    def saved(self) -> Sequence[Checkpoint | Layer]:
+        """The files that have the pairs before the log."""
+        return self.layers if self.checkpoint is None else (self.checkpoint,)
+
+    @property
+    def revision(self) -> int:
+        """The revision of the checkpoint or of the newest layer, or 0."""
+        return self.saved[-1].revision if self.saved else 0
+
+    @property
+    def files(self) -> set[str]:
+        return {each.file for files in (self.segments, self.saved, self.merges) for each in files}
 
 
 class _Format(msgspec.Struct):
@@ -123,7 +172,9 @@ def opened_again(manifest: Manifest) -> Manifest:
 def write(files: Files, folder: str, manifest: Manifest) -> None:
     """Replace the file MANIFEST, the list of the store's files. The new one is on the disk when this returns."""
     path = os.path.join(folder, NAME)
-    newest = max(manifest.format, COMPRESSED) if files.compresses else manifest.format  # a copy keeps its format
+    newest = manifest.format  # a copy keeps its format
+    if files.compresses:
+        newest = min(max(newest, COMPRESSED), WITHOUT_LAYERS)
     write_whole(files, path + ".tmp", encode(msgspec.structs.replace(manifest, format=newest)))
     files.rename(path + ".tmp", path)
     files.sync_folder(folder)

@@ -12,6 +12,8 @@ These are its modules, in the order in which a commit passes through them:
 - ``checkpoint_schedule`` decides when to write a checkpoint, ``checkpoint_job`` writes it, and then removes old log
   segments. ``checkpoint_file``, ``checkpoint_history`` and ``checkpoint_columns`` define its bytes.
 
+Programs use ``layers`` instead of checkpoints, and keep only a part of the pairs in memory.
+
 When a store is opened, ``recovery`` reads MANIFEST, checkpoint and log, and repairs what a crash left behind. All
 access to the disk goes through ``disk.files``. ``memory`` is the same engine without files, and
 ``shared`` the one for a folder that several programs use.

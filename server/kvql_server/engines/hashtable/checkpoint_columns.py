@@ -7,6 +7,7 @@ Columns are much faster to decode than rows. Rare properties, such as an expiry,
 from __future__ import annotations
 
 import sys
+import zlib
 from array import array
 from collections.abc import Iterable
 from decimal import Decimal
@@ -18,6 +19,17 @@ from kvql.values import Json, Type
 from kvql_server.engines.entries import ChangedEntry, Entry, Meta
 
 _NATIVE: Final = frozenset((type(None), bool, int, float, str, bytes))
+UNREADABLE: Final = (
+    msgspec.DecodeError,
+    ArithmeticError,
+    TypeError,
+    ValueError,
+    LookupError,
+    RecursionError,
+    StopIteration,
+    zlib.error,
+)
+"""The exceptions that Python can raise when a block with invalid content is decoded."""
 
 
 class MetaRow(msgspec.Struct, array_like=True, frozen=True, gc=False):
@@ -108,7 +120,9 @@ def decode_states(columns: States) -> list[Entry]:
     values: Iterable[Any] = columns.values
     if not len(columns.values) == len(columns.revisions) // 8 == len(columns.which) // 2:
         raise ValueError("the columns have different lengths")
-    if columns.types:
+    if columns.types.count(Type.JSON) == len(columns.values):
+        values = map(Json, columns.values)
+    elif columns.types:
         values = [_typed(code, value) for code, value in zip(columns.types, columns.values, strict=True)]
     metas = [Meta(meta.time, meta.user, meta.comment) for meta in columns.metas]
     which = map(metas.__getitem__, numbers_of("H", columns.which))
@@ -117,6 +131,17 @@ def decode_states(columns: States) -> list[Entry]:
         old = entries[at]
         entries[at] = ChangedEntry(old.value, old.revision, old.meta, version, created_at, expires_at, None)
     return entries
+
+
+def decode_state(columns: States, at: int) -> Entry:
+    """Return one item of the result of :func:`decode_states`."""
+    value = _typed(columns.types[at], columns.values[at]) if columns.types else columns.values[at]
+    row = columns.metas[numbers_of("H", columns.which)[at]]
+    fields = value, numbers_of("q", columns.revisions)[at], Meta(row.time, row.user, row.comment)
+    for number, version, created_at, expires_at in columns.extras:
+        if number == at:
+            return ChangedEntry(*fields, version, created_at, expires_at, None)
+    return Entry(*fields)
 
 
 def _typed(code: int, value: Any) -> Any:

@@ -18,8 +18,15 @@ import msgspec
 from kvql_server.engines import base
 from kvql_server.engines.disk.files import SEE, File, Reader
 from kvql_server.engines.entries import Entry
-from kvql_server.engines.hashtable.checkpoint_columns import MetaRow, decode_states, encode_states
-from kvql_server.engines.hashtable.checkpoint_history import Past, decode_journals, namespace_of
+from kvql_server.engines.hashtable.checkpoint_columns import UNREADABLE, MetaRow, decode_states, encode_states
+from kvql_server.engines.hashtable.checkpoint_history import (
+    Past,
+    decode_journals,
+    journals_payload,
+    keep,
+    namespace_of,
+    step_blocks,
+)
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.sizes import pair_bytes, run_bytes
 
@@ -67,17 +74,6 @@ class Columns(msgspec.Struct, array_like=True):
     extras: list[tuple[int, int, int, int | None]]
 
 
-UNREADABLE: Final = (
-    msgspec.DecodeError,
-    ArithmeticError,
-    TypeError,
-    ValueError,
-    LookupError,
-    RecursionError,
-    StopIteration,
-    zlib.error,
-)
-"""The exceptions that Python can raise when a block of a checkpoint with invalid content is decoded."""
 decode_block: Final = msgspec.msgpack.Decoder(Columns).decode
 """Decodes the content of a block with pairs. Raises ``msgspec.DecodeError`` if the content is invalid."""
 
@@ -118,6 +114,17 @@ class Writer:
         self._blocks += 1
         if kind == PAIRS:
             self.pairs += count
+
+    def add_store(self, store: Store, now: int, revision: int) -> None:
+        """Write all pairs and the history of a loaded store that nobody uses, and finish the file."""
+        for namespace in sorted(store.tables):
+            self.add(namespace, sorted(store.tables[namespace].entries.items()))
+        kept = keep(list(store.journals.values()), now, revision)
+        for journal in kept:
+            for payload, steps in step_blocks(journal):
+                self.add_payload(HISTORY, payload, steps)
+        self.add_payload(JOURNALS, journals_payload(kept), len(kept))
+        self.finish()
 
     def finish(self) -> int:
         """Write the last bytes of the checkpoint, and sync the file. Return the length of the file in bytes."""

@@ -8,7 +8,7 @@ written, because the pair itself shows the revision at which it was created.
 from __future__ import annotations
 
 from array import array
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -107,20 +107,24 @@ def keep(journals: list[Journal], now: int, revision: int) -> list[Kept]:
 
 def step_blocks(kept: Kept) -> Iterator[tuple[bytes, int]]:
     """Encode the changes of a namespace in blocks for a checkpoint. Return each block with its number of changes."""
+    return ((encode_steps(kept.namespace, block), len(block)) for block in blocks_of(steps_of(kept.records)))
+
+
+def blocks_of(steps: Iterable[Step]) -> Iterator[list[Step]]:
     block: list[Step] = []
     size = 0
-    for step in _steps(kept.records):
+    for step in steps:
         block.append(step)
         if step.previous is not None:
             size += state_bytes(step.previous)
         if len(block) >= BLOCK_STEPS or size >= BLOCK_BYTES:
-            yield _encode_steps(kept.namespace, block), len(block)
+            yield block
             block, size = [], 0
     if block:
-        yield _encode_steps(kept.namespace, block), len(block)
+        yield block
 
 
-def _steps(records: list[Record]) -> Iterator[Step]:
+def steps_of(records: list[Record]) -> Iterator[Step]:
     """Return the changes one by one. Leave out the creation of a pair if the pair shows when it was created."""
     for record in records:
         if type(record) is Step:
@@ -131,7 +135,7 @@ def _steps(records: list[Record]) -> Iterator[Step]:
                 yield Step(record.revision, record.meta, key, None, state)
 
 
-def _encode_steps(namespace: str, steps: list[Step]) -> bytes:
+def encode_steps(namespace: str, steps: list[Step]) -> bytes:
     flags = bytes(
         (_GONE if step.entry is None else 0)
         | (_EXPIRED if step.expired else 0)
@@ -165,18 +169,8 @@ class Past:
 
     def add(self, payload: bytes) -> None:
         """Read a block with changes of one namespace, and keep them until :meth:`load` is called."""
-        columns = decode_steps(payload)
-        metas = [Meta(meta.time, meta.user, meta.comment) for meta in columns.metas]
-        states = iter(decode_states(columns.states))
-        revisions, which = numbers_of("q", columns.revisions), numbers_of("H", columns.which)
-        steps = self._steps.setdefault(columns.namespace, [])
-        for key, flags, revision, number in zip(columns.keys, columns.flags, revisions, which, strict=True):
-            previous = next(states) if flags & _HAD else None
-            # the checkpoint contains only the old state of a changed pair; ``load`` finds the new state later
-            entry = None if flags & _GONE else _LATER
-            steps.append(Step(revision, metas[number], key, entry, previous, bool(flags & _EXPIRED)))
-        if next(states, None) is not None:
-            raise ValueError("there are more states than steps")
+        namespace, steps = read_steps(payload)
+        self._steps.setdefault(namespace, []).extend(steps)
 
     def load(self, payload: bytes, store: Store, revision: int) -> None:
         """Read the last block of the checkpoint, and add the collected changes to the history of their namespaces. Call
@@ -184,7 +178,7 @@ class Past:
         for row in decode_journals(payload):
             journal = store.journal(row.namespace)
             steps = self._steps.pop(row.namespace, [])
-            journal.load(row.floor, row.floor_time, _linked(steps, store, row.namespace))
+            journal.load(row.floor, row.floor_time, linked(steps, partial(store.current, row.namespace)))
             journal.newest = max(journal.newest, row.floor)
             if row.floor < revision:
                 journal.implied, journal.implied_until = partial(store.first_puts, row.namespace), revision
@@ -198,15 +192,29 @@ class Past:
 _LATER: Final = object()
 
 
-def _linked(steps: list[Step], store: Store, namespace: str) -> list[Step]:
+def read_steps(payload: bytes) -> tuple[str, list[Step]]:
+    """Decode a block with changes. Return their namespace, and the changes without their new states."""
+    columns = decode_steps(payload)
+    metas = [Meta(meta.time, meta.user, meta.comment) for meta in columns.metas]
+    states = iter(decode_states(columns.states))
+    revisions, which = numbers_of("q", columns.revisions), numbers_of("H", columns.which)
+    steps = []
+    for key, flags, revision, number in zip(columns.keys, columns.flags, revisions, which, strict=True):
+        previous = next(states) if flags & _HAD else None
+        entry = None if flags & _GONE else _LATER
+        steps.append(Step(revision, metas[number], key, entry, previous, bool(flags & _EXPIRED)))
+    if next(states, None) is not None:
+        raise ValueError("there are more states than steps")
+    return columns.namespace, steps
+
+
+def linked(steps: list[Step], present: Callable[[str], Entry | None]) -> list[Step]:
     """Add to each change the new state of its pair: the old state of the pair's next change, or the present state."""
-    table = store.tables.get(namespace)
-    entries = {} if table is None else table.entries
     after: dict[str, Any] = {}
     out: list[Step] = []
     for step in reversed(steps):
         if step.entry is _LATER:
-            entry = after[step.key] if step.key in after else entries.get(step.key)
+            entry = after[step.key] if step.key in after else present(step.key)
             if entry is None:
                 raise ValueError(f"the state of revision {step.revision} is missing")
             out.append(Step(step.revision, step.meta, step.key, entry, step.previous))

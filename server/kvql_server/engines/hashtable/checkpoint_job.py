@@ -96,8 +96,6 @@ class Job:
         self.error: str | None = None
         self.trimmed = 0
         """The number of times that the store had removed old history, when the checkpoint began."""
-        self.on_written: Callable[[], None] = lambda: None
-        """A function that is called when ``write`` has ended, with or without success."""
         self.pairs = 0
         self.bytes = 0
 
@@ -107,10 +105,7 @@ class Job:
         self._attempt(self._prepare)
 
     def write(self) -> None:
-        try:
-            self._attempt(self._write)
-        finally:
-            self.on_written()
+        self._attempt(self._write)
 
     def _attempt(self, step: Callable[[], None]) -> None:
         """Run a step of the checkpoint. If it raises an exception, log it, and store the reason in ``error``."""
@@ -170,9 +165,11 @@ class Job:
         before = folder.manifest
         kept = tuple(segment for segment in before.segments if segment.number >= self._new.number)
         named = manifest.Checkpoint(os.path.basename(path), revision)
+        layers = [each.file for each in before.layers] + [each.file for each in before.merges]
+        before = msgspec.structs.replace(before, layers=(), merges=())
         # If writing MANIFEST fails, keep the new checkpoint: the MANIFEST on the disk may already contain its name.
         folder.write(msgspec.structs.replace(before, checkpoint=named, segments=kept))
-        old = [segment.file for segment in before.segments if segment not in kept]
+        old = [segment.file for segment in before.segments if segment not in kept] + layers
         if before.checkpoint is not None and before.checkpoint.file != named.file:
             old.append(before.checkpoint.file)
         for name in old:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -14,10 +13,6 @@ from kvql_server.system.clock import Clock
 
 RETRY_S: Final = 10.0
 """How many seconds to wait after a failed checkpoint before the next attempt."""
-LOG_BYTES: Final = 16 << 20
-"""The log may be longer than the checkpoint by this number of bytes before :meth:`Checkpoints.is_log_long` is true."""
-LOG_FILES: Final = 64
-"""The same for the number of its files. Each opening of the store that writes anything adds a file."""
 
 
 class Checkpoints:
@@ -54,12 +49,20 @@ class Checkpoints:
         # how many times old history had been removed when the last checkpoint was written
         self._trimmed = store.trimmed
         self._error: str | None = None
+        self.ended = 0
+        """The number of checkpoints that were written or have failed."""
+        self._requested = 0
+
+    def request(self) -> int:
+        """Let a new checkpoint begin as soon as possible. Return the value that ``ended`` has after it."""
+        self._requested = self.ended + (1 if self._job is None else 2)
+        return self._requested
 
     def drive(self) -> None:
         """Begin a checkpoint if it is time for one, or start the next step of the one that is being written."""
         job = self._job
         if job is None:
-            if self.is_due():
+            if self.is_due() or self.ended < self._requested:
                 self._job = Job(self._folder, self._log, self._store, gently=True)
                 self._job.start()
         elif not job.busy:
@@ -82,35 +85,14 @@ class Checkpoints:
         """
         if not self._is_stale():
             return None
-        job = self.begin(gently=False)
-        self.go_on(job, in_thread=False)
-        return job.error
-
-    def begin(self, *, gently: bool) -> Job:
-        """Create the new log file and take the snapshot, in the caller's thread. Then call :meth:`go_on`."""
-        job = Job(self._folder, self._log, self._store, gently=gently)
+        job = Job(self._folder, self._log, self._store, gently=False)
         job.prepare()
         while job.error is None and not self._begin(job):
             job.prepare()
-        return job
-
-    def go_on(self, job: Job, *, in_thread: bool) -> None:
-        """Write a checkpoint that has begun. If a thread does this, :meth:`drive` ends it later."""
-        if job.error is None and in_thread:
-            self._job = job
-            job.start()
-            return
         if job.error is None:
             job.write()
         self._end(job)
-
-    def postpone(self) -> None:
-        """Begin the interval again, because another program has begun a checkpoint."""
-        self._next = self._overdue = self._clock.steady() + self._interval
-
-    @property
-    def is_running(self) -> bool:
-        return self._job is not None
+        return job.error
 
     def is_due(self) -> bool:
         return (self._clock.steady() >= self._next and self._is_stale()) or self.is_overdue()
@@ -121,20 +103,6 @@ class Checkpoints:
         if self._clock.steady() < self._overdue or not self._is_stale():
             return False
         return self._store.trimmed != self._trimmed or self._store.has_unkept
-
-    def is_log_long(self) -> bool:
-        """Return whether a checkpoint now would save more time when the store is opened next than it takes."""
-        found, files = self._folder.manifest, self._folder.files
-        if len(found.segments) > LOG_FILES:
-            return True
-        names = [segment.file for segment in found.segments[:-1]]
-        sizes = []
-        for name in [*names, *([] if found.checkpoint is None else [found.checkpoint.file])]:
-            file = files.open(os.path.join(self._folder.path, name))
-            sizes.append(file.size())
-            file.close()
-        logged = self._log.segment.end + sum(sizes[: len(names)])
-        return logged > LOG_BYTES + sum(sizes[len(names) :])
 
     def cancel(self) -> None:
         """Stop the checkpoint that is being written, if there is one."""
@@ -159,6 +127,7 @@ class Checkpoints:
             job.finish()
         self._job = None
         self._error = job.error
+        self.ended += 1
         now = self._clock.steady()
         if job.error is None:
             self._store.forget_unkept(job.revision)

@@ -29,13 +29,14 @@ from kvql_server.engines.hashtable.group import Group
 from kvql_server.engines.hashtable.large import LargeCommit
 from kvql_server.engines.hashtable.recovery import Recovered, remove_leftovers
 from kvql_server.engines.hashtable.snapshots import TRIM_STEP
-from kvql_server.engines.hashtable.store import Store
+from kvql_server.engines.hashtable.store import UPKEEP_STEPS, Store
 from kvql_server.engines.interests import Interest
 from kvql_server.system.clock import Clock, SystemClock
 
 _log: Final = logging.getLogger(__name__)
 
 RESERVE_REVISIONS: Final = 1_000_000
+_VACUUM_S: Final = 0.005
 _CONCERNS_ALL: Final = (RangeUnchanged, IndexUnchanged, NoDuplicates, Clear)
 """The guards and writes that depend on many pairs, so that all expired pairs are removed before them."""
 
@@ -44,9 +45,7 @@ class HashTableEngine:
     """The default storage engine, with all pairs in memory and its files in a folder. Use :meth:`open` to make one."""
 
     abilities = base.Abilities()
-    shortens_log = False
-    """Whether to write a checkpoint when the store is closed, if the log is long or contains values that must leave
-    the disk. Programs that open the store briefly need this, because no other checkpoint is ever complete."""
+    _expiry_steps = UPKEEP_STEPS
 
     def __init__(
         self,
@@ -75,6 +74,10 @@ class HashTableEngine:
         self.warnings = recovered.warnings
         """Messages for operators about damage that was repaired when the store was opened."""
 
+    @staticmethod
+    def new_store() -> Store:
+        return Store()
+
     @classmethod
     def open(
         cls,
@@ -85,7 +88,7 @@ class HashTableEngine:
         follower: Follower | None = None,
         sync: SyncMode = "always",
         checkpoint_interval_s: float = 300.0,
-    ) -> HashTableEngine:
+    ) -> Self:
         """Open the store in ``folder``, or create it. Its files are those of the operating system, unless ``files`` is
         given; ``folder`` is then only a name. A ``follower`` has read the store already, and has its files.
 
@@ -105,7 +108,8 @@ class HashTableEngine:
             raise cannot_open(path, e) from None
         try:
             with heap.without_collector():
-                return cls._recover(follower or Follower(files, path), lock, clock, sync, checkpoint_interval_s)
+                source = follower or Follower(files, path, cls.new_store)
+                return cls._recover(source, lock, clock, sync, checkpoint_interval_s)
         except OSError as e:
             lock.release()
             raise cannot_open(path, e) from None
@@ -357,8 +361,9 @@ class HashTableEngine:
             self._reserve(len(payload) + record.RECORD_EXTRA_BYTES, 1)
         except base.StoreFull:
             for delete in due:  # the disk is full, so remember these expired pairs, and try to remove them again later
-                expires_at = store.tables[delete.namespace].entries[delete.key].expires_at
-                store.wheel.add(delete.namespace, delete.key, expires_at)
+                entry = store.current(delete.namespace, delete.key)
+                assert entry is not None
+                store.wheel.add(delete.namespace, delete.key, entry.expires_at)
             raise
         with self._fail_stop:
             store.apply(due, Meta(now, "", ""), store.revision + 1, expired=True)
@@ -382,7 +387,7 @@ class HashTableEngine:
         self._check_lock()
         if self._closed or self.failed is not None:
             return
-        yield from self._store.in_steps(self.expire_due)
+        yield from self._store.in_steps(self.expire_due, self._expiry_steps)
         yield from self._store.tidy(self._clock.now())
         if self._closed:
             return
@@ -432,10 +437,13 @@ class HashTableEngine:
             job.begin(self._store.newest(now), now)
             job.trimmed = self._store.trimmed
             if self._mode != "always":
-                # record the reserved revisions in the new log file too, because the checkpoint may remove the old file
-                payload = record.encode_reserve(max(self._reserved, self._store.revision))
-                self._append(record.RESERVE, payload, self._clock.now())
+                self._reserve_again()
             return True
+
+    def _reserve_again(self) -> None:
+        """Record the reserved revisions in a new log file too, because a checkpoint may remove the old file."""
+        payload = record.encode_reserve(max(self._reserved, self._store.revision))
+        self._append(record.RESERVE, payload, self._clock.now())
 
     def checkpoint(self) -> None:
         """Write a checkpoint now, in the caller's thread. Raises :class:`base.EngineError` if this fails."""
@@ -449,6 +457,17 @@ class HashTableEngine:
         self._check()
         if error is not None:
             raise base.EngineError(f"the checkpoint failed: {error}")
+
+    async def vacuum(self, pause: base.Pause) -> None:
+        """Write a checkpoint while other requests run. Raises :class:`base.EngineError` if this fails."""
+        number = self._checkpoints.request()
+        while self._checkpoints.ended < number:
+            self._check()
+            self._checkpoints.drive()
+            await asyncio.sleep(_VACUUM_S)
+            await pause()
+        if (error := self._checkpoints.status()["checkpoint_error"]) is not None:
+            raise base.DiskFailed(f"the checkpoint failed: {error}")
 
     @property
     def has_purged(self) -> bool:
@@ -491,9 +510,6 @@ class HashTableEngine:
         if self._closed:
             return
         self._check_lock()
-        due = (self._checkpoints.is_log_long, self._checkpoints.is_overdue, lambda: self.has_purged)
-        if self.shortens_log and self.failed is None and any(is_due() for is_due in due):
-            self.shorten_log()
         self._closed = True
         self.lock.hurry()
         self._checkpoints.cancel()

@@ -8,10 +8,14 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from kvql_server.engines import base
 from kvql_server.engines.entries import Entry
+
+if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.layers.file import Expiry
+    from kvql_server.engines.hashtable.layers.stack import StoredExpiry
 
 BUCKET_SHIFT: Final = 17
 """A bucket covers 2 to the power of this number of microseconds, which is about 131 milliseconds."""
@@ -40,7 +44,7 @@ class ExpiryWheel:
     No pair expires before ``earliest``. So one comparison shows whether any pair may have expired.
     """
 
-    __slots__ = ("_buckets", "_emptied", "_numbers", "earliest")
+    __slots__ = ("_buckets", "_emptied", "_numbers", "_stored", "earliest")
 
     def __init__(self) -> None:
         self._buckets: dict[int, _Bucket] = {}
@@ -48,7 +52,25 @@ class ExpiryWheel:
         self._numbers: list[int] = []
         # the numbers of buckets whose last pair was removed; some may have new pairs
         self._emptied: set[int] = set()
+        self._stored: StoredExpiry | None = None
         self.earliest = NEVER
+
+    def follow(self, stored: StoredExpiry | None) -> None:
+        """Take the times of the pairs in layers from ``stored``, instead of those of earlier layers."""
+        self._stored = stored
+        self.earliest = self.first[0]
+
+    @property
+    def first(self) -> Expiry:
+        """No pair comes before this one in the order of time, namespace and key."""
+        bucket = self._first()
+        own = (NEVER if bucket is None else bucket.earliest, "", "")
+        return min(own, self._stored.first or own) if self._stored is not None else own
+
+    @property
+    def taken(self) -> int:
+        """The number of times that were taken from the present layers."""
+        return 0 if self._stored is None else self._stored.taken
 
     def add(self, namespace: str, key: str, expires_at: int) -> None:
         self._bucket(expires_at).pairs[namespace, key] = expires_at
@@ -88,12 +110,12 @@ class ExpiryWheel:
 
     def take_due(self, now: int, limit: int) -> list[tuple[str, str, int]]:
         """Remove at most ``limit`` expired pairs from their buckets. Return (namespace, key, expires_at) for each."""
-        due: list[tuple[str, str, int]] = []
+        due = [] if self._stored is None else self._stored.take_due(now, limit)
         while (bucket := self._first()) is not None and bucket.earliest <= now and len(due) < limit:
             self._take(bucket, now, limit, due)
             if bucket.pairs:
                 break
-        self.earliest = NEVER if bucket is None else bucket.earliest
+        self.earliest = self.first[0]
         return due
 
     def _first(self) -> _Bucket | None:

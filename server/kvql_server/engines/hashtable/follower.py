@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import os
+from collections.abc import Callable
 from typing import Final
 
 from kvql_server.engines import base
@@ -29,10 +30,11 @@ _GONE: Final = (base.EngineError, FileNotFoundError)
 class Follower:
     """Follows the store in ``folder``, which another process has opened."""
 
-    def __init__(self, files: Files, folder: str) -> None:
+    def __init__(self, files: Files, folder: str, new_store: Callable[[], Store] = Store) -> None:
         self.files = files
         self.folder = folder
-        self.store = Store()
+        self._new_store = new_store
+        self.store = new_store()
         self._state: Recovered | None = None
         self._file: File | None = None
 
@@ -60,7 +62,7 @@ class Follower:
         state = None if self._state is None else self._complete()
         self._close()
         if state is None:
-            self.store = Store()
+            self.store = self._new_store()
             state = recovery.recover(self.files, self.folder, self.store)
         return state
 
@@ -85,7 +87,7 @@ class Follower:
     def _load(self) -> bool:
         """Read the whole store. Return False if it does not exist yet, or if its files were replaced meanwhile."""
         self._close()
-        self._state, self.store = None, Store()
+        self._state, self.store = None, self._new_store()
         try:
             found = manifest.read(self.files, self.folder)
             state = Recovered(found)
@@ -123,7 +125,7 @@ class Follower:
         assert self._state is not None and self._file is not None
         state = self._state
         last, found = state.scans[-1], manifest.read(self.files, self.folder)
-        if found.checkpoint is not None and found.checkpoint.revision > state.revision:
+        if found.revision > state.revision:
             if self._read_records():
                 return True
             raise Gap  # it has replaced log files before they were read

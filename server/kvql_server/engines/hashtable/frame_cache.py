@@ -117,6 +117,8 @@ class Frames:
     def of(self, table: Table, revision: int, start: str, end: str | None, *, always: bool = False) -> Frame | None:
         """Return the frame for a scan of [start, end) by a snapshot of ``revision``, or None if it must read the pairs.
         Unless ``always`` is set, small scans get None. Raises :class:`NotLoaded` while a thread imports numpy."""
+        if table.shelf is not None:
+            return None
         least = 0 if always else self.pairs_min // (1 if _Import.made is None else 4)
         if table.live < least or table.born > revision or table.bytes > PAIR_BYTES_MAX * table.live:
             return None

@@ -35,14 +35,14 @@ class Guards:
             if table is not None and table.owed and isinstance(guard, Absent | Unchanged):
                 self._store.settle(table, guard.key)
             if type(guard) is Absent:
-                entry = table.entries.get(guard.key) if table is not None else None
+                entry = table.get(guard.key) if table is not None else None
                 if entry is not None and type(entry) is not Tombstone:
                     return index
                 since = guard.since
                 if since and (table is None or table.changed > since) and self._came_and_went(table, guard, changed):
                     return index
             elif type(guard) is Unchanged:
-                entry = table.entries.get(guard.key) if table is not None else None
+                entry = table.get(guard.key) if table is not None else None
                 if entry is None or entry.revision != guard.revision or type(entry) is Tombstone:
                     return index
             elif type(guard) is RangeUnchanged:
@@ -80,9 +80,9 @@ class Guards:
     def _is_known(self, journal: Journal, after: int) -> bool:
         """Return whether the journal has all changes of its namespace after the revision ``after``.
 
-        It may lack changes from before the store was opened.
+        It may lack changes from before the store was opened, and those that it has left to layers.
         """
-        return after >= journal.floor and after >= self._store.opened
+        return after >= journal.floor and after >= self._store.opened and after >= journal.implied_until
 
     def _range_holds(self, table: Table | None, guard: RangeUnchanged, changed: _Changed) -> bool:
         since = guard.revision

@@ -26,6 +26,7 @@ async def history(store: Store, snapshot: Snapshot, namespace: str, start: str, 
     journal = store.journals.get(namespace)
     past = _Past()
     if journal is not None and journal.keep_us:
+        journal.fetch(journal.floor)
         journal.trim(snapshot.time)
         records = journal.records(journal.floor, snapshot.revision)
         for at in range(0, len(records), PAGE_CHANGES):

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from kvql_server.engines.entries import Entry, Tombstone
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.store import Store
+    from kvql_server.engines.hashtable.table import Table
 
 
 class IndexedPairs:
@@ -26,9 +28,24 @@ class IndexedPairs:
         entry = self._store.current(namespace, key)
         return None if type(entry) is Tombstone else entry
 
-    def live_keys(self, namespace: str) -> list[str]:
+    def live_keys(self, namespace: str) -> Iterable[str]:
         table = self._store.tables.get(namespace)
-        return [] if table is None else list(table.entries)
+        if table is None:
+            return []
+        self._store.want(table, whole=True)
+        return list(table.entries) if table.shelf is None else _stored_keys(table)
 
     def add_bytes(self, namespace: str, size: int) -> None:
         self._store.grow(self._store.table(namespace), size)
+
+
+def _stored_keys(table: Table) -> Iterator[str]:
+    """Yield the keys of a table with layers. Each one is in the cache until the next one is needed."""
+    for key, entry in table.live_pairs():
+        shelf = table.shelf
+        if shelf is None or key in table.entries or key in shelf.cache:
+            yield key
+        else:
+            shelf.keep(key, entry)
+            yield key
+            shelf.drop(key)

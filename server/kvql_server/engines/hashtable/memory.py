@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 from typing import Any, Final, cast
 
+from kvql_server.engines import base
 from kvql_server.engines.disk.files import File, Files, NoLock
 from kvql_server.engines.disk.log import Log, Segment
 from kvql_server.engines.disk.manifest import Manifest
@@ -57,6 +58,9 @@ class MemoryEngine(HashTableEngine):
             if self._store.backlog is None:
                 self._freed = self._clock.steady()
                 self._store.forget_unkept(self._store.revision)
+
+    async def vacuum(self, pause: base.Pause) -> None:
+        self.checkpoint()
 
     def status(self) -> dict[str, Any]:
         return super().status() | {"engine": "memory"}

@@ -206,8 +206,8 @@ class PastSnapshot(base.WholeSnapshot):
         await self._store.settled(namespace)
         journal = self._store.journal_of(namespace)
         changes = journal.between(self.revision, self.newest.revision)
-        if len(changes) > frame.table.live:
-            return None
+        if len(changes) > frame.table.live or self.revision < journal.implied_until:
+            return None  # the journal may lack the creation of pairs, which the view must leave out
         for run in [one for one in changes if type(one) is Puts]:
             if len(states) + len(run.keys) > frame.table.live:
                 return None

@@ -1,4 +1,4 @@
-"""Open a store: read the checkpoint that MANIFEST names, then the log, and repair what a crash left behind.
+"""Open a store: read the checkpoint or the layers in MANIFEST, then the log, and repair what a crash left behind.
 
 A crash can damage only the end of the log that was not synced yet. No client has a confirmation of these commits, so
 recovery removes the damaged end. Any other damage may have destroyed confirmed commits. Then the store does not open,
@@ -23,11 +23,16 @@ from kvql_server.engines.disk.files import SEE, File, Files, Reader
 from kvql_server.engines.disk.manifest import Manifest, Segment
 from kvql_server.engines.entries import Meta
 from kvql_server.engines.hashtable import checkpoint_file
+from kvql_server.engines.hashtable.layers.resident import Resident
+from kvql_server.engines.hashtable.layers.stack import Stack
 from kvql_server.engines.hashtable.store import Store
 
 _log: Final = logging.getLogger(__name__)
 
-OURS: Final = re.compile(r"log-([0-9]{8})\.kvl|checkpoint-([0-9]{16})\.kvc|(?:MANIFEST|checkpoint-[0-9]{16}\.kvc)\.tmp")
+OURS: Final = re.compile(
+    r"log-([0-9]{8})\.kvl|(?:checkpoint-(?=[0-9]+\.kvc$)|layer-(?=.*\.kvt$))([0-9]{16})(?:\.kvc|-[0-9a-f]{8}\.kvt)"
+    r"|(?:MANIFEST|checkpoint-[0-9]{16}\.kvc)\.tmp"
+)
 _AGAIN_BYTES: Final = 1 << 20
 _NONE_YET: Final = 1 << 63
 _SECTOR_BYTES: Final = 512
@@ -93,8 +98,20 @@ def load(files: Reader, folder: str, found: Manifest, store: Store) -> Recovered
 
 
 def read_all(files: Reader, folder: str, state: Recovered, store: Store) -> None:
-    """Read the checkpoint and the log files that MANIFEST names into memory."""
+    """Read the checkpoint and the log files that MANIFEST names into memory. Layers are read only as far as the store
+    needs them."""
     found = state.manifest
+    if found.layers:
+        try:
+            stack = Stack.open(files, folder, found)
+        except FileNotFoundError as e:
+            raise base.Corrupted(f"{e.filename} is missing, though MANIFEST names it; {SEE}") from None
+        resident = store.resident or Resident(store, 0)
+        resident.attach(stack)
+        if store.resident is None:
+            resident.load_all()
+        state.revision, state.time = stack.revision, stack.layers[-1].directory.time
+        state.began = stack.layers[0].directory.time
     if found.checkpoint is not None:
         header = checkpoint_file.load(files, os.path.join(folder, found.checkpoint.file), store)
         if header.store.hex() != found.store or header.revision != found.checkpoint.revision:
@@ -276,7 +293,7 @@ def _carry_out_run(read: record.Record, state: Recovered, store: Store) -> int:
     if len(run.keys) != read.size:
         raise ValueError(f"a run of {read.size} puts contains {len(run.keys)}")
     meta = Meta(read.time, run.user, run.comment)
-    if not store.keeps_removed(run.namespace):
+    if not store.keeps_removed(run):
         if not store.apply_puts(run, meta, read.revision):
             raise ValueError("a run of puts contains a key twice, or one that exists")
     else:  # apply the puts one by one: ``apply_puts`` would take the marks of removed keys for existing pairs
@@ -401,9 +418,7 @@ def _leftovers(files: Reader, folder: str, names: list[str], state: Recovered) -
     Files that do not belong to the store are ignored.
     """
     found = state.manifest
-    known = {segment.file for segment in found.segments}
-    if found.checkpoint is not None:
-        known.add(found.checkpoint.file)
+    known = found.files
     out: list[str] = []
     for name in names:
         if OURS.fullmatch(name) is None or name in known:

@@ -61,6 +61,8 @@ class Snapshot(base.WholeSnapshot):
         if table.owed:
             self._store.settle(table, key)
         entry = table.entries.get(key)
+        if entry is None and table.shelf is not None:
+            entry = table.shelf.get(key)
         if entry is None or (type(entry) is Entry and entry.revision <= self.revision):
             return entry
         return visible(entry, self.revision, self.time)
@@ -72,7 +74,7 @@ class Snapshot(base.WholeSnapshot):
         if table.owed:
             for key in keys:
                 self._store.settle(table, key)
-        entries = list(map(table.entries.get, keys))
+        entries = list(map(table.entries.get if table.shelf is None else table.get, keys))
         if table.is_plain(self.revision):
             return entries  # type: ignore[return-value]  # a plain table has no marks for removed keys
         return [visible(entry, self.revision, self.time) for entry in entries]
@@ -84,6 +86,7 @@ class Snapshot(base.WholeSnapshot):
         table = self.table(namespace)
         if table is None:
             return
+        self._store.want(table)
         if order == "any" or order == "entries":
             async for page in self._scan_any(table, with_keys=order == "any"):
                 yield page
@@ -104,6 +107,10 @@ class Snapshot(base.WholeSnapshot):
             limit = KEYED_PAGE_PAIRS
 
     async def _scan_any(self, table: Table, *, with_keys: bool) -> AsyncIterator[Page]:
+        if table.shelf is not None:
+            for page in table.pages(self.revision, self.time):
+                yield page
+            return
         # Copy the references to all pairs, so that the table can change during the scan. A million pairs take 10 ms.
         with self._store.mutex:
             entries = list(table.entries.values())
@@ -137,7 +144,10 @@ class Snapshot(base.WholeSnapshot):
 
     def frame(self, namespace: str, start: str = "", end: str | None = None, *, always: bool = False) -> Frame | None:
         table = self._store.tables.get(namespace)
-        return None if table is None else self._store.frames.of(table, self.revision, start, end, always=always)
+        if table is None:
+            return None
+        self._store.want(table, whole=not start and end is None)
+        return self._store.frames.of(table, self.revision, start, end, always=always)
 
     async def view(self, frame: Frame, others: Mapping[str, Any], pause: base.Pause) -> View | None:
         table, store = frame.table, self._store
@@ -249,7 +259,7 @@ def _trim_key(table: Table, key: str, oldest: int) -> None:
     if entry is None:
         return
     part(entry)
-    if entry is newest and type(entry) is Tombstone and not table.replaced:
+    if entry is newest and type(entry) is Tombstone and not table.replaced and table.shelf is None:
         del table.entries[key]
         table.tombstones -= 1
         table.order.discard()

@@ -1,6 +1,6 @@
 """All data of a store in memory: the pairs, their recent changes, the open snapshots, and the pairs that will expire.
 
-This module does not use files. Recovery fills the tables from the disk, and ``engine`` writes each commit to the log.
+This module does not write files. Recovery fills the tables from the disk, and ``engine`` writes each commit to the log.
 """
 
 from __future__ import annotations
@@ -21,6 +21,8 @@ from kvql_server.engines.hashtable.expiry import ExpiryWheel
 from kvql_server.engines.hashtable.frame_cache import Frames
 from kvql_server.engines.hashtable.guards import Guards
 from kvql_server.engines.hashtable.indexed_pairs import IndexedPairs
+from kvql_server.engines.hashtable.layers.file import Expiry
+from kvql_server.engines.hashtable.layers.resident import Resident
 from kvql_server.engines.hashtable.past import PastSnapshot
 from kvql_server.engines.hashtable.snapshots import Readers, Snapshot
 from kvql_server.engines.hashtable.table import ALWAYS, Table
@@ -54,7 +56,9 @@ class Store:
     which holds ``mutex`` while it reads some pairs.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, budget: int | None = None) -> None:
+        """With a ``budget`` of bytes for the memory, pairs stay in their layers until they are needed."""
+        self.resident = None if budget is None else Resident(self, budget)
         self.mutex = threading.RLock()
         self.tables: dict[str, Table] = {}
         self.revision = 0
@@ -65,7 +69,7 @@ class Store:
         self.unknown: tuple[int, int | None] = (0, None)
         """The revision and time of the checkpoint that was read, if it is an old one without history (format 1): then
         no earlier changes are known. Otherwise (0, None)."""
-        self.indexes = Indexes(IndexedPairs(self))
+        self.indexes = Indexes(IndexedPairs(self), is_lazy=budget is not None)
         self.guards = Guards(self)
         self.frames = Frames(self)
         self.readers = Readers(self._discard_table)
@@ -113,7 +117,7 @@ class Store:
         if len({write.namespace for write in writes}) > 1:
             return False
         table, keys = self.table(writes[0].namespace), [write.key for write in writes]
-        if table.owed or not table.entries.keys().isdisjoint(keys) or len(set(keys)) < len(keys):
+        if table.owed or not table.lacks(keys) or len(set(keys)) < len(keys):
             return False
         values = [write.value for write in writes]
         entries = list(map(Entry, values, repeat(revision), repeat(meta)))
@@ -131,6 +135,8 @@ class Store:
         table.order.add_many(keys)
         table.note(values)
         self.grow(table, run_bytes(keys, values))
+        if table.unsaved is not None and entries:
+            table.unsaved.update(zip(keys, repeat(entries[-1].revision)))
         if table.frame is not None and entries:
             table.frame.note(keys, entries[-1].revision)
 
@@ -142,14 +148,21 @@ class Store:
     def puttable(self, run: base.PutRun) -> bool:
         """Return whether a bulk load can be applied: all its keys must be new, and different from each other."""
         table = self.tables.get(run.namespace)
-        if table is not None and (table.owed or not table.entries.keys().isdisjoint(run.keys)):
-            return False
+        if table is not None:
+            self.want(table)
+            if table.owed or not table.lacks(run.keys):
+                return False
         return len(set(run.keys)) == len(run.keys) and not self.indexes.forbids(run)
 
-    def keeps_removed(self, namespace: str) -> bool:
-        """Return whether the table still has marks for removed keys, because a snapshot needs their old values."""
-        table = self.tables.get(namespace)
-        return table is not None and table.tombstones > 0
+    def keeps_removed(self, run: base.PutRun) -> bool:
+        """Return whether the table may have marks for removed keys of a bulk load. Snapshots and layers need them."""
+        table = self.tables.get(run.namespace)
+        return table is not None and table.tombstones > 0 and not table.entries.keys().isdisjoint(run.keys)
+
+    def want(self, table: Table, *, whole: bool = False) -> None:
+        """Say that many pairs of a table will be read, or the ``whole`` table. This may load it from the layers."""
+        if table.shelf is not None and self.resident is not None:
+            self.resident.want(table, whole=whole)
 
     def apply_puts(self, run: base.PutRun, meta: Meta, first: int) -> bool:
         """Apply the pairs of a bulk load, each as a commit of its own. The first one gets the revision ``first``.
@@ -181,6 +194,7 @@ class Store:
         if table is None:
             table = self.tables[namespace] = Table(namespace, 0, self.journal(namespace), self.indexes.of(namespace))
             table.changed = table.forgotten = self.opened
+            table.unsaved = None if self.resident is None else {}
         return table
 
     def journal(self, namespace: str) -> Journal:
@@ -210,6 +224,7 @@ class Store:
         with self.mutex:
             journal = self.journal(namespace)
             self.purged |= bool(journal.newest > journal.floor or journal.trimmed or self.size(namespace)[0])
+            self.purged |= self.resident is not None and self.resident.stack.has_values(namespace)
             journal.keep(0, 0)
             self.abandoned.add(namespace)
 
@@ -217,10 +232,12 @@ class Store:
         """Return the key and first state of each pair that was created after revision ``after``, up to ``until``.
 
         If a pair has changed since its creation, it is included only if the journal still has its first state. The
-        pairs are in no particular order.
+        pairs are in no particular order, and may occur twice.
         """
         table = self.tables.get(namespace)
         found: list[Iterable[tuple[str, Entry | None]]] = [] if table is None else [table.entries.items()]
+        if table is not None and table.shelf is not None:
+            found.append(table.shelf.newer_than(after))
         for record in self.journals[namespace].between(after, self.revision):
             if type(record) is Step:
                 found.append(((record.key, record.previous),))
@@ -229,7 +246,8 @@ class Store:
         return (
             (key, entry)
             for key, entry in chain.from_iterable(found)
-            if type(entry) is Entry and after < entry.revision <= until
+            if entry is not None and after < entry.revision <= until and entry.version == 1
+            if type(entry) is not Tombstone
         )
 
     def put(
@@ -240,6 +258,8 @@ class Store:
             self.settle(table, key)
         entries = table.entries
         old = entries.get(key)
+        if old is None and table.shelf is not None:
+            old = table.pull(key)
         if old is None:
             table.order.add(key)
             if expires_at is None:
@@ -253,7 +273,10 @@ class Store:
             # Move the key to the end of the dict. A scan then reads the pairs in about the order in which they are in
             # memory, and is three to five times as fast. This costs an update up to 100 ns, and can double the dict.
             del entries[key]
+            table.outdated = revision
         entries[key] = new
+        if table.unsaved is not None:
+            table.unsaved[key] = max(revision, self.revision)
         if type(value) not in table.kinds or (type(value) is Json and len(value.text) > table.longest):
             table.note((value,))
         size = pair_bytes(key, value) if live is None else pair_bytes(key, value) - pair_bytes(key, live.value)
@@ -310,11 +333,16 @@ class Store:
         if table.owed:
             self.settle(table, key)
         old = table.entries.get(key)
+        if old is None and table.shelf is not None:
+            old = table.pull(key)
         if old is None or type(old) is Tombstone:
             return None
         self._forget_expiry(table, key, old)
         previous = self._chain(table, key, old, revision)
-        if previous is None:
+        table.outdated = revision
+        if table.unsaved is not None:
+            table.unsaved[key] = max(revision, self.revision)
+        if previous is None and table.shelf is None:
             del table.entries[key]
             table.order.discard()
         else:
@@ -351,6 +379,7 @@ class Store:
         # keep the replaced table if a snapshot may read it; otherwise keep only the table that it had replaced itself
         older = old if seen else old.older
         new = self.tables[namespace] = Table(namespace, revision, old.journal, old.indexes, older)
+        new.unsaved = None if self.resident is None else {}
         old.holders = 1
         if older is not None:
             self.readers.keep(revision, new, None)
@@ -376,15 +405,25 @@ class Store:
 
     def due(self, now: int, limit: int = EXPIRE_STEP) -> list[base.Delete]:
         """Return deletions for up to ``limit`` expired pairs. The caller must commit them."""
-        due: list[base.Delete] = []
-        for namespace, key, expires_at in self.wheel.take_due(now, limit):
-            entry = self.current(namespace, key)
+        taken = self.wheel.take_due(now, limit)
+        try:
+            entries = [self.current(namespace, key) for namespace, key, _ in taken]
+        except BaseException:  # a layer is damaged, or the user has interrupted
+            for pair in taken:
+                self.wheel.add(*pair)
+            raise
+        due: dict[base.Delete, None] = {}  # a pair can be in the wheel and in a layer
+        for (namespace, key, expires_at), entry in zip(taken, entries, strict=True):
             if entry is not None and entry.expires_at == expires_at:
                 if namespace == self._held:
                     self._postponed.append((namespace, key, expires_at))
                 else:
-                    due.append(base.Delete(namespace, key))
-        return due
+                    due[base.Delete(namespace, key)] = None
+        return list(due)
+
+    def expired(self, now: int) -> Expiry:
+        """Return a place in the order of expiry before which all pairs are removed."""
+        return min((now, "", ""), self.wheel.first, *((time, "", "") for _, _, time in self._postponed))
 
     def hold_expiry(self, namespace: str) -> None:
         """Postpone the removal of expired pairs in this namespace. To end this, pass "" as the namespace."""
@@ -405,7 +444,7 @@ class Store:
             return None
         if table.owed:
             self.settle(table, key)
-        return table.entries.get(key)
+        return table.get(key)
 
     def start(self, revision: int) -> None:
         """Make the store ready for commits after all files were read. ``revision`` is the last one that was used."""
@@ -434,7 +473,7 @@ class Store:
                 journal.forget(revision)
         for namespace in list(self.abandoned):
             table = self.tables.get(namespace)
-            if table is None or not (table.entries or table.older or table.owed):
+            if table is None or not (table.live or table.entries or table.older or table.owed or table.born > revision):
                 self.abandoned.discard(namespace)
                 self.indexes.forget(namespace)
                 self.tables.pop(namespace, None)

@@ -1,14 +1,20 @@
-"""The pairs of one namespace in memory: a dict with the value and metadata of each key, and the keys in order."""
+"""The pairs of one namespace in memory: a dict with the value and metadata of each key, and the keys in order.
+
+In a program, the other pairs may be in layers (``layers.resident``).
+"""
 
 from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Hashable, Iterator, Mapping, Sequence
+from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql.values import Json
 from kvql_server.engines.base import Order, Page, Write
 from kvql_server.engines.entries import Entry, Tombstone, part, visible
+from kvql_server.engines.hashtable.layers.file import Run
+from kvql_server.engines.hashtable.layers.stack import Shelf, Source, merged, sources_of
 from kvql_server.engines.hashtable.order import KeyOrder
 from kvql_server.engines.index_entries import Index
 from kvql_server.engines.journal import Journal
@@ -19,6 +25,7 @@ if TYPE_CHECKING:
 REMOVED_MAX: Final = 10_000
 """The number of removed keys that a table remembers. It may remember more while an old snapshot is open."""
 HOLDS_KEYS: Final = 16
+_PAGE_PAIRS: Final = 1024
 REVISION_MAX: Final = 2**63
 ALWAYS: Final = -(2**63)
 """A time before all others. A reader that passes it also sees pairs that have expired but are not removed yet."""
@@ -66,10 +73,13 @@ class Table:
         "name",
         "older",
         "order",
+        "outdated",
         "owed",
         "removed",
         "replaced",
+        "shelf",
         "tombstones",
+        "unsaved",
     )
 
     def __init__(
@@ -90,6 +100,12 @@ class Table:
         """The number of users, such as snapshots or the history, that still need this table after it was replaced."""
         self.entries: dict[str, Entry] = {}
         self.order = KeyOrder(self.entries)
+        self.shelf: Shelf | None = None
+        """The pairs in layers, or None if ``entries`` has all pairs."""
+        self.unsaved: dict[str, int] | None = None
+        """In a store with layers: the keys that changed after these, each with the revision of its last change."""
+        self.outdated = born
+        """The revision of the last commit that replaced or removed a value."""
         self.owed: Owed | None = None
         """The writes of a large commit while it is being applied to this table, otherwise None."""
         self.bytes = 0
@@ -121,15 +137,44 @@ class Table:
     @property
     def live(self) -> int:
         """The number of pairs, including those that have expired but are not removed yet."""
-        return len(self.entries) - self.tombstones
+        return len(self.entries) - self.tombstones + (0 if self.shelf is None else self.shelf.pairs)
+
+    def get(self, key: str) -> Entry | None:
+        """Return the newest value and metadata of a key. For a removed key, this is None or a :class:`Tombstone`."""
+        entry = self.entries.get(key)
+        return entry if entry is not None or self.shelf is None else self.shelf.get(key)
+
+    def pull(self, key: str) -> Entry | None:
+        """Move the entry of a key from the layers into ``entries``, because it will be changed. Return it."""
+        assert self.shelf is not None
+        entry = self.shelf.get(key)
+        self.shelf.drop(key)
+        if entry is not None:
+            self.entries[key] = entry
+            self.order.add(key)
+            self.shelf.pairs -= 1
+        return entry
+
+    def lacks(self, keys: Sequence[str]) -> bool:
+        """Return whether the table has neither a pair nor a :class:`Tombstone` for any of these keys."""
+        return self.entries.keys().isdisjoint(keys) and (self.shelf is None or self.shelf.lacks(keys))
 
     def live_pairs(self) -> Iterator[tuple[str, Entry]]:
         """Return the key and the newest entry of each pair that exists."""
+        if self.shelf is not None:
+            return chain.from_iterable(self.pages())
         return ((key, entry) for key, entry in self.entries.items() if type(entry) is not Tombstone)
+
+    def pages(self, revision: int = REVISION_MAX, time: int = ALWAYS) -> Iterator[Page]:
+        """Yield all pairs that a snapshot sees, in the order of their keys."""
+        start: str | None = ""
+        while start is not None:
+            page, start = self.page(start, None, "key", _PAGE_PAIRS, revision, time)
+            yield page
 
     def entry_before(self, key: str, revision: int) -> Entry | None:
         """Return the value and metadata of ``key`` if a commit before ``revision`` wrote them, otherwise None."""
-        entry = self.entries.get(key)
+        entry = self.get(key)
         return None if entry is None or type(entry) is Tombstone or entry.revision >= revision else entry
 
     def at(self, revision: int) -> Table | None:
@@ -169,6 +214,11 @@ class Table:
 
         Pass this key as ``start``. If the order is reverse, pass it as ``end``.
         """
+        if self.shelf is not None:
+            keys, entries, following = merged(self.sources(), start, end, limit, reverse=order == "reverse")
+            self.shelf.read += len(keys)
+            is_plain = self.is_plain(revision) and Tombstone not in set(map(type, entries))
+            return Page(keys, entries) if is_plain else seen(Page(keys, entries), revision, time), following
         if order == "reverse":
             keys = self.order.page_reverse(start, end, limit)
             following = keys[-1] if keys else None
@@ -176,6 +226,15 @@ class Table:
             keys = self.order.page(start, end, limit)
             following = keys[-1] + "\0" if keys else None
         return self.pairs(keys, revision, time), following
+
+    def sources(self) -> list[Source]:
+        """Return the places that have the entries of a table with a shelf, the newest one first."""
+        assert self.shelf is not None
+        return [self._run, *sources_of(self.shelf.layers)]
+
+    def _run(self, start: str, end: str | None, reverse: bool, limit: int) -> Run:
+        keys = self.order.page_reverse(start, end, limit)[::-1] if reverse else self.order.page(start, end, limit)
+        return keys, [self.entries[key] for key in keys], len(keys) == limit
 
     def holds(self, start: str, end: str | None) -> bool:
         """Return whether there is a pair in [start, end). It may have expired."""
@@ -188,14 +247,13 @@ class Table:
 
     def count(self, revision: int) -> int | None:
         """Return the number of pairs that a snapshot of ``revision`` sees, or None if a scan must count them."""
-        if self.is_plain(revision):
-            return len(self.entries)
         if self.changed <= revision and not self.expiring:
             return self.live
         return None
 
     def free(self, limit: int) -> bool:
         """Free up to ``limit`` pairs of a table that nobody reads any more. Return whether there are more of them."""
+        self.shelf = None
         for _ in range(min(limit, len(self.entries))):
             part(self.entries.popitem()[1])
         return bool(self.entries)

@@ -1,0 +1,425 @@
+"""The engine of programs. It writes layers instead of checkpoints, and reads pairs from them when they are needed.
+
+All this work is done in the caller's thread, between two statements. If it fails, the log still has all commits.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from typing import Any, Final
+
+import msgspec
+
+from kvql_server.engines import base
+from kvql_server.engines.disk import manifest, record
+from kvql_server.engines.disk.files import Lock
+from kvql_server.engines.disk.log import FULL, Log, SyncMode
+from kvql_server.engines.hashtable import recovery
+from kvql_server.engines.hashtable.checkpoint_job import Folder
+from kvql_server.engines.hashtable.engine import HashTableEngine
+from kvql_server.engines.hashtable.layers import merging, saving
+from kvql_server.engines.hashtable.layers.file import Damaged, Layer, Pieces
+from kvql_server.engines.hashtable.layers.resident import default_budget
+from kvql_server.engines.hashtable.layers.stack import Stack
+from kvql_server.engines.hashtable.layers.writer import Writer
+from kvql_server.engines.hashtable.store import Store
+from kvql_server.system.clock import Clock
+
+_log: Final = logging.getLogger(__name__)
+
+RUNNING = (2048, 1 << 20)
+CLOSING = (256, 32 << 10)
+"""The commits, or the bytes of log, from which a running and a closing program write a layer."""
+LOAD_BYTES: Final = 32 << 20
+"""The same in bytes during a bulk load, if the memory allows it."""
+LOG_FILES: Final = 16
+"""The same in log files. Each opening of the store that writes anything adds a file."""
+MANY_LAYERS: Final = 16
+"""From this number of layers on, merging keeps pace with a bulk load."""
+SPARE_BYTES = 16 << 20
+SPARE_FILES: Final = 64
+"""How much of the log stays after layers have its commits, so that idle programs can still follow it."""
+_LOAD_COMMITS: Final = 1024
+_ALL: Final = 2**62
+_LOOK_US: Final = 1_000_000
+_RETRY_US: Final = 10_000_000
+
+
+class LayeredEngine(HashTableEngine):
+    """A store in a folder that only this program uses. ``SharedEngine`` adds what several programs need."""
+
+    on_growth: Callable[[], None] | None = None
+    """A function that is called if the log has grown so much that upkeep should run before the next statement."""
+    keeps_spare_log = False
+
+    def __init__(
+        self,
+        folder: Folder,
+        lock: Lock,
+        store: Store,
+        log: Log,
+        clock: Clock,
+        mode: SyncMode,
+        interval_s: float,
+        recovered: recovery.Recovered,
+    ) -> None:
+        super().__init__(folder, lock, store, log, clock, mode, interval_s, recovered)
+        assert store.resident is not None
+        self._resident = store.resident
+        self._stack = store.resident.stack
+        """The layers that MANIFEST named when it was last read. The tables may still lie on older ones."""
+        self._interval_us = round(interval_s * 1_000_000)
+        self._began = clock.now() if recovered.began is None else recovered.began
+        self._earlier = {scan.segment.number: scan.end for scan in recovered.scans}
+        """The lengths of the log files that were read when the store was opened."""
+        self._tended = store.revision, log.segment.end
+        """The revision and the end of the log at the last upkeep."""
+        self._has_written = False
+        self._owes_erasure = False
+        self._looked_at = clock.steady() - _LOOK_US
+        self._retry_at = 0
+        self._error: str | None = None
+        self._damaged: set[str] = set()
+        """The paths of layers that cannot be merged."""
+
+    @staticmethod
+    def new_store() -> Store:
+        return Store(default_budget())
+
+    async def commit_many(
+        self, transactions: Sequence[base.Transaction], relied: Sequence[base.Guard] = ()
+    ) -> list[base.CommitOutcome]:
+        # read the old entries first, because damage in the middle of a commit would stop the engine
+        tables = self._store.tables
+        for transaction in transactions if self._resident.stack.layers else ():
+            for write in transaction.writes:
+                table = tables.get(write.namespace)
+                if table is not None and table.shelf is not None and not isinstance(write, base.Clear):
+                    table.get(write.key)
+        return await super().commit_many(transactions, relied)
+
+    def _reserve(self, size: int, revisions: int) -> None:
+        super()._reserve(size, revisions)
+        self._has_written = True
+        self._note_growth(size)
+
+    def _note_growth(self, size: int) -> None:
+        if self._log.segment.end + size - self._tended[1] >= RUNNING[1] and self.on_growth is not None:
+            self.on_growth()
+
+    # ── what other programs change ────────────────────────────────────────────────────────────────────────────
+
+    def _changing(self, *, saves: bool, waits: bool = False) -> AbstractContextManager[bool]:
+        """Return a context in which only this program changes MANIFEST. It yields False if that is not possible now.
+        With ``saves``, it begins with :meth:`_rotate`."""
+        if saves:
+            self._rotate()
+        return nullcontext(True)
+
+    def _look(self) -> None:
+        """Learn of the layers that other programs have written."""
+
+    def _follow_manifest(self) -> None:
+        folder = self._folder
+        if [layer.name for layer in self._stack.layers] != [layer.file for layer in folder.manifest.layers]:
+            self._stack = Stack.open(folder.files, folder.path, folder.manifest, self._stack.layers)
+
+    # ── when ──────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def upkeep(self) -> Iterator[None]:
+        with self._optional():  # a damaged layer must not fail statements that do not need it
+            yield from super().upkeep()
+
+    def _drive_checkpoints(self) -> None:
+        store, end = self._store, self._log.segment.end
+        is_loading = store.revision - self._tended[0] >= _LOAD_COMMITS or end - self._tended[1] >= RUNNING[1]
+        has_written, self._has_written = self._has_written, self._has_written and is_loading
+        limits = (_ALL, min(LOAD_BYTES, max(self._resident.budget // 16, RUNNING[1]))) if is_loading else RUNNING
+        is_time = self._clock.steady() >= self._looked_at + _LOOK_US
+        with self._optional():
+            if is_time or self._is_log_long(*limits):
+                self._looked_at = self._clock.steady()
+                self._look()
+            if self._clock.steady() >= self._retry_at and store.backlog is None:
+                if is_time and (self._owes_erasure or not self._folder.manifest.merges) and self._is_overdue():
+                    self._erase(steps=_ALL if self._owes_erasure else 1)
+                elif has_written and self._is_log_long(*limits):
+                    self._save_and_merge(steps=0 if is_loading else 1)
+                elif (has_written and not is_loading and self._next_merge()) or self._is_erasing():
+                    with self._changing(saves=False) as may_change:
+                        self._merge(int(may_change))
+        with store.mutex:
+            self._resident.adopt(self._stack)
+            self._resident.tidy()
+        self._tended = store.revision, self._log.segment.end
+
+    def _prepare_close(self) -> None:
+        """Write a layer if the next opening would take long without it, and erase values whose time has come."""
+        with self._optional():
+            self._look()
+            if self.has_purged:
+                self.shorten_log()
+            elif self._is_overdue():
+                self._erase()
+            elif self._is_log_long(*CLOSING) or self._folder.manifest.checkpoint is not None:
+                self._save_and_merge(steps=int(self._store.revision - self._saved < 16 * RUNNING[0]))
+
+    @contextmanager
+    def _optional(self) -> Iterator[None]:
+        """Log a failure of the work inside, and try it again later."""
+        try:
+            yield
+        except (OSError, base.EngineError) as e:
+            if str(e) != self._error:
+                _log.error("the upkeep of %s failed, and is tried again later: %s", self._folder.path, e)
+            self._retry_at, self._error = self._clock.steady() + _RETRY_US, str(e)
+
+    @property
+    def _saved(self) -> int:
+        return self._folder.manifest.revision
+
+    def _is_log_long(self, commits: int, size: int) -> bool:
+        segments, current = self._folder.manifest.segments, self._log.segment
+        logged = current.end + sum(self._earlier.get(one.number, 0) for one in segments if one.number < current.number)
+        # a program must check again each time of expiry that has passed since the newest layer
+        work = self._store.revision - self._saved + self._store.wheel.taken
+        return work >= commits or logged >= size or len(segments) > LOG_FILES
+
+    def _has_waited(self) -> bool:
+        """Return whether the interval has passed since all layers were last merged."""
+        layers = self._stack.layers
+        return self._clock.now() >= (layers[0].directory.time if layers else self._began) + self._interval_us
+
+    def _is_overdue(self) -> bool:
+        """Return whether values must leave the disk now."""
+        if self._owes_erasure or not self._has_waited():
+            return self._owes_erasure
+        now = self._clock.now()
+        for table in self._store.tables.values():
+            table.journal.trim(now)
+            if saving.is_stale(table, self._saved) or self._stack.has_ended(table.journal, now):
+                return True
+        return False
+
+    def _is_erasing(self) -> bool:
+        return bool(self._folder.manifest.merges) and self._is_overdue()
+
+    # ── erasing ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    def checkpoint(self) -> None:
+        """Merge the log and all layers into one layer now. Raises :class:`base.EngineError` if this fails."""
+        self._check()
+        if self._store.backlog is not None:
+            self._store.backlog.finish()
+        try:
+            self._erase(waits=True)
+        except OSError as e:
+            kind = base.StoreFull if e.errno in FULL else base.DiskFailed
+            raise kind(f"cannot rewrite the files in {self._folder.path}: {e.strerror or e}") from None
+        self._check()
+
+    async def vacuum(self, pause: base.Pause) -> None:
+        self.checkpoint()
+
+    def shorten_log(self) -> None:
+        """Remove purged values from the files. If this fails, raise :class:`base.EngineError`; upkeep tries again."""
+        self._store.purged, self._owes_erasure = False, True
+        self.checkpoint()
+
+    def _erase(self, steps: int = _ALL, *, waits: bool = False) -> None:
+        """Merge everything, or make some steps of it. If ``waits``, the caller needs this now."""
+        if self._folder.manifest.merges and not (waits or self._owes_erasure):  # these may be all that is needed
+            with self._changing(saves=False) as may_change:
+                while may_change and self._folder.manifest.merges:
+                    self._merge(1)
+            if not may_change or not self._is_overdue():
+                return
+        while self._store.wheel.earliest <= self._clock.now() and self.expire_due():
+            pass
+        with self._changing(saves=True, waits=waits) as may_change:
+            if not may_change:
+                return
+            had_layers = bool(self._stack.layers)
+            self._save(erases=True)
+            if had_layers:
+                self._step(self._stack.layers, None)
+            while (steps := steps - 1) and self._folder.manifest.merges:
+                self._merge(1)
+        self._owes_erasure = False
+        with self._store.mutex:
+            self._resident.adopt(self._stack)
+            self._store.forget_unkept(self._resident.stack.revision)
+
+    # ── writing layers ────────────────────────────────────────────────────────────────────────────────────────
+
+    def _rotate(self) -> None:
+        """Sync the log, and let later commits go to an empty file."""
+        log, old = self._log, self._log.segment
+        if log.begun != self._store.revision:
+            log.rotate(self._folder.new_segment(), self._store.revision)
+        if self._mode != "always":
+            self._reserve_again()
+        try:
+            log.flush()
+            with suppress(OSError):  # readers ignore the zeros at its end
+                if old is not log.segment:
+                    old.file.truncate(old.end)
+        finally:
+            if old is not log.segment:
+                old.file.close()
+
+    def save(self) -> None:
+        """Write the commits since the newest layer as another layer."""
+        self._save_and_merge(steps=0)
+
+    def _save_and_merge(self, steps: int) -> None:
+        with self._changing(saves=True) as may_change:
+            if may_change:
+                self._save(erases=False)
+                layers = self._stack.layers
+                behind = 1 + 4 * layers[-1].size // merging.STEP_BYTES if len(layers) >= MANY_LAYERS else 0
+                self._merge(steps + behind)
+
+    def _save(self, *, erases: bool) -> None:
+        """Write a layer, and remove the log before it. If it ``erases``, also drop the unfinished merges."""
+        folder, store = self._folder, self._store
+        found = folder.manifest
+        with self._writer(None, store.revision) as writer, store.mutex:
+            saving.save(writer, store, self._stack.revision, self._clock.now(), self._resident.budget)
+        layers = (*found.layers, manifest.Layer(os.path.basename(writer.path), store.revision))
+        segments = tuple(segment for segment in found.segments if segment.number >= self._log.segment.number)
+        merges = () if erases else found.merges
+        new = msgspec.structs.replace(found, checkpoint=None, layers=layers, merges=merges, segments=segments)
+        # the first layer is a full merge, so older log files must not outlive it
+        self._publish_files(new, keeps_log=not erases and bool(found.layers))
+
+    @contextmanager
+    def _writer(self, written: Pieces | None, revision: int, length: int = 0) -> Iterator[Writer]:
+        """Yield a writer for a new layer, or for the end of one that was begun. The name of a new one is on the disk
+        afterwards."""
+        folder = self._folder
+        if written is not None:
+            written.file.truncate(length)
+            yield Writer(written.file, written.path, written.header.salt, length)
+            return
+        writer = Writer.create(folder.files, folder.path, folder.manifest.epoch, folder.manifest.store, revision)
+        try:
+            yield writer
+            folder.files.sync_folder(folder.path)
+        except BaseException:
+            with suppress(OSError):
+                folder.files.remove(writer.path)
+            raise
+        finally:
+            writer.file.close()
+
+    def _publish_files(self, new: manifest.Manifest, *, keeps_log: bool = True) -> None:
+        """Replace MANIFEST, and then remove the files that it does not name."""
+        folder = self._folder
+        stack = Stack.open(folder.files, folder.path, new, self._stack.layers)
+        folder.write(new)
+        self._stack, self._error = stack, None
+        self._remove_unlisted(keeps_log=keeps_log)
+
+    def _unlisted(self) -> list[str]:
+        names, listed = self._folder.files.names(self._folder.path), self._folder.manifest.files
+        return [name for name in names if name not in listed and recovery.OURS.fullmatch(name)]
+
+    def _remove_unlisted(self, *, keeps_log: bool) -> None:
+        folder, names = self._folder, self._unlisted()
+        if keeps_log and self.keeps_spare_log:
+            room, first = SPARE_BYTES, record.segment_name(self._log.segment.number)
+            for name in [name for name in reversed(names) if name.startswith("log-") and name < first][:SPARE_FILES]:
+                file = folder.files.open(os.path.join(folder.path, name))
+                room -= file.size()
+                file.close()
+                if room >= 0:
+                    names.remove(name)
+        if names:
+            recovery.remove_leftovers(folder.files, [os.path.join(folder.path, name) for name in names])
+            folder.files.sync_folder(folder.path)
+
+    # ── merging ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _next_merge(self) -> tuple[Sequence[Layer], manifest.Merge | None] | None:
+        """Return the layers to merge next, and the merge if it has begun. The newest layers come first."""
+        layers, merges = self._stack.layers, self._folder.manifest.merges
+        busy = {name for merge in merges for name in merge.inputs}
+        free = max(
+            (at + 1 for at, one in enumerate(layers) if one.name in busy or one.path in self._damaged), default=0
+        )
+        if chosen := merging.similar(layers[free:]):
+            return chosen, None
+        return ([layer for layer in layers if layer.name in merges[-1].inputs], merges[-1]) if merges else None
+
+    def merge(self) -> bool:
+        """Make a step of merging. Return whether there is more to do."""
+        with self._changing(saves=False) as may_change:
+            self._merge(int(may_change))
+        return self._next_merge() is not None
+
+    def _merge(self, steps: int) -> None:
+        for _ in range(steps):
+            if (chosen := self._next_merge()) is None:
+                return
+            self._step(*chosen)
+
+    def _step(self, inputs: Sequence[Layer], begun: manifest.Merge | None) -> None:
+        found, revision = self._folder.manifest, inputs[-1].directory.revision
+        others = tuple(merge for merge in found.merges if merge != begun)
+        try:
+            name, note_at, length = self._write_step(inputs, begun)
+        except (Damaged, FileNotFoundError) as e:
+            if isinstance(e, Damaged):
+                self._damaged.add(e.path)
+            if begun is not None:
+                self._publish_files(msgspec.structs.replace(found, merges=others))
+            raise
+        names = tuple(layer.name for layer in inputs)
+        if note_at:
+            merges = (*others, manifest.Merge(name, names, note_at, length))
+            self._publish_files(msgspec.structs.replace(found, merges=merges))
+            return
+        at = [layer.file for layer in found.layers].index(names[0])
+        layers = (*found.layers[:at], manifest.Layer(name, revision), *found.layers[at + len(names) :])
+        old, now = Stack(inputs), self._clock.now()
+        has_erased = at == 0 and any(old.has_ended(journal, now) for journal in self._store.journals.values())
+        self._publish_files(msgspec.structs.replace(found, layers=layers, merges=others), keeps_log=not has_erased)
+
+    def _write_step(self, inputs: Sequence[Layer], begun: manifest.Merge | None) -> tuple[str, int, int]:
+        """Return the name of the new layer, the offset of its last note or 0 if it is complete, and its length."""
+        written, note_at, length = None, 0, 0
+        if begun is not None:
+            path, note_at, length = os.path.join(self._folder.path, begun.file), begun.note, begun.length
+            written = Pieces(self._folder.files.open(path), path)
+            if written.size < length:
+                raise Damaged(path, written.size, "it is cut short")
+        with self._writer(written, inputs[-1].directory.revision, length) as writer:
+            note_at = merging.Merge(Stack(inputs), self._store, self._clock.now()).step(writer, written, note_at)
+        return os.path.basename(writer.path), note_at, writer.offset
+
+    # ── the end ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    def status(self) -> dict[str, Any]:
+        return super().status() | {"layers": len(self._stack.layers), "checkpoint_error": self._error}
+
+    def close_now(self) -> None:
+        try:
+            self._check_lock()
+            if not self._closed and self.failed is None:
+                self._prepare_close()
+        finally:
+            self._close_files()
+
+    def _close_files(self) -> None:
+        try:
+            super().close_now()
+        finally:
+            self._close_layers()
+
+    def _close_layers(self) -> None:
+        for layer in (*self._resident.stack.layers, *self._stack.layers):
+            layer.close()

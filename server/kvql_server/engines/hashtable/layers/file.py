@@ -1,0 +1,344 @@
+"""Read a layer. ``docs/format/layer.md`` describes every byte.
+
+Opening reads only the directory. Each piece has its own checksum, so damage is found when the piece is read.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterator
+from operator import attrgetter
+from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
+from zlib import crc32
+
+import msgspec
+
+from kvql_server.engines import base
+from kvql_server.engines.disk.files import SEE, File, Reader
+from kvql_server.engines.entries import Entry, Meta, Tombstone
+from kvql_server.engines.hashtable.checkpoint_columns import UNREADABLE, MetaRow, decode_state, decode_states
+from kvql_server.engines.hashtable.checkpoint_history import read_steps
+from kvql_server.engines.journal_records import Step
+
+T = TypeVar("T")
+
+FORMAT: Final = 1
+MAGIC: Final = b"KVQLlay\n"
+HEADER: Final = struct.Struct("<8sHHI8sI")
+HEADER_BYTES: Final = HEADER.size + 4
+PIECE: Final = struct.Struct("<II")
+FOOTER_BYTES: Final = PIECE.size + 8
+EMPTY_SLOT: Final = b"\xff" * 8
+GONE: Final = Tombstone(None, 0, Meta(0, "", ""), None)
+"""The entry of a key that a layer records as removed."""
+_GUESS_BYTES: Final = 12 << 10
+"""The number of bytes that are read for a piece of unknown length. Most blocks are shorter."""
+_PAGE_BYTES: Final = 1 << 20
+
+Expiry: TypeAlias = tuple[int, str, str]
+"""The time at which a pair expires, its namespace and its key. Pairs are removed in this order."""
+Run: TypeAlias = tuple[list[str], list[Entry], bool]
+"""Keys in ascending order, their entries, and whether the range that was read may have more keys."""
+
+
+class ExpiryBlock(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """The place of a sorted list of ``(time, key)`` for pairs of one part, with its first and last item."""
+
+    offset: int
+    first: tuple[int, str]
+    last: tuple[int, str]
+
+
+class Part(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """Successive keys of one namespace: blocks from ``offset`` on, then a hash table, then the list of the blocks."""
+
+    first: str
+    last: str
+    keys: int
+    newest: int
+    """The highest revision of its pairs."""
+    offset: int
+    buckets_at: int
+    buckets: int
+    slots: int
+    expiry: tuple[ExpiryBlock, ...]
+
+    @property
+    def bucket_bytes(self) -> int:
+        return PIECE.size + 8 * self.slots
+
+    @property
+    def list_at(self) -> int:
+        return self.buckets_at + self.buckets * self.bucket_bytes
+
+
+class HistoryBlock(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """The place of some steps of a namespace. ``first`` and ``last`` are the revision and time of two of them."""
+
+    offset: int
+    steps: int
+    bytes: int
+    """The memory that the steps need in a journal."""
+    first: tuple[int, int]
+    last: tuple[int, int]
+
+
+class Totals(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """The figures of a whole namespace at the revision of a layer, as ``Table`` has them."""
+
+    pairs: int
+    bytes: int
+    expiring: int
+    kinds: tuple[str, ...]
+    longest: int
+
+
+class Section(msgspec.Struct, array_like=True):
+    """All that a layer contains of one namespace."""
+
+    namespace: str
+    totals: Totals
+    is_whole: bool
+    """Whether the section has all pairs, so that those of older layers do not count."""
+    is_stale: bool = False
+    """Whether the files may have replaced values that are not in the history."""
+    floor: int = 0
+    floor_time: int | None = None
+    parts: list[Part] = []
+    history: list[HistoryBlock] = []
+
+
+class Directory(msgspec.Struct, array_like=True, frozen=True):
+    """The contents of a layer with the changes after the revision ``after``, up to ``revision``."""
+
+    after: int
+    revision: int
+    time: int
+    expired: Expiry
+    """All pairs that come before this one in the order of expiry are removed."""
+    sections: list[Section]
+
+
+class Block(msgspec.Struct, array_like=True):
+    keys: list[str]
+    gone: list[int]
+    types: bytes
+    values: list[Any]
+    revisions: bytes
+    metas: list[MetaRow]
+    which: bytes
+    extras: list[tuple[int, int, int, int | None]]
+
+
+_decode_directory: Final = msgspec.msgpack.Decoder(Directory).decode
+_decode_block: Final = msgspec.msgpack.Decoder(Block).decode
+_decode_list: Final = msgspec.msgpack.Decoder(tuple[list[str], list[int]]).decode
+_decode_expiry: Final = msgspec.msgpack.Decoder(list[tuple[int, str]]).decode
+_last: Final = attrgetter("last")
+_first: Final = attrgetter("first")
+
+
+class Header(NamedTuple):
+    epoch: int
+    store: bytes
+    salt: int
+    """A random number that is part of the file's name, and of the checksum of each piece."""
+
+    def encode(self) -> bytes:
+        data = HEADER.pack(MAGIC, FORMAT, 0, *self)
+        return data + crc32(data).to_bytes(4, "little")
+
+
+def layer_name(revision: int, salt: int) -> str:
+    return f"layer-{revision:016d}-{salt:08x}.kvt"
+
+
+def checksum(payload: bytes | memoryview, salt: int, offset: int) -> int:
+    """Return the checksum of a piece. It does not match if the piece is in another file, or at another offset."""
+    return crc32(payload, (salt + offset) & 0xFFFFFFFF)
+
+
+class Damaged(base.DamagedLayer):
+    """A layer is damaged. ``offset`` is the position of the damage in the file, ``reason`` describes it."""
+
+    def __init__(self, path: str, offset: int, reason: str) -> None:
+        super().__init__(f"{path} is damaged at offset {offset}: {reason}; {SEE}")
+        self.path = path
+        self.offset = offset
+        self.reason = reason
+
+
+class Pieces:
+    """An open layer, which may be unfinished. The file is closed when nothing refers to this object any more."""
+
+    def __init__(self, file: File, path: str) -> None:
+        self.file = file
+        self.path = path
+        self.name = os.path.basename(path)
+        self.size = file.size()
+        data = file.read_at(HEADER_BYTES, 0)
+        if len(data) < HEADER_BYTES or not data.startswith(MAGIC):
+            raise Damaged(path, 0, "it is not a layer")
+        _, version, _, *fields = HEADER.unpack_from(data)
+        if version > FORMAT:
+            raise base.NewerFormat(
+                f"{path} has format {version}, this release reads up to {FORMAT}; use a newer release"
+            )
+        self.header = Header(*fields)
+        if data != self.header.encode():
+            raise Damaged(path, 0, "the header's checksum does not match")
+
+    def close(self) -> None:
+        self.file.close()
+
+    __del__ = close
+
+    def piece(self, offset: int, guess: int = _GUESS_BYTES) -> memoryview:
+        """Return the content of the piece at this offset. Raises :class:`Damaged` if its checksum does not match."""
+        try:
+            data = self.file.read_at(guess, offset) if 0 <= offset < self.size else b""
+            length, expected = PIECE.unpack_from(data) if len(data) >= PIECE.size else (0, 0)
+            end = PIECE.size + length
+            if not length or offset + end > self.size:
+                raise Damaged(self.path, offset, "a piece is missing or runs beyond the end of the file")
+            if end > len(data):
+                data = self.file.read_at(end, offset)
+        except OSError as e:
+            raise Damaged(self.path, offset, f"it cannot be read ({e.strerror})") from None
+        payload = memoryview(data)[PIECE.size : end]
+        if checksum(payload, self.header.salt, offset) != expected:
+            raise Damaged(self.path, offset, "a checksum does not match")
+        return payload
+
+    def decoded(self, offset: int, decode: Callable[[Any], T]) -> T:
+        try:
+            return decode(self.piece(offset))
+        except UNREADABLE as e:
+            raise Damaged(self.path, offset, f"a piece cannot be read ({e})") from None
+
+
+class Layer(Pieces):
+    """A complete layer."""
+
+    def __init__(self, file: File, path: str) -> None:
+        super().__init__(file, path)
+        self.directory_at = int.from_bytes(self.piece(self.size - FOOTER_BYTES), "little")
+        self.directory = self.decoded(self.directory_at, _decode_directory)
+        self.sections = {section.namespace: section for section in self.directory.sections}
+        if self.name != layer_name(self.directory.revision, self.header.salt):
+            raise Damaged(path, 0, "it has the name of another layer")
+        self._listed: tuple[Part | None, list[str], list[int]] = None, [], []
+        self._blocks: dict[int, tuple[list[str], list[Entry]]] = {}
+        """The blocks of the last page of a scan, by their offsets. The next page often needs some of them."""
+
+    @classmethod
+    def open(cls, files: Reader, path: str) -> Layer:
+        return cls(files.open(path), path)
+
+    def find(self, part: Part, key: str, hashed: int) -> Entry | None:
+        """Look a key up in the hash table of a part. ``hashed`` is its CRC. Return ``GONE`` if the key was removed,
+        and None if the part does not have it."""
+        size = part.bucket_bytes
+        bucket = bytes(self.piece(part.buckets_at + (hashed * part.buckets >> 32) * size, size))
+        wanted = hashed.to_bytes(4, "little")
+        at = bucket.find(wanted, 4)
+        while at >= 0:
+            if at % 8 == 4 and bucket[at - 4 : at + 4] != EMPTY_SLOT:
+                offset = part.offset + int.from_bytes(bucket[at - 4 : at], "little")
+                entry = self.decoded(offset, lambda payload: _entry_in(payload, key))
+                if entry is not None:
+                    return entry
+            at = bucket.find(wanted, at + 1)
+        return None
+
+    def block(self, offset: int) -> tuple[list[str], list[Entry]]:
+        return self.decoded(offset, decode_pairs)
+
+    def listed(self, part: Part) -> tuple[list[str], list[int]]:
+        """Return the first key and the offset of each block of a part. The last offset is the end of the blocks."""
+        if self._listed[0] is not part:
+            firsts, offsets = self.decoded(part.list_at, _decode_list)
+            if len(firsts) != len(offsets):
+                raise Damaged(self.path, part.list_at, "the list of blocks has columns of different lengths")
+            self._listed = part, firsts, [*offsets, part.buckets_at]
+        return self._listed[1:]
+
+    def run(self, parts: list[Part], start: str, end: str | None, reverse: bool, limit: int) -> Run:
+        """Return about ``limit`` of the first keys in [start, end), or of the last ones. They include removed keys."""
+        cached, read, count, size, more = self._blocks, {}, 0, 0, False
+        for offset, length in self._places(parts, start, end, reverse):
+            if count >= limit or (size >= _PAGE_BYTES and count):
+                more = True
+                break
+            block = read[offset] = cached.get(offset) or self.block(offset)
+            if len(read) == 1:  # only the first block can begin or end outside the range without being the last one
+                low, high = span(block[0], start, end)
+                count += high - low
+            else:
+                count += len(block[0])
+            size += length
+        self._blocks = read or cached
+        keys: list[str] = []
+        entries: list[Entry] = []
+        for block in reversed(read.values()) if reverse else read.values():
+            keys += block[0]
+            entries += block[1]
+        low, high = span(keys, start, end)
+        return keys[low:high], entries[low:high], more and low < high
+
+    def _places(self, parts: list[Part], start: str, end: str | None, reverse: bool) -> Iterator[tuple[int, int]]:
+        """Yield the offset and the length of each block that may have keys in [start, end)."""
+        order = slice(None, None, -1 if reverse else 1)
+        last = len(parts) if end is None else bisect_left(parts, end, key=_first)
+        for number in range(bisect_left(parts, start, key=_last), last)[order]:
+            firsts, offsets = self.listed(parts[number])
+            high = len(firsts) if end is None else bisect_left(firsts, end)
+            for at in range(max(0, bisect_right(firsts, start) - 1), high)[order]:
+                yield offsets[at], offsets[at + 1] - offsets[at]
+
+    def blocks(self, part: Part) -> Iterator[tuple[int, list[str], list[Entry]]]:
+        """Yield the offset, keys and entries of each block of a part. This needs neither hash table nor list."""
+        offset = part.offset
+        while offset < part.buckets_at:
+            length, (keys, entries) = self.decoded(offset, lambda payload: (len(payload), decode_pairs(payload)))
+            yield offset, keys, entries
+            offset += PIECE.size + length
+
+    def expiring(self, block: ExpiryBlock) -> list[tuple[int, str]]:
+        return self.decoded(block.offset, _decode_expiry)
+
+    def steps(self, block: HistoryBlock) -> list[Step]:
+        """Return steps of the history. Their new states are missing; ``checkpoint_history.linked`` adds them."""
+        return self.decoded(block.offset, read_steps)[1]
+
+
+def span(keys: list[str], start: str, end: str | None) -> tuple[int, int]:
+    """Return the indexes between which sorted keys are in [start, end)."""
+    low = bisect_left(keys, start)
+    return low, len(keys) if end is None else bisect_left(keys, end, low)
+
+
+def part_of(parts: list[Part], key: str) -> Part | None:
+    """Return the part whose range contains a key."""
+    at = bisect_left(parts, key, key=_last)
+    return parts[at] if at < len(parts) and parts[at].first <= key else None
+
+
+def decode_pairs(payload: memoryview) -> tuple[list[str], list[Entry]]:
+    block = _decode_block(payload)
+    entries = decode_states(block)
+    for at in block.gone:
+        entries[at] = GONE
+    if not 0 < len(entries) == len(block.keys):
+        raise ValueError("the columns have different lengths")
+    return block.keys, entries
+
+
+def _entry_in(payload: memoryview, key: str) -> Entry | None:
+    block = _decode_block(payload)
+    at = bisect_left(block.keys, key)
+    if at == len(block.keys) or block.keys[at] != key:
+        return None
+    return GONE if at in block.gone else decode_state(block, at)

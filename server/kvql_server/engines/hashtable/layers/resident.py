@@ -1,0 +1,202 @@
+"""Decide which pairs of a store with layers are in memory.
+
+A table is either *loaded*, with all its pairs in ``entries``, or it has a ``shelf``. Then ``entries`` has each key that
+was changed after the revision of the layers, and a ``Tombstone`` if it was removed. Queries load a table if it fits
+into the budget. If the budget is exceeded, tables get a shelf again.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from datetime import datetime
+from decimal import Decimal
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from kvql.values import Json
+from kvql_server.engines import base
+from kvql_server.engines.entries import Entry, Tombstone, part
+from kvql_server.engines.hashtable import heap
+from kvql_server.engines.hashtable.layers.file import GONE, Damaged
+from kvql_server.engines.hashtable.layers.stack import PAGE_MAX, Shelf, Stack, StoredExpiry, merged, without_removed
+from kvql_server.engines.hashtable.order import KeyOrder
+from kvql_server.engines.journal import Journal
+from kvql_server.engines.sizes import pair_bytes
+
+if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.store import Store
+    from kvql_server.engines.hashtable.table import Table
+
+BUDGET_VARIABLE: Final = "KVQL_MEMORY_BYTES"
+KINDS: Final = {kind.__name__: kind for kind in (type(None), bool, int, float, Decimal, str, bytes, datetime, Json)}
+_LIMIT_FILES: Final = ("/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes")
+_SMALL_BYTES: Final = 64 << 10
+"""A table of this size is loaded by its first scan."""
+_CACHED_KEYS: Final = 4096
+"""If at most this many changed keys move into a layer, they stay in the cache: they are often changed again."""
+
+
+def default_budget() -> int:
+    """Return the bytes that a store may keep in memory: a quarter of what the process may use, unless the environment
+    has another number."""
+    import resource
+
+    if (given := os.environ.get(BUDGET_VARIABLE)) is not None:
+        if not (given.isascii() and given.isdigit() and len(given) < 20):
+            raise base.Unusable(f"invalid value for {BUDGET_VARIABLE}: {given!r} is not a number of bytes")
+        return int(given)
+    limits = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
+    limits += [resource.getrlimit(kind)[0] for kind in (resource.RLIMIT_AS, resource.RLIMIT_DATA)]
+    for path in _LIMIT_FILES:
+        with suppress(OSError, ValueError), open(path, "rb") as file:
+            limits.append(int(file.read()))
+    return min(limit for limit in limits if limit > 0) // 4
+
+
+class Resident:
+    """The connection between the tables of a store and its layers."""
+
+    def __init__(self, store: Store, budget: int) -> None:
+        self._store = store
+        self.budget = budget
+        self.stack = Stack()
+        """The layers on which the tables lie. No open snapshot is older than they are."""
+
+    def attach(self, stack: Stack) -> None:
+        """Make the tables of an empty store from layers. This reads no pairs."""
+        store, self.stack = self._store, stack
+        store.revision = stack.revision
+        for namespace, sections in stack.sections.items():
+            table, totals = store.table(namespace), sections[-1][1].totals
+            if totals.pairs:
+                table.shelf = Shelf(stack.parts(namespace), totals.pairs, self.budget // 2)
+            table.expiring, table.longest = totals.expiring, totals.longest
+            table.kinds = {KINDS[name] for name in totals.kinds if name in KINDS}
+            store.grow(table, totals.bytes)
+            self._shed(table.journal)
+        store.wheel.follow(StoredExpiry(stack))
+
+    def load_all(self) -> None:
+        """Read everything into memory, and close the layers."""
+        store = self._store
+        store.wheel.follow(None)
+        for table in store.tables.values():
+            self._load(table)
+            table.journal.fetch(0)
+            table.journal.stored = None
+            for key, entry in table.entries.items() if table.expiring else ():
+                if entry.expires_at is not None:
+                    store.wheel.add(table.name, key, entry.expires_at)
+        self.close()
+
+    def close(self) -> None:
+        for layer in self.stack.layers:
+            layer.close()
+
+    # ── loading ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    def want(self, table: Table, *, whole: bool) -> None:
+        """Load a table if it fits, and if this saves time. ``whole`` says that a statement will read all its pairs."""
+        shelf = table.shelf
+        if shelf is None or table.replaced or table.owed:
+            return
+        if whole or shelf.read >= table.live or table.bytes <= _SMALL_BYTES:
+            loaded = sum(each.bytes for each in self._store.tables.values() if each.shelf is None)
+            if loaded + table.bytes <= self.budget * 3 // 4:
+                shelf.read = 0
+                with heap.without_collector(), suppress(Damaged):  # the statement fails if it needs the damaged part
+                    self._load(table)
+
+    def _load(self, table: Table) -> None:
+        if table.shelf is None:
+            return
+        entries: dict[str, Entry] = {}
+        order, sources = KeyOrder(entries), table.sources()
+        start: str | None = ""
+        while start is not None:
+            keys, states, start = merged(sources, start, None, PAGE_MAX // 2)
+            keys, states = without_removed(keys, states)
+            entries.update(zip(keys, states, strict=True))
+            order.load(keys)
+        needed = {key: one for key, one in table.entries.items() if type(one) is Tombstone and one.previous is not None}
+        entries |= needed
+        order.add_many(list(needed))
+        table.entries, table.order, table.tombstones, table.shelf = entries, order, len(needed), None
+
+    # ── freeing ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    def adopt(self, stack: Stack) -> None:
+        """Move the tables onto newer layers, unless a snapshot or the store itself is older than these."""
+        store = self._store
+        if stack is self.stack or not self.stack.revision <= stack.revision <= min(
+            store.revision, store.readers.oldest
+        ):
+            return
+        if store.backlog is not None:
+            return
+        self.stack = stack
+        store.wheel.follow(StoredExpiry(stack))
+        for table in store.tables.values():
+            if table.unsaved:
+                table.unsaved = {key: revision for key, revision in table.unsaved.items() if revision > stack.revision}
+            if table.shelf is not None:
+                self._unload(table)
+            if table.journal.stored is not None:
+                table.journal.stored = partial(stack.history, table.journal)
+
+    def tidy(self) -> None:
+        """Free memory if the budget is exceeded: first caches and histories, then the largest tables."""
+        store = self._store
+        tables = sorted(store.tables.values(), key=lambda table: (table.shelf is None, -_bytes(table)))
+        excess = sum(map(_bytes, tables)) - self.budget
+        if excess <= 0 or store.backlog is not None:
+            return
+        excess += self.budget // 4
+        for table in tables:
+            if excess > 0 and self.stack.layers and table.born <= self.stack.revision:
+                excess -= _bytes(table)
+                if table.shelf is None:
+                    self._unload(table)
+                assert table.shelf is not None
+                table.shelf.forget()
+                table.shelf.pinned_bytes = table.shelf.read = 0
+                self._shed(table.journal)
+
+    def _unload(self, table: Table) -> None:
+        """Remove the entries from memory that the layers have."""
+        store, revision, live = self._store, self.stack.revision, table.live
+        store.frames.drop(table)
+        shelf = table.shelf or Shelf([], 0, self.budget // 2)
+        kept = {key: table.entries.get(key, GONE) for key in table.unsaved or ()}
+        is_few = len(table.entries) <= _CACHED_KEYS
+        # a large loaded table has no cache to correct
+        for key, entry in table.entries.items() if is_few or table.shelf is not None or table.expiring else ():
+            if key not in kept:
+                shelf.drop(key)
+                shelf.pinned_bytes += pair_bytes(key, entry.value)
+                part(entry)
+                if entry.expires_at is not None:
+                    store.wheel.discard(table.name, key, entry.expires_at)
+                if is_few:
+                    shelf.keep(key, GONE if type(entry) is Tombstone else entry)
+        table.entries, table.order = kept, KeyOrder(kept)
+        table.order.add_many(list(kept))
+        table.tombstones = sum(type(entry) is Tombstone for entry in kept.values())
+        table.forgotten = max(table.forgotten, revision)
+        shelf.layers, shelf.pairs = self.stack.parts(table.name), live - len(kept) + table.tombstones
+        table.shelf = shelf
+
+    def _shed(self, journal: Journal) -> None:
+        """Let a journal read its changes from the layers, instead of keeping them."""
+        stack, namespace = self.stack, journal.namespace
+        journal.shed(stack.revision, *stack.floor(namespace))
+        if journal.floor < stack.revision:
+            journal.stored, journal.stored_until = partial(stack.history, journal), stack.revision
+            journal.implied, journal.implied_until = partial(self._store.first_puts, namespace), stack.revision
+
+
+def _bytes(table: Table) -> int:
+    """Return the memory that a table could free."""
+    shelf = table.shelf
+    return table.journal.bytes + (table.bytes if shelf is None else shelf.cache_bytes + shelf.pinned_bytes)

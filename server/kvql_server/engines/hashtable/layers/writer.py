@@ -1,0 +1,198 @@
+"""Write a layer. ``docs/format/layer.md`` describes every byte."""
+
+from __future__ import annotations
+
+import os
+from array import array
+from bisect import bisect_left
+from collections.abc import Iterable, Sequence
+from itertools import pairwise
+from typing import Any, Final
+from zlib import crc32
+
+import msgspec
+
+from kvql_server.engines.disk.files import File, Files
+from kvql_server.engines.entries import Entry, Tombstone
+from kvql_server.engines.hashtable.checkpoint_columns import encode_states, numbers_bytes
+from kvql_server.engines.hashtable.checkpoint_history import blocks_of, encode_steps
+from kvql_server.engines.hashtable.layers.file import (
+    EMPTY_SLOT,
+    GONE,
+    PIECE,
+    Damaged,
+    Directory,
+    ExpiryBlock,
+    Header,
+    HistoryBlock,
+    Part,
+    Section,
+    checksum,
+    layer_name,
+)
+from kvql_server.engines.journal_records import Step, step_bytes
+
+BLOCK_BYTES = 6 << 10
+BLOCK_PAIRS = 96
+"""The usual size of a block, and its maximum number of pairs. A look-up decodes a whole block."""
+PART_BYTES = 2 << 20
+PART_PAIRS = 16_384
+"""A part ends when it has so many bytes or keys."""
+BUCKET_SLOTS: Final = 64
+EXPIRY_PAIRS = 512
+_BUFFER_BYTES: Final = 1 << 20
+
+encode: Final = msgspec.msgpack.Encoder().encode
+
+
+class Writer:
+    """Appends pieces to a layer. Nothing is certain to be in the file before :meth:`sync` returns."""
+
+    def __init__(self, file: File, path: str, salt: int, offset: int) -> None:
+        self.file = file
+        self.path = path
+        self.offset = offset
+        """The offset of the next piece."""
+        self._salt = salt
+        self._buffer: list[bytes] = []
+        self._written = self._checked = offset
+        self._crc = 0
+        """The checksum of the bytes from ``_checked`` to ``_written``."""
+        self._part = _OpenPart()
+        self._block_pairs = min(16, BLOCK_PAIRS)
+
+    @classmethod
+    def create(cls, files: Files, folder: str, epoch: int, store: str, revision: int) -> Writer:
+        salt = int.from_bytes(os.urandom(4), "little")
+        path = os.path.join(folder, layer_name(revision, salt))
+        self = cls(files.create(path), path, salt, 0)
+        self._append(Header(epoch, bytes.fromhex(store), salt).encode())
+        return self
+
+    def add_piece(self, payload: bytes) -> int:
+        """Append a piece, and return its offset."""
+        offset = self.offset
+        self._append(PIECE.pack(len(payload), checksum(payload, self._salt, offset)) + payload)
+        return offset
+
+    def _append(self, data: bytes) -> None:
+        self._buffer.append(data)
+        self.offset += len(data)
+        if self.offset - self._written >= _BUFFER_BYTES:
+            self._write()
+
+    def _write(self) -> None:
+        data, self._buffer = b"".join(self._buffer), []
+        self._crc = crc32(data, self._crc)
+        # if the disk is nearly full, a write may store only a part of the data; the next write then raises the error
+        while data:
+            written = self.file.write_at(data, self._written)
+            if not written:
+                raise OSError(f"short write to {self.path}")
+            self._written += written
+            data = data[written:]
+
+    def sync(self) -> None:
+        """Write all pieces to the disk, and read them back."""
+        self._write()
+        self.file.sync()
+        crc = 0
+        for at in range(self._checked, self._written, _BUFFER_BYTES):
+            crc = crc32(self.file.read_at(min(_BUFFER_BYTES, self._written - at), at), crc)
+        if crc != self._crc:
+            raise Damaged(self.path, self._checked, "it does not contain what was written")
+        self._checked, self._crc = self._written, 0
+
+    def finish(self, directory: Directory) -> None:
+        self.add_piece(self.add_piece(encode(directory)).to_bytes(8, "little"))
+        self.sync()
+
+    # ── pairs ─────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def add_pairs(self, section: Section, keys: Sequence[str], entries: Sequence[Entry]) -> None:
+        """Append pairs, whose keys must ascend over all calls. A ``Tombstone`` stands for a removed key. Call
+        :meth:`end_part` after the last ones."""
+        at = 0
+        while at < len(keys):
+            count = self._block_pairs
+            some, states = keys[at : at + count], list(entries[at : at + count])
+            kinds = set(map(type, states))
+            gone = [n for n, state in enumerate(states) if type(state) is Tombstone] if Tombstone in kinds else []
+            for n in gone:
+                states[n] = _REMOVED
+            payload = encode((some, gone, *encode_states(states)))
+            self._block_pairs = max(1, min(BLOCK_PAIRS, len(some) * BLOCK_BYTES // len(payload)))
+            if len(payload) > 2 * BLOCK_BYTES and len(some) > 1:
+                continue  # these values are larger than those before
+            part = self._part
+            part.add(self.add_piece(payload), some, states, may_expire=not kinds <= {Entry, Tombstone})
+            at += len(some)
+            if len(part.slots) >= PART_PAIRS or self.offset - part.offsets[0] >= PART_BYTES:
+                self.end_part(section)
+
+    def end_part(self, section: Section) -> None:
+        """Append the hash table and the lists for the blocks since the last part."""
+        part, self._part = self._part, _OpenPart()
+        if not part.slots:
+            return
+        buckets_at, buckets = self.offset, hash_table(part.slots)
+        for bucket in buckets:
+            self.add_piece(bucket)
+        self.add_piece(encode((part.firsts, part.offsets)))
+        part.expiring.sort()
+        lists = [part.expiring[at : at + EXPIRY_PAIRS] for at in range(0, len(part.expiring), EXPIRY_PAIRS)]
+        expiry = tuple(ExpiryBlock(self.add_piece(encode(some)), some[0], some[-1]) for some in lists)
+        place = part.offsets[0], buckets_at, len(buckets), len(buckets[0]) // 8
+        section.parts.append(Part(part.firsts[0], part.last, len(part.slots), part.newest, *place, expiry))
+
+    def add_history(self, section: Section, steps: Iterable[Step]) -> None:
+        for block in blocks_of(steps):
+            offset = self.add_piece(encode_steps(section.namespace, block))
+            first, last = ((step.revision, step.meta.time) for step in (block[0], block[-1]))
+            section.history.append(HistoryBlock(offset, len(block), sum(map(step_bytes, block)), first, last))
+
+
+_REMOVED: Final = Entry(None, 0, GONE.meta)
+
+
+class _OpenPart:
+    """The keys, hashes and times of expiry of the blocks since the last part."""
+
+    def __init__(self) -> None:
+        self.firsts: list[str] = []
+        self.offsets: list[int] = []
+        self.slots: list[int] = []
+        self.expiring: list[tuple[int, str]] = []
+        self.last = ""
+        self.newest = 0
+
+    def add(self, offset: int, keys: Sequence[str], entries: list[Any], *, may_expire: bool) -> None:
+        self.firsts.append(keys[0])
+        self.offsets.append(offset)
+        self.slots += slots_of(keys, offset - self.offsets[0])
+        self.last = keys[-1]
+        self.newest = max(self.newest, *[entry.revision for entry in entries])
+        if may_expire:
+            self.expiring += expiring_of(keys, entries)
+
+
+def slots_of(keys: Sequence[str], offset: int) -> list[int]:
+    """Return the slots in the hash table for the keys of the block at this offset of its part."""
+    return [hashed << 32 | offset for hashed in map(crc32, map(str.encode, keys))]
+
+
+def expiring_of(keys: Sequence[str], entries: Sequence[Entry]) -> list[tuple[int, str]]:
+    return [(entry.expires_at, key) for key, entry in zip(keys, entries, strict=True) if entry.expires_at is not None]
+
+
+def hash_table(slots: list[int], count: int = 0) -> list[bytes]:
+    """Sort the slots, and return ``count`` buckets of equal length, or a suitable number of them."""
+    slots.sort()
+    wanted = count or -(-len(slots) // BUCKET_SLOTS)
+    # the lowest hash of bucket n is n * 2**32 / wanted, rounded up
+    borders = [bisect_left(slots, -(-(n << 32) // wanted) << 32) for n in range(wanted + 1)]
+    size = max(high - low for low, high in pairwise(borders))
+    if not count and size * wanted > 4 * len(slots):  # keys with equal hashes must not make all buckets large
+        return hash_table(slots, max(1, len(slots) // size))
+    data = numbers_bytes(array("Q", slots))
+    return [data[8 * low : 8 * high] + EMPTY_SLOT * (size - high + low) for low, high in pairwise(borders)]
