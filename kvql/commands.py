@@ -128,5 +128,6 @@ COMMANDS: Final[dict[str, Command]] = {
     ),
     "cancel": Command({"CancelSession": "session {name} cancelled"}, audit=True),
     "check_access": Command({"CheckAccess": ""}, query=True),
+    "vacuum": Command({"Vacuum": "files rewritten"}, long=True, audit=True, right="ADMINISTRATOR"),
     "rotate_key": Command({"RotateKey": "key replaced"}, writes=True, audit=True, right="ADMINISTRATOR"),
 }

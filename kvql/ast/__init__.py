@@ -46,6 +46,7 @@ Admin: TypeAlias = (
     | ShowStatus
     | CancelSession
     | RotateKey
+    | Vacuum
     | CheckAccess
 )
 Statement: TypeAlias = Data | Session | Admin | Explain | DryRun

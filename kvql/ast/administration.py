@@ -193,6 +193,13 @@ class CancelSession:
 
 
 @node
+class Vacuum:
+    """The statement VACUUM, which rewrites the files of the store."""
+
+    span: Span | None = hidden(default=None, kw_only=True)
+
+
+@node
 class RotateKey:
     """The statement ALTER SYSTEM ROTATE KEY, which replaces the key that signs access tokens."""
 

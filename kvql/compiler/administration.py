@@ -41,7 +41,8 @@ def request(
     | ast.ShowSessions
     | ast.ShowStatus
     | ast.CancelSession
-    | ast.RotateKey,
+    | ast.RotateKey
+    | ast.Vacuum,
     bound: Parameters,
 ) -> pb.Request:
     """Return the request for a statement about namespaces, users, rights or sessions."""
@@ -99,6 +100,8 @@ def request(
             return pb.Request(access_list=grants)
         case ast.CancelSession(session=session):
             return pb.Request(cancel=pb.CancelCommand(session=user_of(session)))
+        case ast.Vacuum():
+            return pb.Request(vacuum=pb.VacuumCommand())
         case ast.RotateKey():
             return pb.Request(rotate_key=pb.RotateKeyCommand())
         case _:

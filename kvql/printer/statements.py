@@ -279,7 +279,8 @@ def _admin(
     | ast.ShowSessions
     | ast.ShowStatus
     | ast.CancelSession
-    | ast.RotateKey,
+    | ast.RotateKey
+    | ast.Vacuum,
 ) -> str:
     match node:
         case ast.CreateNamespace(namespace=made, fields=fields, options=options):
@@ -327,6 +328,8 @@ def _admin(
             return "SHOW STATUS"
         case ast.CancelSession(session=session):
             return f"CANCEL {namespace(session)}"
+        case ast.Vacuum():
+            return "VACUUM"
         case ast.RotateKey():
             return "ALTER SYSTEM ROTATE KEY"
         case _:

@@ -677,6 +677,7 @@ class Request(_message.Message):
     ROTATE_KEY_FIELD_NUMBER: _builtins.int
     CREATE_INDEX_FIELD_NUMBER: _builtins.int
     DROP_INDEX_FIELD_NUMBER: _builtins.int
+    VACUUM_FIELD_NUMBER: _builtins.int
     id: _builtins.int
     """Chosen by the client, unique among its requests in flight. 0 in Execute and Select."""
     lane: _builtins.int
@@ -811,6 +812,8 @@ class Request(_message.Message):
     def create_index(self) -> Global___CreateIndexCommand: ...
     @_builtins.property
     def drop_index(self) -> Global___DropIndexCommand: ...
+    @_builtins.property
+    def vacuum(self) -> Global___VacuumCommand: ...
     def __init__(
         self,
         *,
@@ -867,14 +870,15 @@ class Request(_message.Message):
         rotate_key: Global___RotateKeyCommand | None = ...,
         create_index: Global___CreateIndexCommand | None = ...,
         drop_index: Global___DropIndexCommand | None = ...,
+        vacuum: Global___VacuumCommand | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_user", b"create_user", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "get", b"get", "grant", b"grant", "has", b"has", "insert", b"insert", "list", b"list", "namespaces", b"namespaces", "rename", b"rename", "restore", b"restore", "restore_namespace", b"restore_namespace", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "watch", b"watch", "write", b"write"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_user", b"create_user", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "get", b"get", "grant", b"grant", "has", b"has", "insert", b"insert", "list", b"list", "namespaces", b"namespaces", "rename", b"rename", "restore", b"restore", "restore_namespace", b"restore_namespace", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_user", b"create_user", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "has", b"has", "id", b"id", "idempotency_key", b"idempotency_key", "insert", b"insert", "lane", b"lane", "language", b"language", "list", b"list", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "on_error", b"on_error", "queries", b"queries", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "restore", b"restore", "restore_namespace", b"restore_namespace", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "watch", b"watch", "write", b"write"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_user", b"create_user", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "has", b"has", "id", b"id", "idempotency_key", b"idempotency_key", "insert", b"insert", "lane", b"lane", "language", b"language", "list", b"list", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "on_error", b"on_error", "queries", b"queries", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "restore", b"restore", "restore_namespace", b"restore_namespace", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__resume: _TypeAlias = _typing.Literal["resume"]  # noqa: Y015
     _WhichOneofArgType__resume: _TypeAlias = _typing.Literal["_resume", b"_resume"]  # noqa: Y015
-    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["write", "get", "has", "delete", "expire", "list", "namespaces", "use", "select", "transaction", "create_namespace", "drop_namespace", "text", "insert", "update_rows", "delete_rows", "truncate", "describe", "assertion", "restore", "alter_namespace", "watch", "restore_namespace", "rename", "create_user", "alter_user", "drop_user", "create_role", "drop_role", "grant", "access_list", "cancel", "check_access", "rotate_key", "create_index", "drop_index"]  # noqa: Y015
+    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["write", "get", "has", "delete", "expire", "list", "namespaces", "use", "select", "transaction", "create_namespace", "drop_namespace", "text", "insert", "update_rows", "delete_rows", "truncate", "describe", "assertion", "restore", "alter_namespace", "watch", "restore_namespace", "rename", "create_user", "alter_user", "drop_user", "create_role", "drop_role", "grant", "access_list", "cancel", "check_access", "rotate_key", "create_index", "drop_index", "vacuum"]  # noqa: Y015
     _WhichOneofArgType_command: _TypeAlias = _typing.Literal["command", b"command"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__resume) -> _WhichOneofReturnType__resume | None: ...
@@ -2662,6 +2666,23 @@ class RotateKeyCommand(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RotateKeyCommand: _TypeAlias = RotateKeyCommand  # noqa: Y015
+
+@_typing.final
+class VacuumCommand(_message.Message):
+    """VACUUM: rewrite the files of the store, without values whose history has ended. Only for administrators."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___VacuumCommand: _TypeAlias = VacuumCommand  # noqa: Y015
 
 @_typing.final
 class TextCommand(_message.Message):

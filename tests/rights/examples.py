@@ -65,6 +65,7 @@ EXAMPLES: Final = {
     "ShowStatus": "SHOW STATUS",
     "CancelSession": "CANCEL s999999",
     "CheckAccess": "CHECK ACCESS AS bob GET b1",
+    "Vacuum": "VACUUM",
     "RotateKey": "ALTER SYSTEM ROTATE KEY",
 }
 """An example of each statement, by the name of its class in ``kvql.ast``. It uses the namespace shop."""

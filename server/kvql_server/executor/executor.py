@@ -41,6 +41,7 @@ from kvql_server.statements.admin import (
     sessions,
     users,
 )
+from kvql_server.statements.admin.vacuum import vacuum
 from kvql_server.statements.read import assertions, select, watch
 from kvql_server.statements.read.plans import Plans
 from kvql_server.statements.write import insert, restore, update_delete, writes
@@ -87,6 +88,7 @@ STATEMENTS: Final[dict[str | None, Statement]] = {
     "cancel": sessions.cancel,
     "check_access": check_access.check,
     "rotate_key": users.rotate_key,
+    "vacuum": vacuum,
 }
 """Maps each command to the function that carries it out. BEGIN, COMMIT and ROLLBACK are missing here, because the
 module ``transactions`` handles them."""

@@ -1,0 +1,24 @@
+"""Carry out VACUUM."""
+
+from __future__ import annotations
+
+from kvql import errors
+from kvql.result import Result
+from kvql_server.engines import base
+from kvql_server.request.context import Call
+from kvql_server.transaction import Transaction
+
+
+async def vacuum(transaction: Transaction, call: Call) -> Result:
+    """Rewrite the files of the store, so that values whose history has ended leave the disk."""
+    await call.access.check_admin(transaction, call.principal, "run VACUUM")
+    if transaction.is_block:
+        raise errors.error(errors.ACTIVE_TRANSACTION, "VACUUM cannot run inside a transaction block")
+    rewrite = getattr(call.engine, "vacuum", None)
+    if rewrite is None:
+        raise errors.error(errors.NOT_SUPPORTED, "VACUUM is not supported by this store")
+    try:
+        await rewrite(call.work.turn)
+    except base.DiskFailed as e:
+        raise errors.error(errors.DISK_FULL, f"VACUUM has not removed any value: {e}") from e
+    return Result()
