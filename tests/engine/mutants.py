@@ -377,7 +377,7 @@ MUTANTS: Final = (
 def function_of(mutant: Mutant) -> FunctionType:
     found: Any = importlib.import_module(f".{mutant.module}", PACKAGE)
     for name in mutant.function.split("."):
-        found = getattr(found, name)
+        found = inspect.unwrap(getattr(found, name))
     assert isinstance(found, FunctionType)
     return found
 
