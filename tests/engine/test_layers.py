@@ -162,11 +162,15 @@ def lose_power_during_merges() -> None:
     engine = filled(disk)
     expected = pairs(engine)
     disk.on_call = lambda name, _: photos.append(disk.photo()) if name in MUTATING else None
+    engine.save()
     while engine.merge():
         engine.close_now()
         engine = opened(disk)  # another program goes on
     assert len(engine._stack.layers) == 2 and len(photos) > 30
     disk.heal()
+    for photo in photos:
+        for names in crash_states.of_folder(photo, rng):
+            opened(Disk.holding({path: inode.durable for path, inode in names.items()}))
     for photo in photos:
         for crashed in (crash_states.worst(photo), photo.crashed(rng), photo.crashed(rng)):
             heir = opened(crashed)
