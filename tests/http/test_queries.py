@@ -138,6 +138,7 @@ def test_an_upload_is_previewed_and_imported(client):
     reply = upload(client, gzip.compress(ORDERS.encode()), name="../../orders.csv.gz", clauses="KEY id")
     report, rejected = reply.json["results"]
     assert report["row_count"] == 2 and rejected["rows"] == [[4, "23505 key already exists: o1", "o1;Graz;1"]]
+    assert report["revision"] == client.query("SELECT max(key.revision) FROM orders").rows[0][0]
     assert b"rejected.jsonl" not in reply.body
     assert client.query("SELECT sum(total) FROM orders").rows == [[Decimal("19.50")]]
 

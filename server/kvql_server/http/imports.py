@@ -106,7 +106,7 @@ async def _read(task: Task, folder: Path, caller: Caller, settings: Settings) ->
         *command, cwd=folder, stdin=pipe, stdout=pipe, stderr=asyncio.subprocess.DEVNULL, start_new_session=True
     )
     assert process.stdin is not None and process.stdout is not None
-    out = msgspec.json.encode(task)
+    out, revision = msgspec.json.encode(task), 0
     try:
         while True:
             process.stdin.write(HEAD.pack(0, len(out)) + out)
@@ -115,8 +115,9 @@ async def _read(task: Task, folder: Path, caller: Caller, settings: Settings) ->
                 raise errors.error(errors.TOO_COMPLEX, f"a row of {task.name} is too large")
             message = await process.stdout.readexactly(size)
             if kind == DONE:
-                return _report(pb.Response.FromString(message))
-            out = (await _carry_out(pb.Request.FromString(message), caller)).SerializeToString()
+                return _report(pb.Response.FromString(message), revision)
+            response = await _carry_out(pb.Request.FromString(message), caller)
+            out, revision = response.SerializeToString(), max(revision, response.done.revision)
     except asyncio.IncompleteReadError:
         hint = "rows that were written stay in the namespace; for a large file, use IMPORT in the shell"
         why = f"{task.name} cannot be read within the limits of an upload"
@@ -152,11 +153,11 @@ async def _carry_out(request: pb.Request, caller: Caller) -> pb.Response:
     return response
 
 
-def _report(response: pb.Response) -> tuple[Result, str]:
+def _report(response: pb.Response, revision: int) -> tuple[Result, str]:
     if response.HasField("error"):
         error = decode_error(response.error)
         error.statement = error.span = None
         raise error
     columns = tuple([ResultColumn(name, Type.TEXT) for name in response.rows_header.names]) or None
     message, *notices = decode_notices(response.done.notices)
-    return Result(columns, decode_rows(response.rows), response.done.row_count, notices), message.message
+    return Result(columns, decode_rows(response.rows), response.done.row_count, notices, revision), message.message
