@@ -34,7 +34,7 @@ CHOICES: Final[dict[str, tuple[bytes, ...]]] = {
     "s": tuple(key.encode() for key in STRINGS),
     "h": tuple(key.encode() for key in HASHES),
     "v": VALUES,
-    "w": VALUES[:-1],  # the fields of a hash are text
+    "w": VALUES[:-1],  # the JSON of a statement cannot contain bytes
     "f": (b"a", b"b", b"long name"),
     "n": (b"1", b"-1", b"10", b"-7", b"x", b"9223372036854775807"),
     "o": (b"0", b"1", b"2", b"5", b"-1", b"-2"),

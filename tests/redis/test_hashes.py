@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from kvql.values import Json
 from tests.redis.wire import Door
 
 WRONG_TYPE = "WRONGTYPE Operation against a key holding the wrong kind of value"
@@ -79,10 +80,21 @@ async def test_kvql_sees_the_fields(door: Door) -> None:
     assert json.loads(await wire("GET", "bob"))["age"] == 1.5
 
 
-async def test_a_field_must_be_text(door: Door) -> None:
-    wire = await door.log_in()
-    assert "must be UTF-8 text" in await wire("HSET", "h", "a", b"\xff")
-    assert await wire("EXISTS h") == 0
+async def test_the_value_of_a_field_can_be_any_bytes(door: Door) -> None:
+    wire, similar = await door.log_in(), b'{"$base64": "/wA="}'
+    assert "the name of a field in a hash must be UTF-8 text" in await wire("HSET", "h", b"\xff", 1)
+    assert await wire("HSET", "h", "a", b"\xff\0", "b", similar) == 2
+    assert await wire("HGETALL h") == [b"a", b"\xff\0", b"b", similar]
+    assert await wire("HINCRBY h a 1") == "ERR hash value is not an integer"
+    assert await wire("KVQL", "SELECT a") == [[similar]]
+    await wire("KVQL", """UPDATE main SET a = {"$base64": "?"}""")
+    assert await wire("HGET h a") == b'{"$base64": "?"}'
+
+
+async def test_a_hash_is_stored_in_the_usual_form(door: Door) -> None:
+    wire, text = await door.log_in(), "".join(map(chr, [*range(200), 0x2028, 0x1F34E]))
+    await wire("HSET", "h", text, text, "n", -5)
+    assert (await wire("GET h")).decode() == Json.dump({text: text, "n": -5}).text
 
 
 async def test_hdel_keeps_an_empty_document(door: Door) -> None:

@@ -15,15 +15,10 @@ _INTEGER_LENGTH_MAX: Final = len(str(INTEGER_MIN))
 
 def value_of(data: bytes) -> Any:
     """Return the KVQL value for the bytes of a Redis client."""
-    if len(data) <= _INTEGER_LENGTH_MAX and data[-1:].isdigit():
-        try:
-            number = int(data)
-        except ValueError:
-            pass
-        else:
-            # a text such as ``007``, ``+7`` or ``7_0`` must stay as it is
-            if INTEGER_MIN <= number <= INTEGER_MAX and b"%d" % number == data:
-                return number
+    if len(data) <= _INTEGER_LENGTH_MAX and data.removeprefix(b"-").isdigit():
+        number = int(data)
+        if INTEGER_MIN <= number <= INTEGER_MAX and b"%d" % number == data:  # a text such as ``007`` must stay as it is
+            return number
     try:
         return data.decode()
     except UnicodeDecodeError:

@@ -2,8 +2,8 @@
 
 The commands read one snapshot and the writes of the commands before them. Then the engine gets all commits in one call,
 under the guard that nothing that was read has changed. So history, watches and versions are the same as if the commands
-had been sent one by one. A command that needs more, or breaks a rule, ends the chain and is then carried out alone.
-A quota is checked for the whole chain: if its result fits, the states in between need not.
+had been sent one by one. If a write breaks a rule or a guard fails, nothing is committed, and they are carried out
+alone. A quota is checked for the whole chain: if its result fits, the states in between need not.
 """
 
 from __future__ import annotations
@@ -16,30 +16,25 @@ from kvql.errors import Error
 from kvql_server.access.auth import WRITE
 from kvql_server.access.catalog import Namespace
 from kvql_server.engines import base
-from kvql_server.engines.base import Absent, Delete, Entry, Put, Unchanged, WholeEntry
+from kvql_server.engines.base import Absent, Delete, Entry, Put, Unchanged
 from kvql_server.model import rules
+from kvql_server.model.key_ranges import denied
 from kvql_server.redis.pairs import DEFAULT, Pairs
 from kvql_server.redis.replies import Refusal
 from kvql_server.request.scheduler import TURN_S
-from kvql_server.statements.key_rule import allows_text
-from kvql_server.statements.write import committing
-from kvql_server.statements.write.assignments import words_only
+from kvql_server.statements.write import committing, runs
 from kvql_server.statements.write.runs import DEFAULT_TTL
 
 if TYPE_CHECKING:
     from kvql_server.redis.session import Step
 
-CHAIN_S: Final = 2 * TURN_S
-"""The time, in seconds, after which no further command joins a chain."""
+CHAIN_S: Final = 4 * TURN_S
+"""The time, in seconds, after which no further command joins a chain. A run of SETs computes as long without a pause."""
 _REPLY_BYTES: Final = 1024 * 1024
 
 
 class NotCommitted(Exception):
-    """Raised if no command of a chain was committed, because of a conflict or a limit."""
-
-
-class _Alone(Exception):
-    """Raised if a command cannot be part of a chain."""
+    """Raised if no command of a chain was committed, because of a conflict, a rule or a limit."""
 
 
 async def carry_out(pairs: Pairs, steps: Iterable[Step], replies: list[Any]) -> None:
@@ -61,14 +56,13 @@ class _Chain(Pairs):
 
     def __init__(self, pairs: Pairs, record: Namespace) -> None:
         super().__init__(pairs.transaction, pairs.call, pairs.session)
-        self._name = pairs.namespace
+        self._name, self._record = pairs.namespace, record
         self._storage = record.storage_of(pairs.namespace)
         self._reach = pairs.transaction.reach(pairs.namespace)
-        self._text_keys = allows_text(record)
-        self._words_only = words_only(pairs.call, record)
-        self._ttl_ms: int = record.options.get(DEFAULT_TTL, 0)
-        self._entries: dict[str, Entry | None] = {}
-        """The pairs that earlier commands have read or written."""
+        self._default_end = pairs.call.expires_at(record.options.get(DEFAULT_TTL, 0))
+        self._entries: dict[str, Any] = {}
+        """The pairs that earlier commands have read or written. A ``Put`` stands for the entry that it will make:
+        commands read only the value and the time of expiry."""
         self._guards = committing.relied(pairs.call, pairs.transaction.revision)
         self._writes: list[Put | Delete] = []
         """The writes of the running command."""
@@ -83,33 +77,38 @@ class _Chain(Pairs):
                 reply = await command.function(self, *arguments)
             except Refusal as e:
                 reply, writes = e, []
-            except (Error, _Alone):
+            except Error:  # the command is then carried out alone, which also logs a denied write
                 break
             replies.append(reply)
             if writes:
                 commits.append(base.Transaction((), writes, user))
             for write in writes:
-                entries[write.key] = (
-                    WholeEntry(write.value, 0, 0, 0, 0, user, "", write.expires_at) if type(write) is Put else None
-                )
+                entries[write.key] = write if type(write) is Put else None
             if type(reply) is bytes:
                 size += len(reply)
             if time.monotonic() > ends_s or size + (0 if held is None else held.bytes) > _REPLY_BYTES:
                 break
         if commits:
-            try:
-                last = (await committing.commit(self.call, commits, self._guards))[-1]
-            except (base.Outdated, base.StoreFull, Error):
-                raise NotCommitted from None
-            assert isinstance(last, int)  # these commits have no guards of their own
-            self.call.work.saw(last)
-            self.call.work.is_done = True  # after an error for CANCEL, the client could repeat the commands
+            await self._commit(commits)
+
+    async def _commit(self, commits: list[base.Transaction]) -> None:
+        puts = [write for commit in commits for write in commit.writes if type(write) is Put]
+        run = runs.Run(runs.UPSERT, [put.key for put in puts], [put.value for put in puts], None, 0, stop=True)
+        if puts and runs.check(self.transaction, self.call, run, self._name, self._record):
+            raise NotCommitted
+        self.transaction.close()  # while its snapshot is open, the engine must keep all replaced values
+        try:
+            last = (await committing.commit(self.call, commits, self._guards))[-1]
+        except (base.Outdated, base.StoreFull, Error):
+            raise NotCommitted from None
+        assert isinstance(last, int)  # these commits have no guards of their own
+        self.call.work.saw(last)
+        self.call.work.is_done = True  # after an error for CANCEL, the client could repeat the commands
 
     async def get(self, key: str) -> Entry | None:
-        if key in self._entries:
-            return self._entries[key]
-        if self._reach is not None and self._reach.hides(key):
-            return None
+        entry: Entry | None = self._entries.get(key)
+        if key in self._entries or (self._reach is not None and self._reach.hides(key)):
+            return entry
         entry = self._entries[key] = await self.transaction.get(self._name, key)
         storage = self._storage
         self._guards.append(Absent(storage, key) if entry is None else Unchanged(storage, key, entry.revision))
@@ -120,21 +119,18 @@ class _Chain(Pairs):
 
     async def put(self, pairs: Mapping[str, Any], expires_at: int | None = DEFAULT) -> None:
         if expires_at == DEFAULT:
-            expires_at = self.call.expires_at(self._ttl_ms)
+            expires_at = self._default_end
         elif expires_at is not None:
             rules.check_ttl((expires_at - self.now) // 1000)
         for key, value in pairs.items():
-            if not rules.keys_are_valid((key,), self._text_keys) or rules.value_error(value, self._words_only, 1):
-                raise _Alone
-            self._add(Put(self._storage, key, value, expires_at))
+            self._writes.append(Put(self._storage, key, value, expires_at))
+
+    async def replace(self, key: str, old: Entry | None, value: Any) -> None:
+        self._writes.append(Put(self._storage, key, value, self._default_end if old is None else old.expires_at))
 
     async def delete(self, keys: Sequence[str]) -> int:
         found = [key for key in dict.fromkeys(keys) if await self.get(key) is not None]
-        for key in found:
-            self._add(Delete(self._storage, key))
+        if self._reach is not None and not all(map(self._reach.may_write, found)):
+            raise denied(self._name)
+        self._writes += [Delete(self._storage, key) for key in found]
         return len(found)
-
-    def _add(self, write: Put | Delete) -> None:
-        if self._reach is not None and not self._reach.may_write(write.key):
-            raise _Alone
-        self._writes.append(write)

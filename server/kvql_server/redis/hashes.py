@@ -1,14 +1,19 @@
 """Carry out the commands for hashes. A hash is a JSON object, so KVQL can search it by its fields.
 
 The rule for values also applies to fields: the text of an integer becomes a number, other text a JSON string. Fields
-that only KVQL clients write, such as arrays, are read as JSON text.
+that only KVQL clients write, such as arrays, are read as JSON text. JSON has no bytes, so a value that is not UTF-8
+is kept as ``{"$base64": "…"}``.
 """
 
 from __future__ import annotations
 
+from base64 import b64decode, b64encode
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from itertools import chain
 from typing import Any, Final, TypeVar
+
+import msgspec
 
 from kvql import errors
 from kvql.values import Json
@@ -17,26 +22,39 @@ from kvql_server.model.redis_texts import bytes_of_field
 from kvql_server.redis.glob import LENGTH_MAX, TOGETHER, matcher
 from kvql_server.redis.pairs import Pairs
 from kvql_server.redis.replies import OK, Refusal
-from kvql_server.redis.strings import SYNTAX, decimal_sum, sum_of
+from kvql_server.redis.strings import INFINITY, SYNTAX, decimal_sum, sum_of
 from kvql_server.redis.values import WRONG_TYPE, integer_of, is_hash, key_of, position_of, value_of
 from kvql_server.statements.keys import AT_ONCE_MAX
 
 T = TypeVar("T")
 _LONG: Final = 16_384
 """The length of a JSON text, in characters, above which a thread decodes and encodes it."""
+_BYTES: Final = "$base64"
+_SIMPLE: Final = frozenset({str, int})
+_encode: Final = msgspec.json.Encoder().encode
 Fields = dict[str, Any]
 
 
 # ── fields ────────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def _text_of(data: bytes) -> Any:
+def _field_of(data: bytes) -> Any:
     value = value_of(data)
-    if type(value) is bytes:
-        raise errors.error(
-            errors.INVALID, "the fields of a hash must be UTF-8 text", hint="a string can hold any bytes"
-        )
-    return value
+    return {_BYTES: b64encode(data).decode()} if type(value) is bytes else value
+
+
+def _bytes_of(field: Any) -> bytes:
+    if type(field) is dict and len(field) == 1 and type(field.get(_BYTES)) is str:
+        with suppress(ValueError):
+            return b64decode(field[_BYTES], validate=True)
+    return bytes_of_field(field)
+
+
+def _dump(fields: Fields) -> Json:
+    """Return what ``Json.dump`` returns. For texts and integers, msgspec needs a fifth of the time."""
+    if _SIMPLE.issuperset(map(type, fields.values())):
+        return Json(msgspec.json.format(_encode(fields), indent=0).decode())
+    return Json.dump(fields)
 
 
 def _name_of(data: bytes) -> str:
@@ -49,7 +67,10 @@ def _name_of(data: bytes) -> str:
 def _given(arguments: tuple[bytes, ...], command: str) -> Fields:
     if len(arguments) % 2:
         raise Refusal(f"ERR wrong number of arguments for '{command}' command")
-    return {_name_of(name): _text_of(value) for name, value in zip(arguments[::2], arguments[1::2], strict=True)}
+    given = {}
+    for at in range(0, len(arguments), 2):
+        given[_name_of(arguments[at])] = _field_of(arguments[at + 1])
+    return given
 
 
 # ── pairs ─────────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -68,7 +89,11 @@ async def _read(pairs: Pairs, key: bytes, function: Callable[[Mapping[str, Any]]
     """Return the result of ``function`` for the fields of a hash. There are no fields if the key does not exist.
     ``count`` is the number of arguments that the function uses."""
     value = _json_of(pairs.count_lookup(await pairs.get(key_of(key))))
-    return await _computed(pairs, value, count, lambda: function({} if value is None else value.load()))
+
+    def read() -> T:
+        return function({} if value is None else value.load())
+
+    return await pairs.call.work.aside(read) if _is_long(value, count) else read()
 
 
 async def _change(pairs: Pairs, key: bytes, function: Callable[[Fields], T], count: int = 1) -> T:
@@ -77,13 +102,10 @@ async def _change(pairs: Pairs, key: bytes, function: Callable[[Fields], T], cou
     name = key_of(key)
     entry = await pairs.get(name)
     value = _json_of(entry)
-
-    def changed() -> tuple[T, Json | None]:
-        fields: Fields = {} if value is None else value.load()
-        result = function(fields)
-        return result, Json.dump(fields) if fields else None
-
-    result, new = await _computed(pairs, value, count, changed)
+    if _is_long(value, count):
+        result, new = await pairs.call.work.aside(_changed, value, function)
+    else:
+        result, new = _changed(value, function)
     if new is not None:
         if value is None or new.text != value.text:
             await pairs.replace(name, entry, new)
@@ -92,10 +114,15 @@ async def _change(pairs: Pairs, key: bytes, function: Callable[[Fields], T], cou
     return result
 
 
-async def _computed(pairs: Pairs, value: Json | None, count: int, function: Callable[[], T]) -> T:
-    if count > AT_ONCE_MAX or (value is not None and len(value.text) > _LONG):
-        return await pairs.call.work.aside(function)
-    return function()
+def _changed(value: Json | None, function: Callable[[Fields], T]) -> tuple[T, Json | None]:
+    fields: Fields = {} if value is None else value.load()
+    result = function(fields)
+    return result, _dump(fields) if fields else None
+
+
+def _is_long(value: Json | None, count: int) -> bool:
+    """Return whether a thread must compute a command with ``count`` arguments for this hash."""
+    return count > AT_ONCE_MAX or (value is not None and len(value.text) > _LONG)
 
 
 # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -108,7 +135,7 @@ async def hget(pairs: Pairs, key: bytes, field: bytes) -> bytes | None:
 async def hmget(pairs: Pairs, key: bytes, *wanted: bytes) -> list[bytes | None]:
     def shown(fields: Mapping[str, Any]) -> list[bytes | None]:
         names = [_name_of(name) for name in wanted]
-        values = {name: bytes_of_field(fields[name]) for name in fields.keys() & names}  # encode each only once
+        values = {name: _bytes_of(fields[name]) for name in fields.keys() & names}  # encode each only once
         return [values.get(name) for name in names]
 
     found = await _read(pairs, key, shown, len(wanted))
@@ -123,7 +150,7 @@ async def hgetall(pairs: Pairs, key: bytes) -> dict[bytes, bytes]:
 
 
 def _shown(fields: Mapping[str, Any]) -> dict[bytes, bytes]:
-    return {name.encode(): bytes_of_field(value) for name, value in fields.items()}
+    return {name.encode(): _bytes_of(value) for name, value in fields.items()}
 
 
 async def hkeys(pairs: Pairs, key: bytes) -> list[bytes]:
@@ -182,7 +209,7 @@ async def hmset(pairs: Pairs, key: bytes, *arguments: bytes) -> Any:
 
 
 async def hsetnx(pairs: Pairs, key: bytes, field: bytes, value: bytes) -> int:
-    name, new = _name_of(field), _text_of(value)
+    name, new = _name_of(field), _field_of(value)
 
     def add(fields: Fields) -> int:
         before = len(fields)
@@ -203,7 +230,7 @@ async def hincrby(pairs: Pairs, key: bytes, field: bytes, number: bytes) -> int:
     name, more = _name_of(field), integer_of(number)
 
     def add(fields: Fields) -> int:
-        old = integer_of(bytes_of_field(fields.get(name, 0)), "ERR hash value is not an integer")
+        old = integer_of(_bytes_of(fields.get(name, 0)), "ERR hash value is not an integer")
         fields[name] = total = sum_of(old, more)
         return total
 
@@ -212,9 +239,11 @@ async def hincrby(pairs: Pairs, key: bytes, field: bytes, number: bytes) -> int:
 
 async def hincrbyfloat(pairs: Pairs, key: bytes, field: bytes, number: bytes) -> bytes:
     name = _name_of(field)
+    if INFINITY.fullmatch(number):
+        raise Refusal("ERR value is NaN or Infinity")
 
     def add(fields: Fields) -> bytes:
-        total = decimal_sum(bytes_of_field(fields.get(name, 0)), number, "ERR hash value is not a float")
+        total = decimal_sum(_bytes_of(fields.get(name, 0)), number, "ERR hash value is not a float")
         fields[name] = value_of(total)
         return total
 

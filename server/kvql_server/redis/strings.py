@@ -18,7 +18,7 @@ from kvql_server.statements.keys import AT_ONCE_MAX
 SYNTAX: Final = "ERR syntax error"
 _NOT_FLOAT: Final = "ERR value is not a valid float"
 _DIGITS_MAX: Final = 5_000
-_INFINITY: Final = re.compile(rb"[+-]?inf(inity)?", re.IGNORECASE)
+INFINITY: Final = re.compile(rb"[+-]?inf(inity)?", re.IGNORECASE)
 _FLOAT: Final = re.compile(rb"[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]+)?")
 """The numbers that Redis and ``Decimal`` both accept. ``Decimal`` also accepts spaces, underscores and other digits."""
 
@@ -209,8 +209,8 @@ async def decrby(pairs: Pairs, key: bytes, number: bytes) -> int:
 async def _add(pairs: Pairs, key: bytes, number: int) -> int:
     name = key_of(key)
     entry = await pairs.get(name)
-    old = _string(entry)
-    total = sum_of(0 if old is None else integer_of(old), number)
+    old = 0 if entry is None else entry.value
+    total = sum_of(old if type(old) is int else integer_of(_string(entry) or b""), number)
     await pairs.replace(name, entry, total)
     return total
 
@@ -233,7 +233,7 @@ async def incrbyfloat(pairs: Pairs, key: bytes, number: bytes) -> bytes:
 
 def decimal_sum(old: bytes, number: bytes, message: str = _NOT_FLOAT) -> bytes:
     """Return the exact sum of two numbers as text. Raises Refusal, with ``message`` if ``old`` is not a number."""
-    if _INFINITY.fullmatch(number) or _INFINITY.fullmatch(old):
+    if INFINITY.fullmatch(number) or INFINITY.fullmatch(old):
         raise Refusal("ERR increment would produce NaN or Infinity")
     term = _decimal_of(number, _NOT_FLOAT)
     try:
