@@ -72,6 +72,9 @@ async def test_messages_of_channels(standby: Standby) -> None:
     assert await wire("SUBSCRIBE", "__keyspace@0__:k") == [b"subscribe", b"__keyspace@0__:k", 1]
     await other("SET", "k", "v")
     assert await wire.reply() == [b"message", b"__keyspace@0__:k", b"set"]
+    assert await wire("SUBSCRIBE news") == [b"subscribe", b"news", 2]
+    assert await other("EVAL", "return redis.call('publish', 'news', 'x')", 0) == 1
+    assert await wire.reply() == [b"message", b"news", b"x"]
 
 
 async def test_the_leader_knows_the_address_of_the_client(standby: Standby) -> None:

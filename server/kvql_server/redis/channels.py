@@ -17,7 +17,7 @@ from kvql.errors import Error
 from kvql_server.executor import Watching, Work
 from kvql_server.model.key_ranges import denied
 from kvql_server.redis.client import database_of, namespace_of
-from kvql_server.redis.glob import matcher
+from kvql_server.redis.glob import TOGETHER, matcher
 from kvql_server.redis.messages import check_name, key_for
 from kvql_server.redis.pairs import Pairs
 from kvql_server.redis.replies import Push, Refusal, Several, encode
@@ -209,8 +209,9 @@ async def _subscribe(connection: Connection, names: Sequence[bytes], *, is_patte
 
 async def _unsubscribe(connection: Connection, names: Sequence[bytes], *, is_pattern: bool) -> Several:
     channels, word, out = connection.channels, "punsubscribe" if is_pattern else "unsubscribe", Several()
-    for name in names or channels.names(is_pattern=is_pattern):
-        await connection.pause()
+    for number, name in enumerate(names or channels.names(is_pattern=is_pattern), 1):
+        if not number % TOGETHER:
+            await connection.pause()
         channels.remove(name, is_pattern=is_pattern)
         out.append(Push((word, name, len(channels))))
     return out or Several([Push((word, None, len(channels)))])

@@ -427,7 +427,7 @@ class Session(OpenSession):
         try:
             request = pb.Request(namespace=namespace, watch=pb.WatchCommand(from_revision=since))
             result = await executor.execute(request, Lane(group=self), self.principal, work)
-        except Error:
+        except BaseException:
             self.watched(work)
             raise
         assert isinstance(result.rows, Watching)

@@ -61,6 +61,8 @@ STATEMENTS: Final = {
     b"HRANDFIELD": "GET k", b"LCS": "GET a, b",
 }  # fmt: skip
 """An example of a KVQL statement for each command."""
+_CLUSTER: Final = frozenset({b"CLUSTER", b"READONLY", b"READWRITE", b"ASKING"})
+"""The commands of Redis Cluster. Tools send them to any server, and go on only after the error of Redis."""
 _SHOWN_MAX: Final = 64
 
 
@@ -77,6 +79,8 @@ def too_large(bytes_max: int) -> Refusal:
 def refusal(name: bytes) -> Refusal:
     """Return the error for a command that is not in the table of commands."""
     shown = name[:_SHOWN_MAX].decode(errors="replace")
+    if name.upper() in _CLUSTER:
+        return Refusal("ERR This instance has cluster support disabled")
     statement = STATEMENTS.get(name.upper())
     if statement is None:
         return Refusal(f"ERR unknown command '{shown}'")

@@ -41,8 +41,10 @@ COMMANDS = (
     ("EVAL", "return #ARGV", 0, *range(20_000)),
     ("HMSET", "h", "a", 1, "b"),
     ("INCRBYFLOAT", "n", "inf"),
+    ("HINCRBYFLOAT", "h", "f", "+inf"),
     ("EXPIRE", "n", 1, "LT", "GT"),
     ("SCAN", 2**64 - 1),
+    ("READONLY",),
 )
 
 

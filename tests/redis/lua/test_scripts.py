@@ -154,6 +154,7 @@ async def test_what_a_script_cannot_reach(door: Door) -> None:
         "setmetatable(redis, {})",
     ):
         assert "readonly table" in await wire("EVAL", change, 0)
+    assert "too many results" in await wire("EVAL", "return unpack({}, -2^31, 2^31 - 1)", 0)
     bytecode = await wire("EVAL", "return string.dump(function() return 1 end)", 0)
     assert "Error compiling script" in await wire("EVAL", bytecode, 0)
     assert await wire("EVAL", "return type(loadstring(ARGV[1]))", 0, bytecode) == b"nil"

@@ -244,7 +244,7 @@ for name in string.gmatch("coroutine math string table", "%S+") do
   globals[name] = read_only(_G[name])
 end
 for name in string.gmatch([[_VERSION assert error gcinfo getmetatable ipairs next pairs rawequal rawget select tonumber
-  tostring type unpack xpcall]], "%S+") do
+  tostring type xpcall]], "%S+") do
   globals[name] = _G[name]
 end
 for name, change in pairs({ rawset = rawset, setmetatable = setmetatable }) do
@@ -260,6 +260,15 @@ end
 function globals.loadstring(source, name)
   local chunk, message = loadstring(" " .. source, name or source)
   return chunk and setfenv(chunk, environment), message
+end
+
+-- In Lua 5.1, the number of results overflows for huge positions, and unpack then writes beyond its stack.
+function globals.unpack(list, first, last)
+  first, last = tonumber(first or 1), tonumber(last or #list)
+  if not (math.abs(first) < 2 ^ 30 and math.abs(last) < 2 ^ 30) then
+    error("too many results to unpack", 2)
+  end
+  return unpack(list, first, last)
 end
 
 function globals.collectgarbage(option)
