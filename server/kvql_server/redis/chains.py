@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from kvql_server.redis.session import Step
 
 CHAIN_S: Final = 4 * TURN_S
-"""The time, in seconds, after which no further command joins a chain. A run of SETs computes as long without a pause."""
+"""The time, in seconds, after which no further command joins a chain. A run of SETs computes about as long."""
 _REPLY_BYTES: Final = 1024 * 1024
 
 

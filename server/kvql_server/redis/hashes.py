@@ -103,7 +103,7 @@ async def _change(pairs: Pairs, key: bytes, function: Callable[[Fields], T], cou
     entry = await pairs.get(name)
     value = _json_of(entry)
     if _is_long(value, count):
-        result, new = await pairs.call.work.aside(_changed, value, function)
+        result, new = await pairs.call.work.aside(lambda: _changed(value, function))
     else:
         result, new = _changed(value, function)
     if new is not None:

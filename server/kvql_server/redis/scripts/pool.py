@@ -155,6 +155,8 @@ class Lease:
 
     async def process(self, work: Work) -> Process:
         """Return the process. The first call waits for the earlier scripts of the user."""
+        if self._process is not None and not self._process.is_alive:  # an earlier attempt has ended inside its script
+            self.end()
         if self._process is None:
             await self.scripts.queue.acquire()
             try:
