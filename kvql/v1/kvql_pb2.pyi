@@ -520,6 +520,7 @@ class Tokens(_message.Message):
           standalone   honour Request.standalone
           repeat_runs  honour Request.repeat_key also for a WriteCommand of several statements
           language_2   understand requests with Request.language = 2
+          all_active   all servers of the store work; a client with several addresses should choose one at random
         """
 
     @_builtins.property

@@ -46,12 +46,14 @@ def _settings(flags: dict[str, Any], file: str | None) -> Settings:
 @click.option("--data", help="Folder of the store and of users.json (./data).")
 @click.option("--certs", help="Folder of server.pem and server.key (./certs).")
 @click.option("--listen", help="HOST:PORT or unix:PATH (127.0.0.1:7443); port 0 takes a free one.")
-@click.option("--advertise", help="HOST:PORT at which other servers of a store in etcd reach this one (--listen).")
+@click.option("--advertise", help="HOST:PORT at which other servers of the store reach this one (--listen).")
 @click.option("--redis", help="HOST:PORT for Redis clients; port 0 takes a free one. Off by default.")
 @click.option("--http", help="HOST:PORT for HTTP and the console; port 0 takes a free one. Off by default.")
 @click.option("--metrics", is_flag=True, default=None, help="Offer /metrics on the port of --http.")
 @click.option("--slow-statement", "slow_statement_s", type=float, metavar="SECONDS", help="Log slower statements.")
-@click.option("--engine", help="hashtable, memory (data is lost when the server stops), or etcd://HOST:PORT,…/PREFIX.")
+@click.option(
+    "--engine", help="hashtable, memory (data is lost when the server stops), or a URL: etcd:// or mongodb://."
+)
 @click.option(
     "--sync", type=click.Choice(["always", "interval", "checkpoint"]), help="When commits reach the disk (always)."
 )

@@ -74,6 +74,8 @@ class Index(msgspec.Struct, frozen=True, omit_defaults=True):
     unique: bool = False
     condition: str = ""
     """The condition of a partial index, which contains only some of the pairs. ``expressions.partial`` encodes it."""
+    id: str = ""
+    """A random text, if the engine stores the entries: those of an earlier index with this name must not be used."""
 
 
 class Namespace(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -21,6 +21,7 @@ import hashlib
 import secrets
 from base64 import b64decode, b64encode
 from collections import OrderedDict
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -34,7 +35,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.access.auth import Principal
 from kvql_server.access.catalog import Catalog, User
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Engine, StoreFull
+from kvql_server.engines import peers
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Engine, Put, StoreFull, Write
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.system.clock import Clock, SystemClock
 from kvql_server.transaction import Transaction
@@ -145,11 +147,15 @@ class Tokens:
         self._verified: dict[str, Claims] = {}
         self._revoked = Revocations(self._clock)
         self._grace_ends = 0
+        self._key_revision, self._has_key = 0, False
+        """Whether the engine would report another signing key, and has not done so."""
 
     async def load(self) -> int:
         """Read the signing keys and the revoked tokens from the store. If there is no key, make one. Returns the
         revision that must be durable before a token is issued."""
         revoked: list[tuple[int, str]] = []
+        if (shared := peers.of(self._engine)) is not None:
+            shared.follow(self._note, _KEY, _REVOKED)
 
         async def read(transaction: Transaction) -> None:
             if not await _keys(transaction):
@@ -164,14 +170,26 @@ class Tokens:
             self._revoked.add(name, min(left / 1_000_000, self._revoked_s))
         return revision
 
+    def _note(self, writes: Sequence[Write]) -> None:
+        """Follow the logouts and the new keys of other servers."""
+        for write in writes:
+            if isinstance(write, Put) and write.key.startswith(_KEY):
+                self._has_key, self._key_revision = False, self._engine.shown_revision(SYSTEM_NAMESPACE)
+            elif isinstance(write, Put):
+                self._revoked.add(write.key[len(_REVOKED) :], self._revoked_s)
+
     async def follow(self) -> bool:
         """Use the signing key that is in the store now. Returns whether it was replaced. If so, tokens of the old key
         are refused for new calls, and open calls that still use one end after ``GRACE_US``."""
+        if self._has_key:
+            return False
         transaction = Transaction(self._engine, _SYSTEM, tracked=False)
         try:
             keys = await _keys(transaction)
         finally:
             transaction.close()
+        if not self._engine.abilities.is_only_server:
+            self._has_key = self._key_revision <= transaction.revision
         if keys.keys() == self._public.keys():
             return False
         self._use(keys)
@@ -336,7 +354,7 @@ class Tokens:
             expires_in_s=self._lifetime_s,
             keeps_outcomes=True,
             server_version=__version__,
-            features=FEATURES,
+            features=FEATURES if self._engine.abilities.is_only_server else (*FEATURES, "all_active"),
         )
 
     async def _kept(self, transaction: Transaction, family: str) -> dict[str, Any] | None:

@@ -18,7 +18,7 @@ from kvql.names import quoted
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.access.auth import Principal
 from kvql_server.access.users import Listed
-from kvql_server.executor import Executor, Lane
+from kvql_server.executor import Executor, Lane, Pages
 from kvql_server.protocols import text
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.settings import Settings
@@ -39,6 +39,12 @@ def opened(settings: Settings, login: Callable[[], Login]) -> Iterator[Run]:
     from kvql_server.service import remote, serving
 
     clock, engine, url = SystemClock(), None, None
+    if settings.in_mongodb:  # no server has to know
+        with asyncio.Runner() as runner:
+            engine = runner.run(serving.open_mongodb(settings, clock))
+            with _stopped(settings, engine, clock, runner) as run:
+                yield run
+        return
     if not settings.in_etcd:
         holder = lock_holder(settings.data)
         url = holder.url if holder.held else None
@@ -82,7 +88,10 @@ def _stopped(settings: Settings, engine: Any, clock: SystemClock, runner: asynci
         try:
             for one in text.requests(request):
                 result = await text.carry_out(executor, one, lane, _SYSTEM, work)
-                rows += result.rows or ()
+                if isinstance(result.rows, Pages):
+                    rows += [row async for page in result.rows for row in page]
+                else:
+                    rows += result.rows or ()
         finally:
             lane.rollback()
         await engine.synced(work.revision)

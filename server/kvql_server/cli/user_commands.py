@@ -45,7 +45,7 @@ def _on_store(command: Callable[..., None]) -> Callable[..., None]:
     """Add the options that name the store, and those for the login if a server uses the store."""
     for option in (
         click.option("--data", help="Folder of the store (./data)."),
-        click.option("--engine", help="The store in etcd, as for start: etcd://HOST:PORT,…/PREFIX."),
+        click.option("--engine", help="The URL of the store in etcd or MongoDB, as for start."),
         click.option("--certs", help="Folder with the server's ca.pem (./certs)."),
         click.option("--plain-text", is_flag=True, default=None, help="The server was started with --plain-text."),
         click.option("--login", "user", default=ADMINISTRATOR, show_default=True, help="Administrator who logs in."),

@@ -17,6 +17,7 @@ before ``synced(revision)`` has returned for the newest revision that the result
 
 **Threads.** Call the methods from one thread at a time. Other methods may be called while ``sync`` or ``synced`` waits.
 The coroutines ``synced``, ``watch`` and ``commit_large`` can suspend. The others never do, and need no event loop.
+An engine whose store several servers share differs in this, and in more: see ``peers``.
 
 Times are microseconds since 1970 UTC. Keys are ordered by code point, as Python orders strings.
 """
@@ -45,6 +46,7 @@ from kvql_server.engines.errors import OutcomeUnknown as OutcomeUnknown
 from kvql_server.engines.errors import Outdated as Outdated
 from kvql_server.engines.errors import Served as Served
 from kvql_server.engines.errors import StoreFull as StoreFull
+from kvql_server.engines.errors import Unreachable as Unreachable
 from kvql_server.engines.errors import Unusable as Unusable
 from kvql_server.engines.index_guards import Duplicate as Duplicate
 from kvql_server.engines.index_guards import IndexUnchanged as IndexUnchanged
@@ -398,7 +400,7 @@ class Abilities(msgspec.Struct, frozen=True, kw_only=True):
     """Whether a snapshot shows one moment. Otherwise a statement must ``choose`` the pairs that it changes."""
     has_history: bool = True
     is_near: bool = True
-    """Whether the pairs are in the memory of this process. Otherwise each read waits for another program, and
+    """Whether the engine keeps the pairs itself. Otherwise each read blocks until another program has answered, and
     ``usage`` does not count the pairs."""
     commits_many: bool = True
     """Whether an error of ``commit_many`` means that none of its transactions was committed."""

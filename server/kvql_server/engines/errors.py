@@ -19,6 +19,10 @@ class OutcomeUnknown(EngineError):
     """The log could not be written. Unconfirmed commits may be lost. The engine has stopped (SQLSTATE 40003)."""
 
 
+class Unreachable(EngineError):
+    """The machines that keep the store do not answer. Nothing was written; a later call may work (SQLSTATE 57P03)."""
+
+
 class Corrupted(EngineError):
     """The files of the store are damaged. The message names the file and the offset of the damage (SQLSTATE XX001)."""
 

@@ -41,6 +41,8 @@ class Definition(NamedTuple):
     """The name of the index in error messages."""
     shown: Callable[[Any], str]
     """Return the indexed fields of a value for error messages, such as ``email = 'ann@example.com'``."""
+    id: str = ""
+    """Distinguishes indexes of the same title in an engine that stores their entries."""
 
 
 def entries_of(term: str) -> tuple[str, str]:

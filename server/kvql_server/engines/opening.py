@@ -17,6 +17,7 @@ from kvql_server.system.clock import Clock
 if TYPE_CHECKING:
     from kvql_server.engines.disk.files import Lock
     from kvql_server.engines.foreign import ForeignStore
+    from kvql_server.engines.mongodb.engine import MongoEngine
 
 FOREIGN_STORES: Final = dict.fromkeys(
     ("redis", "rediss", "redis+unix"), ("kvql_server.engines.foreign.redis", "RedisStore")
@@ -90,6 +91,14 @@ def in_etcd(url: str, clock: Clock, **options: Any) -> LockedEngine:
         return etcd.open_store(etcd.read(url), clock=clock, **options)
     except etcd.AddressError as e:
         raise base.BadAddress(str(e)) from e
+
+
+async def in_mongodb(url: str, clock: Clock, *, creates: bool = True) -> MongoEngine:
+    """Open the store at this address, or create it. Use the engine only in the event loop that has opened it."""
+    from kvql_server.engines.mongodb import connected
+    from kvql_server.engines.mongodb.engine import MongoEngine
+
+    return await MongoEngine.open(connected(url), clock, creates=creates)
 
 
 def in_foreign_store(address: str, clock: Clock) -> tuple[base.Engine, ForeignStore]:

@@ -15,7 +15,7 @@ from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.access.auth import Access, Principal
 from kvql_server.access.catalog import Catalog
-from kvql_server.engines import base
+from kvql_server.engines import base, peers
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict, Engine
 from kvql_server.executor import batches, modes, transactions, write_roads
 from kvql_server.executor.meter import Meter
@@ -131,6 +131,8 @@ class Executor:
         self, engine: Engine, clock: Clock | None = None, settings: Settings | None = None, start_namespace: str = ""
     ) -> None:
         self.engine = engine
+        self.peers = peers.of(engine)
+        """The engine, if other servers share its store."""
         self.clock = SystemClock() if clock is None else clock
         self.settings = Settings() if settings is None else settings
         self.catalog = Catalog()
@@ -144,7 +146,10 @@ class Executor:
 
     async def start(self) -> None:
         """Tell the engine how long to keep the history of each namespace. Call this once, after opening the engine."""
-        await retention.begin(self.engine, self.catalog)
+        if self.peers is None:
+            await retention.begin(self.engine, self.catalog)
+        else:
+            await retention.follow_peers(self.peers, self.catalog, self.watches)
 
     async def tick(self) -> bool:
         """Delete some old data: dropped namespaces that can no longer be restored, and history if the store is too
@@ -185,9 +190,12 @@ class Executor:
         command, begun_s = request.WhichOneof("command"), time.monotonic()
         kind = command or ("redis" if steps else "unknown")
         try:
+            if self.peers is not None and lane.transaction is None:
+                await self.peers.current(work.begun_s)
             result = await self._dispatch(call, command, steps)
         except base.EngineError as e:
-            lane.rollback()
+            if self.peers is None:  # otherwise the session goes on, and its transaction accepts only ROLLBACK
+                lane.rollback()
             self.meter.ended(kind, begun_s, call, engine_error(e))
             raise engine_error(e) from e
         except Error as e:
@@ -367,7 +375,7 @@ class Executor:
                 await self.hold.passed(call)
             # Remove expired pairs before the statement begins. If another request removed them later, the statement
             # could not commit.
-            if call.work.yields:
+            if call.work.yields and self.peers is None:
                 await time_slices.expiry(call)
             call.work.free()  # stop counting the memory of the previous attempt to run this statement
             transaction = Transaction(self.engine, call.principal.name)
@@ -404,10 +412,13 @@ class Executor:
             if tries < 0:
                 raise conflict_error(outcome, transaction)
             tried = self.settings.conflict_retries_max - tries
-            if tried >= TRIES_ALONE:  # run the statement alone: without a scheduler, it never lets other requests run
+            if tried >= TRIES_ALONE and self.peers is None:
+                # run the statement alone: without a scheduler, it never lets other requests run
                 await time_slices.expiry(call)
                 call.work.scheduler = None
-            elif call.work.yields and (tried >= TRIES_FREE or time.monotonic() > call.work.begun_s + FREE_S):
+            elif (call.work.yields or self.peers is not None) and (
+                tried >= TRIES_FREE or time.monotonic() > call.work.begun_s + FREE_S
+            ):
                 self.hold.take(call, transaction, outcome)
 
 

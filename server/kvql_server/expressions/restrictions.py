@@ -71,6 +71,44 @@ def restrictions(where: pb.Expression, scope: Scope) -> list[Restriction]:
     return stack[-1] if isinstance(stack[-1], list) else []
 
 
+class Comparison(NamedTuple):
+    """A comparison of a field with constants as it is written, but with the field on the left."""
+
+    path: tuple[str, ...]
+    types: Types
+    operator: int
+    constants: tuple[Any, ...]
+
+
+def comparisons(where: pb.Expression, scope: Scope) -> list[Comparison | None]:
+    """Return the operands of the outer ANDs of a compiled condition, in order. None stands for any other operand."""
+    constants = decode_values(where.constants, intervals=True)
+    stack: list[Any] = []
+    for step in where.steps:
+        children = stack[len(stack) - operands(step) :]
+        del stack[len(stack) - len(children) :]
+        if step.op in (pb.OP_CONSTANT, pb.OP_COLUMN):
+            node = _node(step, where.names, constants, [], scope)
+            stack.append([None] if isinstance(node, list) else node)
+        elif step.op == pb.OP_AND:
+            stack.append([one for child in children for one in (child if type(child) is list else [None])])
+        else:
+            stack.append([_comparison(step, children)])
+    return stack[-1] if type(stack[-1]) is list else [None]
+
+
+def _comparison(step: pb.Step, children: list[Any]) -> Comparison | None:
+    op: int = step.op
+    if op not in _COMPARISONS or step.flags & (NEGATED | INSENSITIVE):
+        return None
+    if op in MIRRORED and isinstance(children[0], _Constant):
+        op, children = MIRRORED[op], children[::-1]
+    field, *others = children
+    if not isinstance(field, _Field) or not all(isinstance(other, _Constant) for other in others):
+        return None
+    return Comparison(field.path, field.types, op, tuple([other.value for other in others]))
+
+
 def _node(step: pb.Step, names: Sequence[str], constants: Sequence[Any], children: list[_Node], scope: Scope) -> _Node:
     op: int = step.op
     if op == pb.OP_CONSTANT:

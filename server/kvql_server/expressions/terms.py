@@ -61,7 +61,7 @@ def definition(index: Index, fields: tuple[Field, ...]) -> Definition:
     )
     if index.condition:
         term = _partial(term, test(index.condition, fields))
-    return Definition(index, index.unique, term, index.name, partial(_shown, index.paths))
+    return Definition(index, index.unique, term, index.name, partial(_shown, index.paths), index.id)
 
 
 def _partial(term: TermOf, holds: Callable[[str, Any], bool]) -> TermOf:

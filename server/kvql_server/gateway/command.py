@@ -43,8 +43,8 @@ def gateway(
 ) -> None:
     """Serve the public namespaces of the servers at URL by HTTP.
 
-    URL is kvql://USER@HOST:PORT; name all servers of a store in etcd. The password is in KVQL_PASSWORD. The user needs
-    the role gateway, and must not be an administrator. SIGHUP reopens the log.
+    URL is kvql://USER@HOST:PORT; name all servers of a store in etcd or MongoDB. The password is in KVQL_PASSWORD.
+    The user needs the role gateway, and must not be an administrator. SIGHUP reopens the log.
     """
     hangup.listen()
     from kvql.client.opening import access_of

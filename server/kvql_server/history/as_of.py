@@ -254,7 +254,7 @@ async def as_of(
     value = await time_slices.aside(call.work, costs([program]), lambda: _value(transaction, call, program, base))
     try:
         if kind == "revision":
-            revision, time = _revision(transaction, call, namespace, record, value), _AS_COMMITTED
+            revision, time = await _revision(transaction, call, namespace, record, value), _AS_COMMITTED
         else:
             revision, time = await _revision_at(transaction, call, namespace, record, value)
     except Error as e:
@@ -280,7 +280,7 @@ def _value(transaction: Transaction, call: Call, program: pb.Expression, base: i
     return builder.run(f"def moment(k, e):\n return {item.code}\n", "moment")(None, None)
 
 
-def _revision(transaction: Transaction, call: Call, namespace: str, record: Namespace, value: Any) -> int:
+async def _revision(transaction: Transaction, call: Call, namespace: str, record: Namespace, value: Any) -> int:
     if type(value) is not int:
         raise errors.error(
             errors.INVALID,
@@ -296,7 +296,7 @@ def _revision(transaction: Transaction, call: Call, namespace: str, record: Name
         )
     if record.since and value <= record.since:
         raise _before(namespace, record, f"at revision {value}")
-    oldest = call.engine.oldest(record.storage_of(namespace))
+    oldest, _ = await retention.oldest(call.engine, record.storage_of(namespace))
     if value < oldest:
         raise compacted(namespace, record, f"revision {value}", oldest)
     return value
@@ -334,7 +334,9 @@ async def _revision_at(
     if time == transaction.time:
         return transaction.revision, time  # the current pairs can be read even if the namespace keeps no history
     try:
-        revision = min(call.engine.revision_at(record.storage_of(namespace), time), transaction.revision)
+        revision = min(
+            await retention.revision_at(call.engine, record.storage_of(namespace), time), transaction.revision
+        )
     except Compacted as e:
         raise compacted(namespace, record, f"the state at {shown}", e.oldest) from None
     return max(revision, record.since + 1) if record.since else revision, time

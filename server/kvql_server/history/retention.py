@@ -7,12 +7,12 @@ namespaces). A dropped namespace keeps its history until it is removed permanent
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from heapq import heapify, heappush
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql_server.access.catalog import DROPPED, NAMESPACE, ROLE, STORAGE, USER, Catalog, Dropped, Namespace, decode
-from kvql_server.engines import base
+from kvql_server.engines import base, peers
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Engine, Put, Write
 from kvql_server.expressions.terms import definition
 from kvql_server.model.key_ranges import prefix_end
@@ -21,6 +21,8 @@ from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.store import Store
+    from kvql_server.engines.peers import PeerEngine
+    from kvql_server.watching.running_watches import Watches
 
 HISTORY: Final = "history"
 """The name of the namespace option that says how long history is kept, in milliseconds."""
@@ -34,12 +36,47 @@ def of(record: Namespace) -> tuple[int, int]:
     return keep_us, options.get(HISTORY_BYTES, base.HISTORY_BYTES)
 
 
+async def oldest(engine: Engine, storage: str) -> tuple[int, int | None]:
+    """Return ``Engine.oldest`` and ``Engine.oldest_time``."""
+    shared = peers.of(engine)
+    return (
+        (engine.oldest(storage), engine.oldest_time(storage)) if shared is None else await shared.find_oldest(storage)
+    )
+
+
+async def revision_at(engine: Engine, storage: str, time: int) -> int:
+    shared = peers.of(engine)
+    return engine.revision_at(storage, time) if shared is None else await shared.find_revision(storage, time)
+
+
 def follow(call: Call, writes: Iterable[Write]) -> bool:
     """Make committed changes of namespaces, users and roles take effect in the engine, in the cached catalog and in
     running watches. Return True if a namespace was dropped with PURGE: the caller should then remove its pairs
     immediately."""
+    if call.engine.abilities.is_only_server:
+        return _take_effect(call.engine, call.access.catalog, call.watches, writes)
+    # the engine has reported these changes already, and perhaps later ones
+    return any(isinstance(write, Put) and write.key.startswith(DROPPED) for write in writes)
+
+
+async def follow_peers(engine: PeerEngine, catalog: Catalog, watches: Watches) -> None:
+    """Let all changes of the catalog take effect from now on, whichever server commits them."""
+    missed: list[Write] | None = []
+
+    def note(writes: Sequence[Write]) -> None:
+        if missed is None:
+            _take_effect(engine, catalog, watches, writes)
+        else:
+            missed.extend(writes)
+
+    engine.follow(note, NAMESPACE, DROPPED, STORAGE, USER, ROLE)
+    await begin(engine, catalog, again=True)
+    writes, missed = missed or [], None
+    note(writes)
+
+
+def _take_effect(engine: Engine, catalog: Catalog, watches: Watches, writes: Iterable[Write]) -> bool:
     purged = False
-    catalog = call.access.catalog
     for write in writes:
         if write.namespace != SYSTEM_NAMESPACE or isinstance(write, base.Clear):
             continue
@@ -49,22 +86,27 @@ def follow(call: Call, writes: Iterable[Write]) -> bool:
             if isinstance(write, Put):
                 record = decode(write.value, Namespace)
                 storage = record.storage_of(name)
-                call.engine.keep_history(storage, *of(record))
+                engine.keep_history(storage, *of(record))
                 catalog.owners[storage] = record.owner
                 catalog.follow_options(name, record)
                 catalog.dropped_storages.pop(storage, None)
-                call.engine.indexes.declare(storage, [definition(index, record.fields) for index in record.indexes])
-            call.watches.look_again(name)
+                engine.indexes.declare(storage, [definition(index, record.fields) for index in record.indexes])
+            watches.look_again(name)
         elif key.startswith(DROPPED) and isinstance(write, Put):
             dropped = decode(write.value, Dropped)
             heappush(catalog.ends, (dropped.until, key))
             catalog.owners[dropped.namespace.storage] = dropped.namespace.owner
             catalog.dropped_storages[dropped.namespace.storage] = key
             purged |= not dropped.until
+        elif key.startswith(STORAGE) and isinstance(write, Put) and write.expires_at is not None:
+            # another server has removed a dropped namespace permanently
+            engine.forget(storage := key[len(STORAGE) :])
+            for known in (catalog.owners, catalog.dropped_storages, catalog.quotas):
+                known.pop(storage, None)
         elif key.startswith(USER):
-            call.watches.look_again_for(key[len(USER) :])
+            watches.look_again_for(key[len(USER) :])
         elif key.startswith(ROLE):
-            call.watches.look_again_for(None)
+            watches.look_again_for(None)
     return purged
 
 

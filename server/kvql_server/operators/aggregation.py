@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
+from decimal import Decimal
 from itertools import compress
 from typing import Any, Final, NamedTuple
 
 from kvql.errors import Error
+from kvql_server.engines.peers import Summary
 from kvql_server.expressions.library.aggregates import Accumulator, make
 from kvql_server.expressions.trees import Node, Slot, blamed
 from kvql_server.operators.base import Batches, Operator, columnar, peeked
@@ -115,6 +117,14 @@ class Aggregate(Operator):
         self.keys, self.calls, self.carried = keys, calls, list(dict.fromkeys([*keys, *carried]))
         self._is_whole, self._outer = is_whole, outer
         self.size = (outer.size if outer else 1) if is_whole else max(1, self.size / 10)
+        self.summed: Sequence[str] = ()
+        """If the engine sums up pairs: for each call the field that it adds, or "" for ``count(*)``."""
+        self._summaries: list[Summary] = []
+
+    def summarize(self, summaries: list[Summary]) -> None:
+        """Add pairs that the engine leaves out. It returns another pair of each of their groups."""
+        self._summaries += (added := [summary for summary in summaries if summary.pairs])
+        self.memory.take(len(added) * _GROUP_BYTES)
 
     def need(self, wanted: frozenset[Slot]) -> None:
         self.wanted, self.carried = wanted, [slot for slot in self.carried if slot in wanted]
@@ -126,6 +136,7 @@ class Aggregate(Operator):
 
     async def run(self) -> Batches:
         self.memory.free()
+        self._summaries = []
         try:
             is_columnar, stream = await peeked(self.inputs[0].batches())
             is_columnar = is_columnar or any(batch.is_columnar for batch in self.first_rows())
@@ -143,6 +154,12 @@ class Aggregate(Operator):
         async for whole in stream:
             async for batch in whole.pieces(self.reads, self.work):
                 await self._add(batch, self._groups_of(batch, groups))
+        while self._summaries:
+            await self.work.turn()
+            values, count, totals = self._summaries.pop()
+            [key] = Batch.of(self.keys, [values]).keys(self.keys) if self.keys else [()]
+            for state, name in zip(groups[key][1:], self.summed, strict=True):
+                state.add_total(Decimal, Decimal(totals.get(name, 0)), count)
         states, slots = list(groups.values())[::-1], [*self.carried, *[call.result for call in self.calls]]
         groups.clear()
         while states:

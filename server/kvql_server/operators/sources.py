@@ -18,6 +18,7 @@ from kvql_server.operators.rows import Combine, Seen, Side
 from kvql_server.operators.tables import Table
 from kvql_server.query.explain import described
 from kvql_server.query.index_choice import Lookup
+from kvql_server.query.pushdown import Pushed
 
 if TYPE_CHECKING:
     from kvql_server.engines.columns.frame import Frame, View
@@ -39,6 +40,9 @@ class Scan(Operator):
         self.size = table.size
         self.path = access_path.FULL
         self.lookup: Lookup | None = None
+        self.pushed: Pushed | None = None
+        self.decides: Operator | None = None
+        """The filter whose whole condition is in ``pushed``."""
         self.order: Order = "key"
         self.chosen: Callable[[], Awaitable[Sequence[Any] | None]] | None = None
         """A function that returns the values of a subquery. Only these can be keys of the result."""
@@ -69,7 +73,9 @@ class Scan(Operator):
             self.detail = f"the keys that a subquery returns, of namespace {table.shown}"
         else:
             size = table.scan_size if self.path.keys is None else ""
-            self.detail = described(self.path, table.shown, self.order) + size
+            self.detail = (
+                described(self.path, table.shown, self.order) + size + (self.pushed.described() if self.pushed else "")
+            )
         if self._frame is not None and not self.context.hides_pairs:
             names = ", ".join(sorted([shown(path[1:]) for path in self.context.fields_of(self.entries, "value")]))
             where = f"of namespace {table.shown}" if self.is_whole and self.order == "key" else f"in {self.detail}"
@@ -80,7 +86,7 @@ class Scan(Operator):
         if values is not None and len(values) <= _CHOSEN_MAX:
             keys = [key for key in values if key is not None and len(key) <= KEY_BYTES_MAX and path.holds(key)]
             path = access_path.point(*keys)
-        return self.table.read(path, self.order, self.lookup)
+        return self.table.read(path, self.order, self.lookup, self.pushed)
 
     async def by_vectors(self, path: access_path.Path | None = None, *, always: bool = False) -> Batches | None:
         """Return the pairs in columnar batches, or None if they must be read."""

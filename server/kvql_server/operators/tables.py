@@ -11,6 +11,7 @@ from kvql_server.expressions.access_path import Path
 from kvql_server.history import as_of
 from kvql_server.query import indexed, pairs
 from kvql_server.query.index_choice import Lookup
+from kvql_server.query.pushdown import Pushed
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
@@ -37,8 +38,18 @@ class Table:
         self._decided = transaction.decided(namespace) if self.is_current else None
         self._looked_up = 0
 
-    def read(self, path: Path, order: Order, lookup: Lookup | None = None) -> AsyncIterator[Page]:
+    @property
+    def can_push(self) -> bool:
+        """Whether the engine can filter and group the pairs."""
+        is_unchanged = self._decided is not None and not self._decided.writes and not self._decided.cleared
+        return is_unchanged and self._transaction.can_push(self.namespace)
+
+    def read(
+        self, path: Path, order: Order, lookup: Lookup | None = None, pushed: Pushed | None = None
+    ) -> AsyncIterator[Page]:
         transaction = self._transaction
+        if pushed is not None and path.keys is None:
+            return indexed.pushed(transaction, self.namespace, path, order, pushed)
         if not self.is_current:
             return as_of.read(self.reader, self.namespace, path, order)
         if lookup is not None and path.keys is None and transaction.decided(self.namespace) == self._decided:

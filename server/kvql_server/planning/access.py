@@ -14,7 +14,7 @@ from kvql_server.expressions.trees import SUBQUERY, Node, Reference, flat, trans
 from kvql_server.operators.sources import Scan
 from kvql_server.operators.subqueries import Subquery
 from kvql_server.planning.flow import Flow
-from kvql_server.query import index_choice
+from kvql_server.query import index_choice, pushdown
 
 
 def read(scan: Scan, conditions: Sequence[Node], *, asks_engine: bool) -> Flow:
@@ -31,12 +31,17 @@ def read(scan: Scan, conditions: Sequence[Node], *, asks_engine: bool) -> Flow:
     subquery = next(filter(None, [_keys_from(one, scan) for one in conditions]), None)
     if subquery is not None:
         scan.chosen, scan.size = partial(_values, subquery), min(scan.size, subquery.last.size)
-    elif plain and table.is_current and table.record.indexes:
+    elif plain and table.is_current and (table.record.indexes or table.can_push):
         where, scope = flat(context.nodes.joined(pb.OP_AND, plain), _in_full), Scope("", table.record.fields)
         scan.lookup = index_choice.for_condition(
             context.transaction, table.namespace, where, scope, scan.path, table.record, measured=asks_engine
         )
+        left = [one for one in conditions if one in plain]
+        if left and scan.lookup is None and scan.path.keys is None and table.can_push:
+            scan.pushed = pushdown.of_condition(flat(context.nodes.joined(pb.OP_AND, left), _in_full), scope)
     flow.filter(conditions)
+    if scan.pushed is not None and scan.pushed.is_whole and flow.last.inputs == [scan]:
+        scan.decides = flow.last
     return flow
 
 

@@ -11,6 +11,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
+from kvql_server.engines.peers import Grouping
 from kvql_server.expressions.items import DESCENDING, DISTINCT, FILTER, NULLS_FIRST, NULLS_LAST, WITHIN_GROUP, malformed
 from kvql_server.expressions.library import casts
 from kvql_server.expressions.library.aggregates import AGGREGATES, SORTED, result_type
@@ -18,12 +19,15 @@ from kvql_server.expressions.steps import WINDOW_FUNCTIONS
 from kvql_server.expressions.trees import AGGREGATE, ROWS, WINDOW, Node, Slot, blamed, translated, walk
 from kvql_server.operators import windows
 from kvql_server.operators.aggregation import Aggregate, Call
+from kvql_server.operators.base import Operator
+from kvql_server.operators.rows import Filter
 from kvql_server.operators.sorting import Sort, SortKey
 from kvql_server.operators.sources import Count, Scan
 from kvql_server.operators.windows import End, Frame, Window
 from kvql_server.planning.binding import refuse
 from kvql_server.planning.flow import Flow
 from kvql_server.planning.names import Names, Pairs
+from kvql_server.query.pushdown import Pushed, is_copied
 
 
 def calls_in(nodes: Iterable[Node], kind: int) -> list[Node]:
@@ -49,6 +53,7 @@ def group(flow: Flow, keys: Sequence[Node] | None, later: Sequence[Node], names:
             message = "an aggregate in a subquery cannot have only columns of the outer query"
             raise blamed(errors.error(errors.NOT_SUPPORTED, message, hint=hint), node)
     flow.expand(keys or ())
+    source = flow.last
     slots = flow.slots([*(keys or ()), *[value for node in nodes for value in _inputs(flow, node)]])[: len(keys or ())]
     _check_grouped(later, grouped, frozenset(carried))
     calls, scan = [_call(flow, node) for node in nodes], flow.last
@@ -58,10 +63,43 @@ def group(flow: Flow, keys: Sequence[Node] | None, later: Sequence[Node], names:
     else:
         outer = nest.outer if nest.imports else None
         flow.last = Aggregate(flow.last, [*number, *slots], calls, carried, is_whole=keys is None, outer=outer)
+        if outer is None and not number:
+            _push_down(source, keys or (), flow.last)
         shown = ", ".join(sorted({call.name for call in calls})) or "no aggregates"
         flow.last.detail = shown if keys is None else f"by {context.text(keys)}: {shown}"
     flow.known = {key.identity: slot for key, slot in zip(keys or (), slots, strict=True)}
     flow.known |= {call.node.identity: call.result for call in calls}
+
+
+def _push_down(source: Operator, keys: Sequence[Node], aggregate: Aggregate) -> None:
+    """Let the engine sum up pairs, if ``source`` reads one namespace and the engine can check its whole condition."""
+    scan = source.inputs[0] if isinstance(source, Filter) else source
+    if (
+        not isinstance(scan, Scan)
+        or scan.lookup
+        or scan.chosen
+        or scan.path.keys is not None
+        or not scan.table.can_push
+    ):
+        return
+    if scan is not source and scan.decides is not source:
+        return
+
+    def field(node: Node, *kinds: type) -> str | None:
+        found = node.reference.found if node.reference and node.reference.slot is scan.entries else None
+        is_known = found and found.column == "value" and not found.clock and is_copied(found.path, found.types, *kinds)
+        return found.path[0] if found and is_known else None
+
+    summed: list[str | None] = []
+    for call in aggregate.calls:
+        is_plain = not (call.is_distinct or call.condition or call.order)
+        is_sum = is_plain and call.name in ("sum", "avg")
+        summed.append(field(call.node.children[0], int) if is_sum else "" if is_plain and not call.arguments else None)
+    by = [field(key, int, str) for key in keys]
+    if None not in (*by, *summed):
+        aggregate.summed = list(map(str, summed))
+        grouping = Grouping(tuple(map(str, by)), tuple(sorted(set(aggregate.summed) - {""})), aggregate.summarize)
+        scan.pushed = (scan.pushed or Pushed())._replace(by=grouping)
 
 
 def _check_grouped(nodes: Sequence[Node], grouped: set[int], carried: frozenset[Slot]) -> None:

@@ -61,6 +61,7 @@ class Backend:
 
         async def check() -> bool:
             nonlocal record
+            await self.catch_up()
             record = await self.user(user)
             return await self._verifier.verify(password, None if record is None else record.hash)
 
@@ -69,6 +70,14 @@ class Backend:
             audit.event("login", "denied", actor=user, peer=peer)
             raise wrong_login()
         return record
+
+    async def catch_up(self) -> None:
+        """Learn of all that other servers of the store have committed, if there are any."""
+        if self.executor.peers is not None:
+            try:
+                await self.executor.peers.current()
+            except base.EngineError as e:
+                raise engine_error(e) from e
 
     async def user(self, name: str) -> User | None:
         """Return the record of a user, or None if there is no such user."""
@@ -132,7 +141,7 @@ class Backend:
 
     def engine_failed(self, error: base.EngineError) -> None:
         """Shut the server down if the error means that the storage engine cannot write any more."""
-        if isinstance(error, base.OutcomeUnknown | base.Corrupted):
+        if isinstance(error, base.OutcomeUnknown | base.Corrupted) and self.executor.peers is None:
             self.fail(str(error))
 
     def fail(self, why: str) -> None:
@@ -144,7 +153,7 @@ class Backend:
         """Log a request that is audited or was denied. If the error shows that the storage engine has failed, shut the
         server down."""
         audited.note(user, peer, request, error, lane)
-        if error is not None and error.sqlstate == errors.OUTCOME_UNKNOWN:
+        if error is not None and error.sqlstate == errors.OUTCOME_UNKNOWN and self.executor.peers is None:
             self.fail(str(error.__cause__ or error.message))
 
 

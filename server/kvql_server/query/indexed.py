@@ -11,6 +11,7 @@ from kvql_server.engines.indexes import BUILD_PAIRS
 from kvql_server.expressions.access_path import Path
 from kvql_server.query import pairs
 from kvql_server.query.index_choice import FOUND_MAX, Lookup, is_ordered
+from kvql_server.query.pushdown import Pushed
 from kvql_server.transaction import Transaction
 
 _PAGE: Final = 256
@@ -26,6 +27,11 @@ class Rows:
     def __init__(self, wanted: int = 0) -> None:
         self.wanted = wanted
         self.count = 0
+
+
+def pushed(transaction: Transaction, namespace: str, path: Path, order: Order, work: Pushed) -> AsyncIterator[Page]:
+    """Yield the pairs of a range of keys that the engine does not leave out."""
+    return transaction.matching(namespace, (path.start, path.end), order, work.tests, work.by)
 
 
 async def read(

@@ -15,7 +15,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from kvql.codec import encode_values
-from kvql.errors import Error
+from kvql.errors import OUTCOME_UNKNOWN, UNAVAILABLE, Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.access.auth import Principal
@@ -275,7 +275,8 @@ class Session(OpenSession):
     async def _read(self, steps: Sequence[Step]) -> list[Any]:
         """Carry out commands that only read, in one transaction. Returns a reply or an error for each, but may stop
         after some of them."""
-        if self._lane.transaction is not None or self.account.pace is not None or _are_long(steps):
+        waits = self.account.pace is not None or self._backend.executor.peers is not None
+        if self._lane.transaction is not None or waits or _are_long(steps):
             return await self._carry_out(steps)
         # Short commands do not wait, so nobody can cancel them. Without the executor, a GET takes a third less time.
         backend, self._call.request.namespace = self._backend, self.namespace
@@ -326,8 +327,8 @@ class Session(OpenSession):
             request = pb.Request(namespace=self.namespace, write=write)
             result = await self._execute(request, long=len(run) > AT_ONCE_MAX)
         except (Error, Refusal) as e:
-            if len(run) == 1:
-                return [e]
+            if len(run) == 1 or (isinstance(e, Error) and e.sqlstate in (OUTCOME_UNKNOWN, UNAVAILABLE)):
+                return [e] * len(run)
             # find out which of them cannot be carried out
             return [reply for one in run for reply in await self._set_all((one,))]
         replies: list[Any] = [OK] * len(run)

@@ -14,7 +14,8 @@ from kvql.codec import encode_rows
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.access.auth import Access, Principal
-from kvql_server.engines.base import Engine
+from kvql_server.engines.base import Engine, EngineError
+from kvql_server.request.errors import engine_error
 from kvql_server.request.scheduler import Scheduler
 from kvql_server.system.accounts import Account, Held
 from kvql_server.system.clock import Clock
@@ -352,6 +353,8 @@ class Pages:
         except Error as e:
             self._error = errors.error(e.sqlstate, e.message)  # a copy, because its traceback refers to this object
             raise e if self.on_error is None else self.on_error(e) from None
+        except EngineError as e:
+            raise engine_error(e) if self.on_error is None else self.on_error(engine_error(e)) from e
         if page is None and self.at_end is not None:
             await self.at_end()
             self.at_end = None

@@ -12,6 +12,14 @@ def engine_error(error: base.EngineError) -> Error:
     goes only to the log."""
     if isinstance(error, base.StoreFull):
         return errors.error(errors.DISK_FULL, f"the store is full: {error}", hint="nothing was written; reads go on")
+    if isinstance(error, base.Unreachable):
+        hint = "try again later, or through another server"
+        return errors.error(errors.UNAVAILABLE, "the server cannot reach the store", hint=hint)
+    if isinstance(error, base.OutcomeUnknown) and isinstance(error.__cause__, base.Unreachable):
+        message = "the store has not answered; whether the write was committed is unknown"
+        return errors.error(
+            errors.OUTCOME_UNKNOWN, message, hint="read the data, or repeat it with its idempotency key"
+        )
     if isinstance(error, base.OutcomeUnknown):
         return errors.error(
             errors.OUTCOME_UNKNOWN,

@@ -20,6 +20,7 @@ the rest of the result as a ``pb.Response``, if there is any.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -40,6 +41,7 @@ from kvql.errors import Error
 from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Engine, Entry, Put
+from kvql_server.engines.peers import PROVISIONAL
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import prefix_end
@@ -309,7 +311,10 @@ async def progress(call: Call, key: Key) -> Progress:
 
 
 async def count_stored(engine: Engine, sessions: Sessions) -> None:
-    """Count the memory of all stored results for their users. Call this once when the server starts."""
+    """Count the memory of all stored results for their users. Call this once when the server starts. If
+    several servers share the store, each counts only the results that it stores."""
+    if not engine.abilities.is_only_server:
+        return
     transaction = Transaction(engine, "", tracked=False, read_only=True)
     try:
         async for page in transaction.scan(SYSTEM_NAMESPACE, OUTCOME, prefix_end(OUTCOME)):
@@ -351,9 +356,15 @@ def _result(state: _State, revision: int) -> Result:
         result.rows = decode_rows(response.rows)
     result.notices = decode_notices(response.done.notices)
     result.failed = response.done.failed
-    result.revisions = tuple(response.done.revisions)
+    result.revisions = final(response.done.revisions, revision - 1 - max(response.done.revisions, default=0))
     result.errors = [decode_error(e) for e in response.done.errors]
     return result
+
+
+def final(revisions: Iterable[int], shift: int) -> tuple[int, ...]:
+    """Add ``shift`` to those revisions that are provisional. A result that was stored in the group of its commits has
+    such revisions, and the last one is that before its own."""
+    return tuple([revision + shift if revision > PROVISIONAL else revision for revision in revisions])
 
 
 def _hash(call: Call) -> bytes:

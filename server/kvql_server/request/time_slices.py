@@ -14,6 +14,7 @@ from datetime import datetime
 from typing import Any, Final, Protocol, TypeVar
 
 from kvql.values import Json
+from kvql_server.engines import peers
 from kvql_server.engines.base import Page
 from kvql_server.engines.foreign import ForeignEntry
 from kvql_server.request.context import Call, Work
@@ -79,7 +80,10 @@ async def expiry(call: Call) -> None:
     """Remove all expired pairs in small batches. Other requests can run between two batches.
 
     No other request runs after the last batch. So if the caller then takes a snapshot, it contains no expired pair.
+    If several servers share the store, this removes only one batch.
     """
+    if (shared := peers.of(call.engine)) is not None:
+        await shared.expire()
     while call.engine.expire_due():
         await call.work.turn()
 

@@ -67,6 +67,9 @@ class Service(Backend, kvql_pb2_grpc.KvqlServicer):
     async def begin(self, context: Context[Any, Any]) -> Claims:
         """Check the access token at the start of a call, also against the user's newest password, and return its
         content. Raises error 28000."""
+        if self.executor.peers is not None:  # another server may have ended the login, or replaced the signing key
+            await self.catch_up()
+            await self._follow_key()
         claims = self.claims(context)
         record = check_login(claims.principal, await self.user(claims.user), begins=True)
         self.executor.sessions.follow(claims.user, record.limits)
@@ -91,6 +94,7 @@ class Service(Backend, kvql_pb2_grpc.KvqlServicer):
         return tokens
 
     async def Refresh(self, request: pb.RefreshRequest, context: Context[Any, Any]) -> pb.Tokens:
+        await self.catch_up()
         await self._follow_key()
         tokens, user, revision = await self.tokens.refresh(request.refresh_token)
         await self.durable(revision)

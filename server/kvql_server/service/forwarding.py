@@ -46,6 +46,25 @@ _OPTIONS: Final = [
 ]
 
 
+def channel_to(url: str, settings: Settings, roots: bytes | None) -> grpc.aio.Channel:
+    """Return a channel to another server of the store."""
+    parts = urlsplit(url)
+    if parts.scheme == "kvql+unix":
+        return grpc.aio.insecure_channel(f"unix:{unquote(parts.path)}", _OPTIONS)
+    if settings.plain_text:
+        return grpc.aio.insecure_channel(parts.netloc, _OPTIONS)
+    return grpc.aio.secure_channel(parts.netloc, grpc.ssl_channel_credentials(roots), _OPTIONS)
+
+
+def read_roots(settings: Settings, old: bytes | None) -> bytes | None:
+    """Return the content of ``ca.pem``, or ``old`` if the file cannot be used."""
+    try:
+        return certs.authorities(Path(settings.certs))
+    except certs.CertificateError as e:
+        _LOG.error("the server keeps the authorities that it has: %s", e)
+        return old
+
+
 # ── the leader ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
@@ -117,28 +136,15 @@ class Forwarder(grpc.GenericRpcHandler):
     async def follow(self, url: str, secret: str) -> None:
         """Forward calls to the leader at this URL from now on, and end the calls to the old one. Without a URL, refuse
         calls. If the leader is the same, connect again only if ``ca.pem`` has changed."""
-        roots, self._roots = self._roots, await asyncio.to_thread(self._read_roots)
+        roots, self._roots = self._roots, await asyncio.to_thread(read_roots, self._settings, self._roots)
         if self.leader is not None and (self.leader.url, self.leader.secret, roots) == (url, secret, self._roots):
             return
-        old, self.leader = self.leader, Leader(url, secret, self._channel(url)) if url else None
+        old, self.leader = (
+            self.leader,
+            Leader(url, secret, channel_to(url, self._settings, self._roots)) if url else None,
+        )
         if old is not None:
             await old.channel.close()
-
-    def _channel(self, url: str) -> grpc.aio.Channel:
-        parts = urlsplit(url)
-        if parts.scheme == "kvql+unix":
-            return grpc.aio.insecure_channel(f"unix:{unquote(parts.path)}", _OPTIONS)
-        if self._settings.plain_text:
-            return grpc.aio.insecure_channel(parts.netloc, _OPTIONS)
-        return grpc.aio.secure_channel(parts.netloc, grpc.ssl_channel_credentials(self._roots), _OPTIONS)
-
-    def _read_roots(self) -> bytes | None:
-        """Return the content of ``ca.pem``, or the old one if the file cannot be used."""
-        try:
-            return certs.authorities(Path(self._settings.certs))
-        except certs.CertificateError as e:
-            _LOG.error("the server keeps the authorities that it has: %s", e)
-            return self._roots
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
         method: Any = handler_call_details.method

@@ -20,7 +20,7 @@ from kvql_server.access.tokens import invalid
 from kvql_server.engines import base
 from kvql_server.executor import engine_error
 from kvql_server.protocols.backend import unforeseen, wrong_login
-from kvql_server.service import redis_clients
+from kvql_server.service import peers, redis_clients
 from kvql_server.service.calls import Service
 from kvql_server.service.forwarding import with_origin
 from kvql_server.service.large_messages import AT_ONCE_BYTES, merge
@@ -69,7 +69,7 @@ class Reception(grpc.aio.ServerInterceptor):
     async def intercept_service(
         self, continuation: Callable[[grpc.HandlerCallDetails], Awaitable[Any]], details: grpc.HandlerCallDetails
     ) -> Any:
-        if details.method == redis_clients.METHOD:  # it has limits of its own
+        if details.method in (redis_clients.METHOD, peers.METHOD):  # only servers of the store can call them
             return await continuation(details)
         known = self._handlers.get(details.method)
         if known is None:

@@ -39,6 +39,7 @@ from kvql_server.service import http_port, listening
 from kvql_server.service.calls import Service
 from kvql_server.service.certificate_reload import Certificates
 from kvql_server.service.forwarding import Forwarder
+from kvql_server.service.peers import Peers
 from kvql_server.service.reception import Reception
 from kvql_server.service.redis_clients import RedisForwarder, RedisReception
 from kvql_server.service.urls import advertised_url, announce, local_url
@@ -134,6 +135,20 @@ def open_engine(
         raise StartError(f"cannot {what}{e.strerror or e}", exits.FOLDER) from e
 
 
+async def open_mongodb(settings: Settings, clock: SystemClock) -> LockedEngine:
+    """Open the store in MongoDB that the settings name. Raises StartError if it cannot be used."""
+    usual = Settings()
+    for name in ("sync", "checkpoint_interval_s", "max_bytes"):
+        if getattr(settings, name) != getattr(usual, name):
+            raise StartError(f"setting {name} does not apply to a store in MongoDB; leave it out", exits.USAGE)
+    try:
+        return await opening.in_mongodb(settings.engine, clock)
+    except base.BadAddress as e:
+        raise StartError(f"setting engine: {e}", exits.USAGE) from e
+    except base.EngineError as e:
+        raise engine_failed(e) from e
+
+
 def _open_folder(settings: Settings, clock: SystemClock, options: dict[str, Any]) -> LockedEngine:
     folder = Path(settings.data)
     if folder.exists() and private_file.is_foreign(folder.stat()):
@@ -153,7 +168,7 @@ def engine_failed(error: base.EngineError) -> StartError:
             code = exits.FULL
         case base.DiskFailed():
             code = exits.DISK
-        case base.Unusable():
+        case base.Unusable() | base.Unreachable():
             code = exits.FOLDER
         case base.OutcomeUnknown():
             code = exits.STOPPED
@@ -206,7 +221,7 @@ async def serve(settings: Settings, *, print_port: bool) -> int:
         read_users(settings, public=public)  # hash passwords now, not when this server takes over
         engine = await _open_or_forward(settings, clock, ports)
     else:
-        engine = open_engine(settings, clock)
+        engine = await open_mongodb(settings, clock) if settings.in_mongodb else open_engine(settings, clock)
     try:
         try:
             return await _serve_engine(settings, engine, clock, ports)
@@ -296,6 +311,9 @@ async def _serve_engine(settings: Settings, engine: LockedEngine, clock: SystemC
         server.add_generic_rpc_handlers((RedisReception(redis),))
     if (http := ports.open_http(settings)) is not None:
         http.lead(service)
+    if executor.peers is not None:
+        server.add_generic_rpc_handlers((others := Peers(executor.peers, settings),))
+        executor.peers.meet(advertised_url(settings, host, port if port < 0 else bound), others.send)
     await server.start()
     maintenance = [asyncio.create_task(work) for work in (service.tick(), service.show_gateways())]
     place = f"unix:{host}" if port < 0 else f"{host}:{bound}"

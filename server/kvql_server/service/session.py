@@ -246,7 +246,9 @@ class Session(OpenSession):
             self._refuse(request, errors.error(errors.SHUTTING_DOWN, "the server is shutting down"))
             return
         work = self._executor.work(request.deadline_ms)
-        is_large = is_large or is_long(request) or self._executor.takes_long(request, state.lane)
+        # if servers share the store, every request waits for it, and must not stop the other lanes meanwhile
+        waits = self._executor.peers is not None
+        is_large = is_large or waits or is_long(request) or self._executor.takes_long(request, state.lane)
         if state.task is None and not is_large:
             if needs_turns(request, state.lane):
                 work.scheduler, work.user = self._scheduler, self.user

@@ -25,8 +25,9 @@ def local_url(host: str, port: int) -> str:
 
 
 def advertised_url(settings: Settings, host: str, port: int) -> str:
-    """Return the URL for those who find the store locked. They are on this machine, unless the store is in etcd."""
-    if settings.in_etcd:
+    """Return the URL for those who find the store locked. They are on this machine, unless the store is in etcd
+    or MongoDB."""
+    if settings.in_etcd or settings.in_mongodb:
         if settings.advertise:
             return f"kvql://{settings.advertise}"
         if host in ("0.0.0.0", "::"):

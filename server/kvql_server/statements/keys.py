@@ -162,6 +162,7 @@ async def delete(transaction: Transaction, call: Call) -> Result:
         if at:
             await call.work.turn()
         pairs = []
+        await transaction.expect(namespace, keys[at : at + AT_ONCE_MAX])
         for item, key in enumerate(keys[at : at + AT_ONCE_MAX], at + 1):
             entry = await transaction.get(namespace, key)
             if entry is None:

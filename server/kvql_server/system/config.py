@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from kvql.files.text import settings as text_of
-from kvql_server.system.settings import Settings
+from kvql_server.system.settings import MONGODB, Settings
 
 PREFIX: Final = "KVQL_SERVER_"
 _CHOICES: Final = {
@@ -82,7 +82,7 @@ def _checked(name: str, kind: Any, value: Any) -> Any:
     if type(value).__name__ != kind:
         raise SettingsError(f"setting {name}: {value!r} is not of type {kind}")
     choices = _CHOICES.get(name)
-    if name == "engine" and isinstance(value, str) and value.startswith("etcd:"):
+    if name == "engine" and isinstance(value, str) and value.startswith(("etcd:", *MONGODB)):
         return value  # the URL is checked when the store is opened
     if choices is not None and value not in choices:
         raise SettingsError(f"setting {name} must be one of {', '.join(choices)}, not {value!r}")

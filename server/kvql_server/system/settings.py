@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
+MONGODB = ("mongodb:", "mongodb+srv:")
 MEBIBYTE = 1024 * 1024
 
 
@@ -21,8 +22,8 @@ class Settings:
     """The address on which the server listens: HOST:PORT, or ``unix:PATH``. With port 0, the system chooses a free
     port."""
     advertise: str = ""
-    """The address of this server for the other servers of a store in etcd: HOST:PORT. By default, it is the address of
-    ``listen``, with the name of the machine if that is 0.0.0.0."""
+    """The address of this server for the other servers of a store in etcd or MongoDB: HOST:PORT. By default, it is the
+    address of ``listen``, with the name of the machine if that is 0.0.0.0."""
     redis: str = ""
     """The address on which the server accepts Redis clients: HOST:PORT. Without it, there is no such port. With port 0,
     the system chooses a free one."""
@@ -42,7 +43,7 @@ class Settings:
     """Whether connections are not encrypted. This is allowed only if other machines cannot reach the server."""
     engine: str = "hashtable"
     """Where the data is stored: ``hashtable`` (in the folder ``data``), ``memory`` (lost when the server stops), or the
-    URL of a store in etcd: ``etcd://HOST:PORT,HOST:PORT/PREFIX``."""
+    URL of a store in etcd or MongoDB: ``etcd://HOST:PORT,HOST:PORT/PREFIX``, ``mongodb://HOST:PORT/DATABASE``."""
     sync: Literal["always", "interval", "checkpoint"] = "always"
     """When commits are written to the disk: ``always`` (before the answer), ``interval`` (every second) or
     ``checkpoint`` (with the next checkpoint)."""
@@ -146,3 +147,8 @@ class Settings:
     def in_etcd(self) -> bool:
         """Whether the store is in etcd, where several servers can use it."""
         return self.engine.startswith("etcd:")
+
+    @property
+    def in_mongodb(self) -> bool:
+        """Whether the store is in MongoDB, where several servers work at the same time."""
+        return self.engine.startswith(MONGODB)

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import chain, islice
-from typing import TYPE_CHECKING, Any, TypeGuard
+from typing import TYPE_CHECKING, Any, TypeGuard, cast
 
 from kvql import errors
 from kvql.values import encoded_size
@@ -40,6 +40,7 @@ from kvql_server.transaction.write_set import PAGE_WRITES, Mark, PutNew, WriteSe
 
 if TYPE_CHECKING:
     from kvql_server.engines.columns.frame import Frame, View
+    from kvql_server.engines.peers import Grouping, PeerSnapshot, Test
 
 
 class Transaction(IndexUse, ForeignUse):
@@ -181,6 +182,7 @@ class Transaction(IndexUse, ForeignUse):
         if len(keys) == 1:
             return [await self.get(namespace, keys[0], decided)]
         if self.writes or self._reaches:
+            await self.expect(namespace, keys)
             return [await self.get(namespace, key, decided) for key in keys]
         namespace = self._storages.get(namespace, namespace)
         out = await self._snapshot.get_many(namespace, keys)
@@ -188,6 +190,11 @@ class Transaction(IndexUse, ForeignUse):
             for key, entry in zip(keys, out, strict=True):
                 self._reads[namespace, key] = 0 if entry is None else entry.revision
         return out
+
+    async def expect(self, namespace: str, keys: Iterable[str]) -> None:
+        """Announce that these keys will be read one by one, so that an engine can fetch them in one call."""
+        if not self._engine.abilities.is_only_server:
+            await self._snapshot.get_many(self.storage(namespace), list(keys))
 
     async def _own(self, namespace: str, key: str, decided: Decided | None) -> tuple[bool, Entry | None]:
         """Return two things: whether this transaction has written or deleted the key, and the value and metadata that
@@ -235,6 +242,20 @@ class Transaction(IndexUse, ForeignUse):
         changes this range, the transaction cannot commit."""
         self.guard(namespace, start, end)
         return self.look(namespace, start, end, order)
+
+    def can_push(self, namespace: str) -> bool:
+        """Return whether ``matching`` can be used: the engine has it, and its pairs are those of the transaction."""
+        if self._engine.abilities.is_only_server:
+            return False
+        storage = self.storage(namespace)
+        return not (self.writes.of(storage) or storage in self.writes.cleared or storage in self._reaches)
+
+    def matching(
+        self, namespace: str, keys: Range, order: Order, tests: Sequence[Test], by: Grouping | None
+    ) -> AsyncIterator[Page]:
+        """Scan a range of keys as ``PeerSnapshot.matching`` does."""
+        self.guard(namespace, *keys)
+        return cast("PeerSnapshot", self._snapshot).matching(self.storage(namespace), *keys, order, tests, by)
 
     def look(
         self,

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING
 
-from kvql_server.engines import base
+from kvql_server.engines import base, peers
 from kvql_server.engines.base import Conflict, Duplicate, Engine, Entry, IndexUnchanged, NoDuplicates, Put, Snapshot
 from kvql_server.engines.errors import NotLoaded
 from kvql_server.engines.index_entries import Definition, Found, Index, Search
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 class _Uses:
     """The uses of indexes by one transaction."""
 
-    __slots__ = ("built", "check", "guards", "unchecked")
+    __slots__ = ("built", "check", "claimed", "guards", "unchecked")
 
     def __init__(self, check: Check) -> None:
         self.guards: set[IndexUnchanged | NoDuplicates] = set()
@@ -33,6 +33,8 @@ class _Uses:
         self.unchecked: list[Put] = []
         """Writes that a unique index may forbid. ``check_unique`` checks them before the commit."""
         self.check = check
+        self.claimed: dict[str, str] = {}
+        """The state of ``PeerEngine.find_duplicate``, which takes the place of ``check``."""
 
 
 class IndexUse:
@@ -110,7 +112,7 @@ class IndexUse:
         storage = self.storage(namespace)
         index = await self._engine.indexes.build(storage, definition, pause)
         self.uses.built.append(index)
-        if definition.unique:
+        if definition.unique or not self._engine.abilities.is_only_server:  # there, the guard completes the index
             self.uses.guards.add(NoDuplicates(storage, definition.name))
         return index
 
@@ -148,6 +150,15 @@ class IndexUse:
         if self._uses is None or not self._uses.unchecked:
             return
         unchecked, self._uses.unchecked = self._uses.unchecked, []
+        if (shared := peers.of(self._engine)) is not None:
+            puts = [put for put in unchecked if self.writes.write(put.namespace, put.key) is put]
+            cleared = self.writes.cleared
+            found = await shared.find_duplicate(
+                [p for p in puts if p.namespace not in cleared], self.writes.write, self._uses.claimed
+            )
+            if found is not None:
+                raise duplicate_error(found, self._reaches.get(found.namespace))
+            return
         for number, put in enumerate(unchecked, 1):
             if self.writes.write(put.namespace, put.key) is put:
                 duplicate = self._uses.check.add(put)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
+from kvql_server.engines import peers
 from kvql_server.engines.base import Conflict, Engine
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import conflict_error
@@ -21,6 +22,8 @@ async def change(engine: Engine, user: str, act: Callable[[Transaction], Awaitab
     revision that the transaction could see.
     """
     tries = TRIES_MAX
+    if (shared := peers.of(engine)) is not None:
+        await shared.current()
     while True:
         tries -= 1
         transaction = Transaction(engine, user)

@@ -57,19 +57,25 @@ class Commits:
             # the engine has only paused to let other requests run, and has not said that there are no more commits: ask
             # it again
 
+    async def loaded(self) -> Commit | None:
+        """Return the next commit, or None if there is none. An engine that must load it waits for a task meanwhile."""
+        while (commit := self.next()) is None and isinstance(self._future, asyncio.Task):
+            await asyncio.wait({self._future})
+        return commit
+
     def skip(self, revision: int) -> None:
         """Skip the commits up to ``revision``, because another watch has read them and shares its events."""
         self._stop()
         self._begin(revision)
 
-    def settle(self) -> Commit | None:
+    async def settle(self) -> Commit | None:
         """Return the next commit, or None if there is no further one. After None, the attribute ``revision`` is the
         newest revision of the engine."""
         revision = self.revision
         self._stop()
         shown = self._engine.shown_revision(self._namespace)
         self._begin(revision)
-        commit = self.next()
+        commit = await self.loaded()
         if commit is None:
             self.revision = max(revision, shown)
         return commit

@@ -23,7 +23,7 @@ from typing import Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
-from kvql_server.engines import base
+from kvql_server.engines import base, peers
 from kvql_server.engines.base import Page, Snapshot
 from kvql_server.expressions.generated import placed
 from kvql_server.model.key_ranges import Reach
@@ -140,7 +140,7 @@ class Watcher:
         if self._snapshot is None:
             inside = position.revision - 1 if position.after_key else position.revision
             self._commits = Commits(self._call.engine, self._storage, inside, self._where.path)
-            await self._take(self._commits.next())
+            await self._take(await self._commits.loaded())
             self._call.work.forever()
         self._reported_at = time.monotonic()
         return Shown([], self.start)
@@ -159,6 +159,12 @@ class Watcher:
     def _reached(self, revision: int, key: str, until: int = 0) -> Progress:
         store, initial = self._call.engine.store_id, self._snapshot is not None
         return Progress(store, self._since, revision, initial, key, self.namespace, until)
+
+    @property
+    def _known_until(self) -> int:
+        """The time up to which the engine has all commits."""
+        shared = peers.of(self._call.engine)
+        return self._call.clock.now() if shared is None else shared.known_until
 
     @property
     def _due_s(self) -> float:
@@ -185,8 +191,8 @@ class Watcher:
         self._snapshot = self._pairs = None
         self._commits = Commits(self._call.engine, self._storage, revision, self._where.path)
         work.forever()
-        now = self._call.clock.now()
-        await self._take(self._commits.settle())
+        now = self._known_until
+        await self._take(await self._commits.settle())
         # if there were changes since the snapshot, the report after them has the time
         until = 0 if self._batch.changes else now
         return Shown([events.live(revision, self._where)], self._progress(revision, until=until))
@@ -222,8 +228,8 @@ class Watcher:
             await self._call.work.turn()
         if not due:
             return None
-        now = self._call.clock.now()
-        await self._take(commits.settle())
+        now = self._known_until
+        await self._take(await commits.settle())
         if self._batch.changes:
             return await self._changes()
         await self._check()

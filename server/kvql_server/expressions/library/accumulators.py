@@ -76,6 +76,10 @@ class Count(Accumulator):
     def add_many(self, values: list[Any]) -> None:
         self._count += len(not_null(values, set(map(type, values))))
 
+    def add_total(self, kind: type, total: Any, count: int) -> None:
+        """Count several values at once. The arguments are those of ``Sum.add_total``."""
+        self._count += count
+
     def result(self) -> int:
         return self._count
 

@@ -1,8 +1,9 @@
-"""Carry out CREATE INDEX and DROP INDEX. The catalog has the declaration of an index. The engine keeps its content in
-memory."""
+"""Carry out CREATE INDEX and DROP INDEX. The catalog has the declaration of an index. The engine keeps its
+content."""
 
 from __future__ import annotations
 
+import secrets
 from typing import Final
 
 import msgspec
@@ -45,7 +46,8 @@ async def create(transaction: Transaction, call: Call) -> Result:
         raise _wrong_name(command, errors.DUPLICATE_INDEX, f"index {known.name} already exists")
     if len(record.indexes) >= INDEXES_MAX:
         raise errors.error(errors.LIMIT, f"a namespace has at most {INDEXES_MAX} indexes")
-    index = Index(command.name or _new_name(namespace, record, paths), paths, command.unique, condition)
+    unused = "" if transaction.abilities.is_only_server else secrets.token_hex(4)
+    index = Index(command.name or _new_name(namespace, record, paths), paths, command.unique, condition, unused)
     await time_slices.expiry(call)  # expired pairs do not count as duplicates
     built = await transaction.build_index(namespace, definition(index, record.fields), call.work.turn)
     if built.duplicates:

@@ -55,7 +55,7 @@ async def create(transaction: Transaction, call: Call) -> Result:
             hint="to keep it, write IF NOT EXISTS before the name",
             part=pb.PART_NAMESPACE,
         )
-    await _check_publishing(transaction, call, given)
+    await _check_options(transaction, call, given)
     record = msgspec.structs.replace(
         record, options=record.options | given, fields=fields, published=transaction.revision if PUBLIC in given else 0
     )
@@ -70,9 +70,12 @@ async def _read_fields(
     return await aside(call.work, expressions.costs([field.default_value for field in given]), read)
 
 
-async def _check_publishing(transaction: Transaction, call: Call, given: dict[str, Any]) -> None:
+async def _check_options(transaction: Transaction, call: Call, given: dict[str, Any]) -> None:
     """Raise 42501 if these options make the namespace public, or let browsers run its scripts, and the user may not do
-    that."""
+    that. Raise 0A000 for an option that the engine lacks."""
+    if given.get(retention.HISTORY_BYTES) and not transaction.abilities.is_only_server:
+        hint = "limit the history by time: history = '10m'"
+        raise errors.error(errors.NOT_SUPPORTED, "option history_bytes is not supported in MongoDB", hint=hint)
     if given.get(PUBLIC):
         await call.access.check_publishing(transaction, call.principal, "make a namespace public")
     if content_types.allows_scripts(given.get("types")):
@@ -92,7 +95,7 @@ async def alter(transaction: Transaction, call: Call) -> Result:
     # a session without a server may use a namespace that was never created, so there are no options to change
     if await transaction.get(SYSTEM_NAMESPACE, NAMESPACE + name) is None:
         raise await call.access.no_such(transaction, call.principal, name)
-    await _check_publishing(transaction, call, given)
+    await _check_options(transaction, call, given)
     if KEYS in given:
         if given[KEYS] is None:
             given |= call.access.new_options
@@ -186,16 +189,16 @@ async def describe(transaction: Transaction, call: Call) -> Result:
     rows += [("setting", option, _shown(option, value)) for option, value in sorted(record.options.items())]
     rows += await sample.contents(transaction, call, name)
     if transaction.abilities.has_history:
-        rows.append(("history", "oldest", _oldest(transaction, call, name, record)))
+        rows.append(("history", "oldest", await _oldest(transaction, call, name, record)))
     return Result(DESCRIPTION, rows, len(rows))
 
 
-def _oldest(transaction: Transaction, call: Call, name: str, record: Namespace) -> str:
+async def _oldest(transaction: Transaction, call: Call, name: str, record: Namespace) -> str:
     """Return in words the oldest state of a namespace that AS OF and RESTORE can read now."""
     if not all(retention.of(record)):
         return "none is kept"
     storage, reach = record.storage_of(name), transaction.reach(name)
-    revision, time = call.engine.oldest(storage), call.engine.oldest_time(storage)
+    revision, time = await retention.oldest(call.engine, storage)
     if time is None or revision <= record.since:
         return "the creation of the namespace"
     if reach is not None and reach.reads is not None:

@@ -19,7 +19,7 @@ from kvql_server.expressions import text as sql
 from kvql_server.expressions.access_path import FULL
 from kvql_server.expressions.reuse import Translated
 from kvql_server.history import as_of
-from kvql_server.query import index_choice, indexed, pipeline
+from kvql_server.query import index_choice, indexed, pipeline, pushdown
 from kvql_server.query.explain import described
 from kvql_server.query.index_choice import Lookup, Recipe
 from kvql_server.query.pipeline import Memory, Stage
@@ -84,6 +84,7 @@ class Stages:
         self.scope = builder.scope
         self.path = FULL
         self.lookup: Lookup | None = None
+        self.pushed: pushdown.Pushed | None = None
         self.condition = ""
         self.asks_engine = True
         """False if the plan is made in a thread."""
@@ -106,7 +107,7 @@ class Stages:
         """Prepare to carry out a statement that was translated before. Return False if it must be planned anew, because
         an index or columns may answer it."""
         command, self.path = self.command, translated.keys
-        if self.record.indexes and self.path.keys is None:
+        if self.path.keys is None and (self.record.indexes or self.transaction.can_push(self.namespace)):
             if rows.reverse is not None and command.HasField("limit"):
                 return False  # an index may have the pairs in the order of ORDER BY
             if command.HasField("where"):
@@ -189,6 +190,8 @@ class Stages:
             self.lookup = index_choice.for_condition(
                 self.transaction, self.namespace, where, scope, self.path, self.record, measured=self.asks_engine
             )
+            if self.path.keys is None and self.transaction.can_push(self.namespace):
+                self.pushed = pushdown.of_condition(where, scope)
 
     def _filter_detail(self) -> str:
         return self._text(self.command.where) if self.condition else ""
@@ -214,6 +217,7 @@ class Stages:
             else:
                 detail = described(path, what, order)
                 detail += self.transaction.scan_size(namespace) if path.keys is None else ""
+                detail += self.pushed.described() if self.pushed else ""
         self.stages.append(Stage("read", detail, pages))
 
     async def _source(self, order: Order) -> AsyncIterator[Page]:
@@ -230,6 +234,8 @@ class Stages:
             return self.candidates.pages(order, may_stop=self.count is not None)
         if self.lookup is not None:
             return indexed.read(self.transaction, namespace, path, order, self.lookup, self.rows)
+        if self.pushed is not None:
+            return indexed.pushed(self.transaction, namespace, path, order, self.pushed)
         return as_of.read(self.reader, namespace, path, order)
 
     def _rows_wanted(self) -> int | None:

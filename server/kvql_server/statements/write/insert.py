@@ -245,7 +245,9 @@ async def _keys(transaction: Transaction, call: Call, namespace: str, keys: list
             last, _ = await change(call.engine, transaction.user, lambda within: take_apart(within, count, revision))
         else:
             last = await take(transaction, count)
-        return iter(range(last + 1, last + count + 1))
+        numbers = range(last + 1, last + count + 1)
+        await transaction.expect(namespace, (f"{number:0{GENERATED_DIGITS}d}" for number in numbers))
+        return iter(numbers)
 
     numbers = await more(len(keys) - len(given))
     out: list[str] = []

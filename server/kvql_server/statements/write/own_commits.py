@@ -44,7 +44,7 @@ async def write_run(call: Call) -> Result:
             result = await _write(call, part)
             revisions += result.revisions
             add(total, result, start)
-        except (Error, base.StoreFull) as e:
+        except (Error, base.StoreFull, base.Unreachable) as e:
             error = e if isinstance(e, Error) else engine_error(e)
             if not start or run.stop:
                 error.statement = None if error.statement is None else start + error.statement
@@ -155,7 +155,7 @@ class Batch:
             raise wrong.get(0, error) from None
         self.failures = {index: wrong.get(index) or copy.copy(error) for index in range(self.run.count)}
 
-    def give_up(self, indexes: Iterable[int], why: Error | base.StoreFull) -> None:
+    def give_up(self, indexes: Iterable[int], why: Error | base.EngineError) -> None:
         """Stop because of an error. If no statement is committed yet, raise it. Otherwise only the statements with
         these indexes get the error."""
         if not self.completed:
@@ -336,12 +336,14 @@ async def _update(batch: Batch) -> None:
     one must see the result of the first, so it belongs to a later group."""
     waiting = list(enumerate(batch.run.bounds()))
     waiting.reverse()
+    if not batch.call.engine.abilities.is_only_server:  # fetch all pairs in one call, not one for each statement
+        await batch.call.engine.snapshot().get_many(batch.storage, batch.run.keys)
     tries = batch.call.settings.conflict_retries_max
     while waiting:
         wave, ended = await _next_wave(batch, waiting)
         try:
             failed = await batch.commit([index for index, _ in wave], [transaction for _, transaction in wave])
-        except (Error, base.StoreFull) as e:
+        except (Error, base.StoreFull, base.Unreachable) as e:
             batch.give_up([index for index, _ in (*wave, *waiting)], e)
             return
         if failed:

@@ -7,15 +7,16 @@ also on another server.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import nullcontext
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.result import Result
-from kvql_server.engines import base
+from kvql_server.engines import base, peers
 from kvql_server.model import rules
 from kvql_server.request.context import Call
 from kvql_server.request.errors import engine_error
-from kvql_server.request.idempotency import WHOLE, Key, Progress, progress
+from kvql_server.request.idempotency import WHOLE, Key, Progress, final, progress
 from kvql_server.statements.write.own_commits import Batch, add, checked, copies, outdated, write_together
 from kvql_server.statements.write.runs import Run, compute, read
 
@@ -26,21 +27,12 @@ async def write_run(call: Call, key: Key) -> Result:
     rules.check_comment(call.request.comment)
     done, tries = await progress(call, key), call.settings.conflict_retries_max
     while done.next != WHOLE:
-        part = next(run.parts(run.at_once, done.next))
         try:
             await call.work.turn()
-            await compute(call, part, call.clock.now())
-            # check the rights before the group begins, because others may run during the search for similar names, and
-            # their commits must not get into the group
-            batch = await checked(call, part)
-            batch.key = key
-            with call.engine.together:
-                newest = await progress(call, key)
-                if newest.next != done.next:  # the same request runs a second time, and has written this part already
-                    done = newest
-                    continue
-                next_statement, error = await _write(key, run, batch, newest)
-        except (Error, base.StoreFull, base.Outdated) as e:
+            newest, error = await (_write_part if call.engine.abilities.is_only_server else _write_shared)(
+                call, key, run, done
+            )
+        except (Error, base.StoreFull, base.Unreachable, base.Outdated) as e:
             if isinstance(e, base.Outdated) and (tries := tries - 1) >= 0:
                 continue
             error = e if isinstance(e, Error) else outdated() if isinstance(e, base.Outdated) else engine_error(e)
@@ -52,8 +44,43 @@ async def write_run(call: Call, key: Key) -> Result:
                 return done.result
         if error is not None:
             raise error
-        done = Progress(newest.result, next_statement)
+        done = newest
     return done.result
+
+
+async def _write_part(call: Call, key: Key, run: Run, done: Progress) -> tuple[Progress, Error | None]:
+    """Write the next statements. Return how far the request has come, and the error at which it stops."""
+    part = next(run.parts(run.at_once, done.next))
+    await compute(call, part, call.clock.now())
+    # check the rights before the group begins, because others may run during the search for similar names, and their
+    # commits must not get into the group
+    batch = await checked(call, part)
+    batch.key = key
+    with call.engine.together if call.engine.abilities.is_only_server else nullcontext():
+        newest = await progress(call, key)
+        if newest.next != done.next:  # the same request runs a second time, and has written this part already
+            return newest, None
+        next_statement, error = await _write(key, run, batch, newest)
+    return Progress(newest.result, next_statement), error
+
+
+async def _write_shared(call: Call, key: Key, run: Run, done: Progress) -> tuple[Progress, Error | None]:
+    """Call ``_write_part`` for a store that several servers share. The revisions are known only after its group."""
+    engine, work, seen = peers.of(call.engine), call.work, call.work.revision
+    assert engine is not None
+
+    async def attempt() -> tuple[Progress, Error | None]:
+        work.revision = seen
+        return await _write_part(call, key, run, done)
+
+    try:
+        (newest, error), shift = await engine.as_group(attempt)
+    finally:
+        work.revision = seen
+    result = newest.result
+    result.revision, *result.revisions = final((result.revision, *result.revisions), shift)
+    work.saw(result.revision)
+    return newest, error
 
 
 async def _write(key: Key, run: Run, batch: Batch, done: Progress) -> tuple[int, Error | None]:

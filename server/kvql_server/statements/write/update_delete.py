@@ -20,7 +20,7 @@ from kvql_server.expressions import text as sql
 from kvql_server.expressions.access_path import FULL, Path
 from kvql_server.expressions.misspelt_names import TRUE, Program
 from kvql_server.expressions.reuse import Translated
-from kvql_server.query import index_choice, indexed
+from kvql_server.query import index_choice, indexed, pushdown
 from kvql_server.query.explain import described, explained
 from kvql_server.query.index_choice import Lookup
 from kvql_server.query.pipeline import Stage
@@ -85,6 +85,7 @@ class _Search:
             transaction.will_read(("value", "key.ttl"))
         self.record = record
         self.lookup: Lookup | None = None
+        self.pushed: pushdown.Pushed | None = None
         self.condition = ""
         self.candidates: Candidates | None = None
         self.stages: list[Stage] = []
@@ -111,6 +112,7 @@ class _Search:
             return  # only EXPLAIN needs the list of stages that follows
         shown = None if self.lookup is None else self.lookup.described(self.namespace)
         size = self.transaction.scan_size(self.namespace) if self.path.keys is None else ""
+        size += self.pushed.described() if self.pushed else ""
         self.stages = [Stage("read", (shown or described(self.path, self.namespace, "key")) + size)]
         if self.condition:
             self.stages.append(Stage("filter", sql.text(command.where)))
@@ -133,6 +135,8 @@ class _Search:
         self.lookup = index_choice.for_condition(
             transaction, self.namespace, where, self.builder.scope, self.path, self.record, measured=here
         )
+        if self.lookup is None and self.path.keys is None and transaction.can_push(self.namespace):
+            self.pushed = pushdown.of_condition(where, self.builder.scope)
 
     async def use_columns(self, command: batches.Command) -> None:
         """Let columns find the pairs if many must be read."""
@@ -162,6 +166,8 @@ class _Search:
         read = self.candidates.pages() if self.candidates is not None else None
         if self.others is not None:
             read = self.others.pages()
+        elif self.pushed is not None:
+            read = indexed.pushed(self.transaction, self.namespace, self.path, "key", self.pushed)
         elif read is None:
             read = indexed.read(self.transaction, self.namespace, self.path, "key", self.lookup)
         async for page in time_slices.in_turns(read, work, builder, self.transaction.kinds(self.namespace)):

@@ -9,7 +9,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
 from kvql_server.statements.keys import AT_ONCE_MAX, UPDATE_HINT, exists, many, missing
 from kvql_server.statements.write import old_values
-from kvql_server.statements.write.runs import PUT, UPDATE, Run, access, check, compute, read
+from kvql_server.statements.write.runs import PUT, UPDATE, UPSERT, Run, access, check, compute, read
 from kvql_server.transaction import Transaction
 
 
@@ -48,6 +48,8 @@ async def _write_all(
     message; ``first`` is the index of the first of these statements."""
     await compute(call, run, transaction.time)
     failures = await many(call, len(run.keys), check, transaction, call, run, namespace, record)
+    if run.mode != UPSERT:
+        await transaction.expect(namespace, run.keys)
     for index, (start, end) in enumerate(run.bounds()):
         try:
             if index in failures:

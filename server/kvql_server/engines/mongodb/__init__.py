@@ -1,0 +1,30 @@
+"""Keep a store in MongoDB, for any number of servers at the same time (ADR 39; ``docs/format/mongodb.md``).
+
+One collection, the log, orders all commits: a commit is the insert of the next record. Safety rests only on the unique
+number of a record, its *slot*. The sharded collections ``pairs`` and ``history`` are derived from the log afterwards.
+
+``records`` has the format, and ``database`` the calls that reach MongoDB through ``driver``. Each server keeps the
+newest records in its ``window``, which ``log`` fills. ``reading`` combines the window with the collections. A ``draft``
+judges guards and makes a group of commits, the ``sequencer`` appends it, and ``applying`` writes the collections.
+"""
+
+from __future__ import annotations
+
+from importlib.util import find_spec
+from typing import TYPE_CHECKING
+
+from kvql_server.engines.base import BadAddress
+from kvql_server.engines.mongodb import address
+
+if TYPE_CHECKING:
+    from kvql_server.engines.mongodb.database import Database
+
+
+def connected(url: str) -> Database:
+    """Return the database that a URL names. Raises BadAddress if the URL is wrong, or PyMongo is missing."""
+    found = address.read(url)
+    if find_spec("pymongo") is None:
+        raise BadAddress("a store in MongoDB needs the package pymongo; run: pip install 'kvql[mongodb]'")
+    from kvql_server.engines.mongodb.driver import Driver
+
+    return Driver(found)

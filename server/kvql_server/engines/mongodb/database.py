@@ -1,0 +1,220 @@
+"""All calls that the engine makes to MongoDB. ``driver`` implements them, and so does a fake in the tests.
+
+A call that gets no answer raises :class:`Silent`. It may still be carried out, even much later. So every call must be
+harmless if it is repeated, and :func:`patiently` repeats it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import logging
+import time
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from typing import Any, Final, Generic, NamedTuple, ParamSpec, Protocol, TypeVar
+
+from kvql_server.engines import base
+from kvql_server.engines.mongodb.records import Record, Span
+from kvql_server.engines.peers import Summary, Test
+
+P = ParamSpec("P")
+T = TypeVar("T")
+R = TypeVar("R")
+_LOG: Final = logging.getLogger("kvql.server")
+PATIENCE_S: Final = 30.0
+"""For how many seconds a call is repeated. MongoDB elects a new primary in about twelve."""
+
+
+class Silent(Exception):
+    """Raised if MongoDB has not answered a call, or has answered with an error that may pass."""
+
+
+class Header(NamedTuple):
+    """The identity of a store, and its newest checkpoint. ``slot`` is negative while a copy fills the store."""
+
+    format: int
+    id: str
+    secret: str
+    slot: int
+    checkpoint: bytes
+
+
+class Pair(NamedTuple):
+    """The newest state of a place. ``fields`` are copies from its value, for :class:`Choice`."""
+
+    place: str
+    revision: int
+    state: bytes
+    is_removed: bool
+    expires_at: int | None
+    fields: dict[str, Any]
+    is_new: bool
+    """Whether the place probably has no document yet."""
+
+
+class Replaced(NamedTuple):
+    """A state that a place had from ``revision`` up to, but not including, ``until``."""
+
+    place: str
+    revision: int
+    until: int
+    state: bytes
+
+
+class Choice(NamedTuple):
+    """The documents of a range that a scan needs, for a snapshot of ``revision``."""
+
+    since: int = 0
+    """Documents with an older revision are left out."""
+    revision: int = 0
+    tests: Sequence[Test] = ()
+    """Documents up to ``revision`` are left out if these tests, in order, reach a false one."""
+
+
+class Totals(NamedTuple):
+    """The groups of a range, each with its first place, and the places that MongoDB cannot judge."""
+
+    groups: list[tuple[str, Summary]]
+    others: list[str]
+
+
+class Database(Protocol):
+    async def header(self) -> Header | None: ...
+
+    async def create(self, header: Header, first: Record | None) -> None:
+        """Make and shard the collections, and insert ``first`` and the header, unless there is a header already. Raise
+        ``Unusable`` if the database contains other data."""
+
+    async def save(self, slot: int, checkpoint: bytes) -> None:
+        """Store a checkpoint, unless a later one is stored."""
+
+    # the log
+
+    async def append(self, record: Record) -> bool:
+        """Insert a record, and wait until a majority has it. Return False if its slot is taken or was deleted."""
+
+    async def has_after(self, slot: int) -> bool:
+        """Return whether a later record exists. A replaced primary cannot answer this, and later reads of the log show
+        all records that were confirmed before this call."""
+
+    async def records(self, after: int) -> tuple[list[Record], bool]:
+        """Return the next records, and whether more may follow."""
+
+    async def records_of(self, storage: str, after: int, until: int) -> tuple[list[Record], bool]:
+        """Return the next records that change a storage, and whether more may follow. The limits are revisions."""
+
+    async def record_at(self, time: int) -> tuple[int, int, int] | None:
+        """Return slot, revision and time of the last record up to this time."""
+
+    async def marks(self, after: int) -> list[tuple[int, bool]]:
+        """Return the next slots, each with whether it is applied. Later reads show all changes of the applied ones."""
+
+    async def mark(self, slots: Sequence[int]) -> None:
+        """Mark records as applied."""
+
+    # pairs and their history
+
+    async def write(self, pairs: Sequence[Pair], history: Sequence[Replaced]) -> None:
+        """Insert the history, and write each pair unless its document is newer."""
+
+    async def get(self, places: Sequence[str]) -> dict[str, bytes]: ...
+
+    async def scan(self, span: Span, choice: Choice, limit: int, reverse: bool) -> tuple[dict[str, bytes], bool]:
+        """Return the first or last documents of a range, in order, and whether more may follow."""
+
+    async def boundary(self, span: Span, count: int, reverse: bool) -> str | None:
+        """Return the place that follows the first or last ``count`` documents of a range, if there is one."""
+
+    async def witness(self, span: Span, choice: Choice, without: Sequence[str]) -> str | None:
+        """Return the place of a pair that does not expire, passes all tests but the last, and has that one's field."""
+
+    async def totals(
+        self, span: Span, choice: Choice, by: Sequence[str], summed: Sequence[str], without: Sequence[str]
+    ) -> Totals:
+        """Group the pairs that pass all tests, do not expire, and have all fields, the summed ones as integers."""
+
+    async def expiring(self, span: Span, after: int, until: int, limit: int) -> list[tuple[int, str]]:
+        """Return the times and places of the documents that expire first between two times."""
+
+    async def unexpire(self, places: Sequence[str], revision: int) -> None:
+        """Let ``expiring`` ignore these documents, unless they are newer than ``revision``."""
+
+    async def earlier(self, places: Sequence[str], revision: int) -> dict[str, bytes]:
+        """Return the replaced states that places had at a revision."""
+
+    async def history(self, span: Span, revision: int) -> list[tuple[str, bytes]]:
+        """Return the replaced states of a range that began up to a revision."""
+
+    async def delete(self, slot: int, horizon: int, cleared: Sequence[tuple[Span, int]]) -> None:
+        """Delete the records before ``slot``, the history and the tombstones up to the revision ``horizon``, and in
+        each range of ``cleared`` the documents before a revision. First make MongoDB refuse writes of such records and
+        pairs, because a server that was stopped for long could otherwise bring them back."""
+
+    async def shards(self) -> list[tuple[str, int]]:
+        """Return the name of each shard, with its number of documents in ``pairs``."""
+
+    async def close(self) -> None: ...
+
+
+def started(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    """Run a coroutine in a task that does not belong to the calling request."""
+    return asyncio.get_running_loop().create_task(work, context=contextvars.Context())
+
+
+async def patiently(call: Callable[P, Awaitable[T]], *arguments: P.args, **named: P.kwargs) -> T:
+    """Repeat a call until it is answered. Raises ``Unreachable`` after ``PATIENCE_S``."""
+    ends_s, pause_s = time.monotonic() + PATIENCE_S, 0.001
+    while True:
+        try:
+            return await call(*arguments, **named)
+        except Silent as e:
+            if time.monotonic() > ends_s:
+                _LOG.warning("MongoDB does not answer: %s", e)
+                raise base.Unreachable(f"MongoDB does not answer: {e}") from e
+        await asyncio.sleep(pause_s)
+        pause_s = min(4 * pause_s, 0.25)
+
+
+class Gathered(Generic[T, R]):
+    """Serves all callers that are waiting with one call of ``serve``, which begins after each of them has asked."""
+
+    def __init__(self, serve: Callable[[list[T]], Awaitable[R]], at_once: int = 1) -> None:
+        self._serve, self._free = serve, at_once
+        self._waiting: list[tuple[T, asyncio.Future[R]]] = []
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def ask(self, item: T) -> asyncio.Future[R]:
+        future: asyncio.Future[R] = asyncio.get_running_loop().create_future()
+        if self._free and not self._waiting:
+            self._free -= 1
+            self._tasks.add(task := started(self._run()))
+            task.add_done_callback(self._tasks.discard)
+        self._waiting.append((item, future))
+        return future
+
+    async def _run(self) -> None:
+        try:
+            while self._waiting:
+                await self._serve_waiting()
+        finally:
+            self._free += 1
+
+    async def _serve_waiting(self) -> None:
+        waiting, self._waiting = self._waiting, []
+        failure: Exception | None = base.Closed("the store was closed")
+        try:
+            result = await self._serve([item for item, _ in waiting])
+            failure = None
+        except Exception as e:  # noqa: BLE001 - each caller gets it
+            failure = e
+        finally:
+            for _, future in waiting:
+                if not future.done():
+                    future.set_result(result) if failure is None else future.set_exception(failure)
+
+    def close(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        for _, future in self._waiting:
+            if not future.done():
+                future.set_exception(base.Closed("the store was closed"))

@@ -1,0 +1,340 @@
+"""Carry out the calls of ``database`` with PyMongo. ``docs/format/mongodb.md`` explains the fields of the documents."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from typing import Any, Final
+
+import pymongo
+from pymongo import errors
+
+from kvql_server.engines import base
+from kvql_server.engines.mongodb.address import Address
+from kvql_server.engines.mongodb.database import Choice, Header, Pair, Replaced, Silent, Totals
+from kvql_server.engines.mongodb.records import Record, Span, as_record, encode
+from kvql_server.engines.peers import Summary, Test
+
+Document = dict[str, Any]
+CALL_S: Final = 8
+"""After so many seconds without an answer, a call is given up and sent again."""
+_LONG_CALL_S: Final = 600
+_ANSWER_BYTES: Final = 2 << 20
+"""A scan returns no further document after so many bytes."""
+_WRITES_MAX, _WRITE_BYTES = 1000, 8 << 20
+_RECORDS_MAX, _MARKS_MAX = 256, 10_000
+_MAJORITY: Final = {"w": "majority"}
+_DUPLICATE, _INVALID = 11000, 121
+_DENIED: Final = (13, 18, 8000)
+"""MongoDB's codes for a missing right and a failed login."""
+_TYPES: Final = {int: ["int", "long"], str: ["string"]}
+_INDEXES: Final = {"log": [{"t": 1, "_id": 1}, {"last": 1}], "pairs": [{"x": 1}, {"d": 1}], "history": [{"u": 1}]}
+
+
+@contextmanager
+def _translated() -> Iterator[None]:
+    try:
+        yield
+    except errors.PyMongoError as e:
+        if isinstance(e, errors.OperationFailure) and e.code in _DENIED:
+            raise base.Unreachable(f"MongoDB refuses the user: {(e.details or {}).get('errmsg', e)}") from None
+        raise Silent(str(e).partition(", Topology Description")[0]) from e
+
+
+def _within(span: Span) -> Document:
+    return {"_id": {"$gte": span[0], "$lt": span[1]}}
+
+
+def _has(test: Test) -> Document:
+    return {"$type": _TYPES[type(test.constants[0])]}
+
+
+def _passes(test: Test) -> Document:
+    return {
+        f"f.{test.field}": {f"${test.operator}": list(test.constants) if test.operator == "in" else test.constants[0]}
+    }
+
+
+def _needed(span: Span, choice: Choice) -> Document:
+    condition = _within(span) | ({"r": {"$gte": choice.since}} if choice.since else {})
+    if choice.tests:
+        undecided: Document = {}
+        for test in reversed(choice.tests):
+            odd = {f"f.{test.field}": {"$not": _has(test)}}
+            undecided = {"$or": [odd, {"$and": [_passes(test), undecided]}]}
+        condition["$or"] = [{"r": {"$gt": choice.revision}}, undecided]
+    return condition
+
+
+def _in_history(place: str, until: int) -> str:
+    return f"{place}\0{until:016x}"
+
+
+class Driver:
+    def __init__(self, address: Address) -> None:
+        try:
+            self._client: pymongo.AsyncMongoClient[Document] = pymongo.AsyncMongoClient(
+                address.servers, appname="kvql", timeoutMS=CALL_S * 1000, retryReads=False, retryWrites=False,
+                **address.options,
+            )  # fmt: skip
+        except (errors.PyMongoError, ValueError, OSError) as e:
+            raise base.BadAddress(str(e)) from None
+        self._name, self._database = address.name, self._client[address.database]
+        self._seen: dict[str, Any] = {}
+        """For ``log`` and for ``pairs``: the cluster time that a member must have reached before it answers a read."""
+
+    # ── commands ──────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _saw(self, what: str, reply: Mapping[str, Any]) -> None:
+        self._seen[what] = max(reply["operationTime"], self._seen.get(what, reply["operationTime"]))
+
+    def _concern(self, what: str) -> Document:
+        after = {"afterClusterTime": self._seen[what]} if what in self._seen else {}
+        return {"readConcern": {"level": "majority" if what == "log" else "local", **after}}
+
+    async def _command(self, command: Document) -> Document:
+        with _translated():
+            return await self._database.command(command)
+
+    async def _read(self, command: Document, what: str = "pairs", size_of: str = "") -> tuple[list[Document], bool]:
+        """Return the documents of a cursor, and whether more may follow. ``size_of`` names the field whose bytes end
+        the reading early."""
+        found, size = [], 0
+        with _translated():
+            async with await self._database.cursor_command(command | self._concern(what)) as cursor:
+                async for document in cursor:
+                    found.append(document)
+                    if size_of and (size := size + len(document[size_of])) > _ANSWER_BYTES:
+                        return found, True
+        return found, len(found) == command.get("limit")
+
+    async def _find(self, collection: str, condition: Document, field: str, **more: Any) -> list[Document]:
+        command = {"find": collection, "filter": condition, "projection": {field: 1}, "batchSize": 100_000, **more}
+        return (await self._read(command, "log" if collection == "log" else "pairs"))[0]
+
+    async def _change(self, command: Document) -> list[int]:
+        """Write, and return the positions of the writes that met a duplicate key or a validator."""
+        reply = await self._command(command | {"ordered": False, "writeConcern": _MAJORITY})
+        failures = reply.get("writeErrors", ())
+        wrong = [one for one in failures if one["code"] not in (_DUPLICATE, _INVALID)]
+        if wrong or "writeConcernError" in reply:
+            raise Silent((wrong[0] if wrong else reply["writeConcernError"])["errmsg"])
+        return [one["index"] for one in failures]
+
+    # ── the store ─────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def header(self) -> Header | None:
+        hello = await self._command({"hello": 1})
+        if "setName" not in hello and hello.get("msg") != "isdbgrid":
+            raise base.Unusable(f"{self._name} is a single mongod; start it with --replSet, and run rs.initiate()")
+        command = {"find": "store", "filter": {"_id": "kvql"}, "readConcern": {"level": "linearizable"}}
+        reply = await self._command(command | {"singleBatch": True})
+        self._saw("log", reply)
+        self._saw("pairs", reply)
+        found = reply["cursor"]["firstBatch"]
+        return Header(*[found[0].get(name) for name in Header._fields]) if found else None
+
+    async def create(self, header: Header, first: Record | None) -> None:
+        with _translated(), pymongo.timeout(_LONG_CALL_S):
+            for name in await self._database.list_collection_names():
+                if await self._database[name].find_one({"_id": {"$ne": 0}} if name == "log" else {}, {"_id": 1}):
+                    if await self.header() is not None:
+                        return
+                    raise base.Unusable(f"{self._name} contains other data ({name}); name a new database")
+            is_sharded = (await self._command({"hello": 1})).get("msg") == "isdbgrid"
+            for name, indexes in _INDEXES.items():
+                listed = [{"key": key, "name": min(key.keys() - {"_id"}), "sparse": name == "pairs"} for key in indexes]
+                await self._command({"createIndexes": name, "indexes": listed, "writeConcern": _MAJORITY})
+                if is_sharded and name != "log":
+                    await self._client.admin.command("shardCollection", f"{self._database.name}.{name}", key={"_id": 1})
+            if first is not None:
+                await self.append(first)
+            await self._change({"insert": "store", "documents": [{"_id": "kvql", **header._asdict()}]})
+
+    async def save(self, slot: int, checkpoint: bytes) -> None:
+        update = {"q": {"_id": "kvql", "slot": {"$lt": slot}}, "u": {"$set": {"slot": slot, "checkpoint": checkpoint}}}
+        await self._change({"update": "store", "updates": [update]})
+
+    async def shards(self) -> list[tuple[str, int]]:
+        command = {"aggregate": "pairs", "pipeline": [{"$collStats": {"count": {}}}], "cursor": {}}
+        found = (await self._command(command))["cursor"]["firstBatch"]
+        return sorted([(one["shard"], one["count"]) for one in found if "shard" in one])
+
+    async def close(self) -> None:
+        with suppress(errors.PyMongoError, TimeoutError):
+            await asyncio.wait_for(self._client.close(), 1)
+
+    # ── the log ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def append(self, record: Record) -> bool:
+        storages = list({storage for group in record.groups for storage in group.sizes})
+        document = {"_id": record.slot, "last": record.last, "t": record.time, "s": storages, "b": encode(record)}
+        return not await self._change({"insert": "log", "documents": [document | ({"todo": True} if storages else {})]})
+
+    async def has_after(self, slot: int) -> bool:
+        # MongoDB promises linearizable reads only for one document
+        command = {"find": "log", "filter": {"_id": {"$gt": slot}}, "projection": {"_id": 1}, "limit": 1}
+        reply = await self._command(command | {"singleBatch": True, "readConcern": {"level": "linearizable"}})
+        self._saw("log", reply)
+        return bool(reply["cursor"]["firstBatch"])
+
+    async def _records(self, condition: Document, order: str) -> tuple[list[Record], bool]:
+        command = {"find": "log", "filter": condition, "projection": {"b": 1}, "sort": {order: 1}}
+        found, more = await self._read(command | {"limit": _RECORDS_MAX, "batchSize": _RECORDS_MAX}, "log", "b")
+        return [as_record(document["b"]) for document in found], more
+
+    async def records(self, after: int) -> tuple[list[Record], bool]:
+        return await self._records({"_id": {"$gt": after}}, "_id")
+
+    async def records_of(self, storage: str, after: int, until: int) -> tuple[list[Record], bool]:
+        return await self._records({"last": {"$gt": after, "$lte": until}, "s": storage}, "last")
+
+    async def record_at(self, time: int) -> tuple[int, int, int] | None:
+        more = {"sort": {"t": -1, "_id": -1}, "limit": 1, "projection": {"last": 1, "t": 1}}
+        found = await self._find("log", {"t": {"$lte": time}}, "last", **more)
+        return (found[0]["_id"], found[0]["last"], found[0]["t"]) if found else None
+
+    async def marks(self, after: int) -> list[tuple[int, bool]]:
+        command = {"find": "log", "filter": {"_id": {"$gt": after}}, "projection": {"todo": 1}, "sort": {"_id": 1}}
+        reply = await self._command(command | {"batchSize": _MARKS_MAX, "singleBatch": True} | self._concern("log"))
+        self._saw("pairs", reply)
+        return [(one["_id"], "todo" not in one) for one in reply["cursor"]["firstBatch"]]
+
+    async def mark(self, slots: Sequence[int]) -> None:
+        update = {"q": {"_id": {"$in": slots}}, "u": {"$unset": {"todo": 1}}, "multi": True}
+        await self._change({"update": "log", "updates": [update]})
+
+    # ── pairs and their history ───────────────────────────────────────────────────────────────────────────────
+
+    async def write(self, pairs: Sequence[Pair], history: Sequence[Replaced]) -> None:
+        old = [
+            {"_id": _in_history(one.place, one.until), "r": one.revision, "u": one.until, "e": one.state}
+            for one in history
+        ]
+        for some in _portions(old):
+            await self._change({"insert": "history", "documents": some})
+        # a duplicate key does not prove that the stored pair is newer: an older one may just have been inserted
+        again: list[Document] = []
+        for some in _portions([_document(pair) for pair in pairs if pair.is_new]):
+            again += [some[at] for at in await self._change({"insert": "pairs", "documents": some})]
+        for some in _portions([_document(pair) for pair in pairs if not pair.is_new]):
+            again += [some[at] for at in await self._replace(some, upsert=True)]
+        for some in _portions(again):
+            await self._replace(some, upsert=False)
+
+    async def _replace(self, documents: list[Document], *, upsert: bool) -> list[int]:
+        updates = [{"q": {"_id": one["_id"], "r": {"$lt": one["r"]}}, "u": one, "upsert": upsert} for one in documents]
+        return await self._change({"update": "pairs", "updates": updates})
+
+    async def get(self, places: Sequence[str]) -> dict[str, bytes]:
+        found = await self._find("pairs", {"_id": places[0] if len(places) == 1 else {"$in": places}}, "e")
+        return {one["_id"]: one["e"] for one in found}
+
+    async def scan(self, span: Span, choice: Choice, limit: int, reverse: bool) -> tuple[dict[str, bytes], bool]:
+        command: Document = {
+            "find": "pairs",
+            "filter": _needed(span, choice),
+            "projection": {"e": 1},
+            "hint": {"_id": 1},
+        }
+        command |= {"sort": {"_id": -1 if reverse else 1}, "limit": limit, "batchSize": limit}
+        found, more = await self._read(command, "pairs", "e")
+        return {one["_id"]: one["e"] for one in found}, more
+
+    async def boundary(self, span: Span, count: int, reverse: bool) -> str | None:
+        found = await self._find("pairs", _within(span), "_id", sort={"_id": -1 if reverse else 1}, skip=count, limit=1)
+        return found[0]["_id"] if found else None
+
+    async def witness(self, span: Span, choice: Choice, without: Sequence[str]) -> str | None:
+        *before, last = choice.tests
+        settled = {"r": {"$gte": choice.since, "$lte": choice.revision}, "x": {"$exists": False}}
+        parts = [_within(span), {"_id": {"$nin": without}}, settled, {f"f.{last.field}": _has(last)}]
+        found = await self._find("pairs", {"$and": [*parts, *map(_passes, before)]}, "_id", limit=1, hint={"_id": 1})
+        return found[0]["_id"] if found else None
+
+    async def totals(
+        self, span: Span, choice: Choice, by: Sequence[str], summed: Sequence[str], without: Sequence[str]
+    ) -> Totals:
+        typed = [(test.field, _TYPES[type(test.constants[0])]) for test in choice.tests]
+        typed += [(name, _TYPES[int] + _TYPES[str]) for name in by] + [(name, _TYPES[int]) for name in summed]
+        usual = [{"$lte": ["$r", choice.revision]}, {"$eq": [{"$type": "$x"}, "missing"]}]
+        usual += [
+            {"$eq": [{"$type": "$d"}, "missing"]},
+            *[{"$in": [{"$type": f"$f.{n}"}, types]} for n, types in typed],
+        ]
+        # each unusual pair forms a group of its own, named by its place
+        group: Document = {"_id": {"$cond": [{"$and": usual}, [f"$f.{name}" for name in by], "$_id"]}}
+        group |= {"n": {"$sum": 1}, "first": {"$min": "$_id"}}
+        for at, name in enumerate(summed):
+            number = {"$convert": {"input": f"$f.{name}", "to": "decimal", "onError": 0}}  # exact up to 34 digits
+            group[f"s{at}"] = {"$sum": number}
+        stages = [{"$match": {"$and": [_needed(span, choice), {"_id": {"$nin": without}}]}}, {"$group": group}]
+        found, _ = await self._read({"aggregate": "pairs", "pipeline": stages, "cursor": {"batchSize": 100_000}})
+        out = Totals([], [one["_id"] for one in found if type(one["_id"]) is str])
+        for one in found:
+            if type(one["_id"]) is list:
+                totals = {name: int(one[f"s{at}"].to_decimal()) for at, name in enumerate(summed)}
+                values = tuple([value if type(value) is str else int(value) for value in one["_id"]])
+                out.groups.append((one["first"], Summary(values, int(one["n"]), totals)))
+        return out
+
+    async def expiring(self, span: Span, after: int, until: int, limit: int) -> list[tuple[int, str]]:
+        condition = _within(span) | {"x": {"$gt": after, "$lte": until}}
+        found = await self._find("pairs", condition, "x", sort={"x": 1}, limit=limit, hint="x")
+        return [(int(one["x"]), one["_id"]) for one in found]
+
+    async def unexpire(self, places: Sequence[str], revision: int) -> None:
+        # without its fields, the document is always left to KVQL
+        update = {"q": {"_id": {"$in": places}, "r": {"$lte": revision}}, "u": {"$unset": {"x": 1, "f": 1}}}
+        await self._change({"update": "pairs", "updates": [update | {"multi": True}]})
+
+    async def earlier(self, places: Sequence[str], revision: int) -> dict[str, bytes]:
+        later = [_within((_in_history(place, revision + 1), place + "\1")) for place in places]
+        found = await self._find("history", {"$or": later, "r": {"$lte": revision}}, "e", limit=len(places))
+        return {one["_id"].rpartition("\0")[0]: one["e"] for one in found}
+
+    async def history(self, span: Span, revision: int) -> list[tuple[str, bytes]]:
+        # the revision follows the key, so a range that ends right after a key must end later here
+        end = span[1][:-1] + "\1" if span[1].endswith("\0") else span[1]
+        found = await self._find("history", _within((span[0], end)) | {"r": {"$lte": revision}}, "e")
+        return [(place, one["e"]) for one in found if span[0] <= (place := one["_id"].rpartition("\0")[0]) < span[1]]
+
+    async def delete(self, slot: int, horizon: int, cleared: Sequence[tuple[Span, int]]) -> None:
+        deleted = [("log", {"_id": {"$lt": slot}}), ("history", {"u": {"$lte": horizon}})]
+        deleted += [("pairs", {"d": {"$lte": horizon}})]
+        with pymongo.timeout(_LONG_CALL_S):
+            for name, rule in (("log", {"_id": {"$gte": slot}}), ("pairs", {"r": {"$gt": horizon}})):
+                fence = {"validator": rule, "validationLevel": "moderate", "writeConcern": _MAJORITY}
+                if "writeConcernError" in (reply := await self._command({"collMod": name, **fence})):
+                    raise Silent(reply["writeConcernError"]["errmsg"])
+            for name, condition in deleted:
+                await self._change({"delete": name, "deletes": [{"q": condition, "limit": 0}]})
+            for span, revision in cleared:
+                # a deletion can miss documents whose range moves meanwhile, and these would become pairs again
+                while await self._find("pairs", condition := _within(span) | {"r": {"$lt": revision}}, "_id", limit=1):
+                    await self._change({"delete": "pairs", "deletes": [{"q": condition, "limit": 0}]})
+
+
+def _document(pair: Pair) -> Document:
+    document = {"_id": pair.place, "r": pair.revision, "e": pair.state}
+    if pair.is_removed:
+        document["d"] = pair.revision
+    if pair.expires_at is not None:
+        document["x"] = pair.expires_at
+    if pair.fields:
+        document["f"] = pair.fields
+    return document
+
+
+def _portions(documents: list[Document]) -> Iterator[list[Document]]:
+    """Split documents into lists that fit into one command."""
+    start = size = 0
+    for at, document in enumerate(documents):
+        more = 2 * len(document["e"]) + 8 * len(document["_id"])  # the copied fields, and the filter of an update
+        if at > start and (at - start == _WRITES_MAX or size + more > _WRITE_BYTES):
+            yield documents[start:at]
+            start, size = at, 0
+        size += more
+    if documents:
+        yield documents[start:]

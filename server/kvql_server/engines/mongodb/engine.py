@@ -1,0 +1,397 @@
+"""Implement the contract of ``base`` and ``peers`` for a store in MongoDB."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import logging
+import secrets
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, suppress
+from contextvars import ContextVar
+from typing import Final, NoReturn, TypeVar
+
+from kvql import errors
+from kvql_server.engines import base
+from kvql_server.engines.base import SYSTEM_NAMESPACE, CommitOutcome, Delete, Duplicate, Entry, Guard, Put, Write
+from kvql_server.engines.disk.files import Lock, NoLock
+from kvql_server.engines.interests import Interest
+from kvql_server.engines.mongodb import database, records
+from kvql_server.engines.mongodb.applying import Applier
+from kvql_server.engines.mongodb.database import Database, Header, patiently, started
+from kvql_server.engines.mongodb.drafts import Draft, too_large
+from kvql_server.engines.mongodb.indexes import HIDDEN, Move, Stored, StoredIndexes
+from kvql_server.engines.mongodb.log import Log
+from kvql_server.engines.mongodb.reading import Reader
+from kvql_server.engines.mongodb.records import EMPTY, FORMAT, NEVER, Checkpoint, Record, encode, plus, span_of
+from kvql_server.engines.mongodb.sequencer import CLAIM_S, Proposal, Sequencer
+from kvql_server.engines.mongodb.snapshots import Snapshot
+from kvql_server.engines.mongodb.upkeep import Upkeep
+from kvql_server.engines.mongodb.watching import Watches
+from kvql_server.engines.mongodb.window import Logged, Window
+from kvql_server.engines.peers import PROVISIONAL, Send
+from kvql_server.engines.sizes import value_bytes
+from kvql_server.model.key_ranges import prefix_end
+from kvql_server.system.clock import Clock
+
+T = TypeVar("T")
+_LOG: Final = logging.getLogger("kvql.server")
+LAG_BYTES: Final = 16 << 20
+"""Writers wait while the records that are not applied weigh more than this."""
+_INSISTS_AFTER: Final = 3
+_CLOSE_S: Final = 5.0
+_DRAFT: Final[ContextVar[Draft | None]] = ContextVar("draft", default=None)
+
+
+def new_header(slot: int) -> Header:
+    return Header(FORMAT, secrets.token_hex(8), secrets.token_hex(32), slot, encode(Checkpoint()))
+
+
+class _DraftSnapshot(Snapshot):
+    """Reads pairs inside ``as_group``: it shows the commits so far, and the group relies on what it has read."""
+
+    __slots__ = ("draft",)
+    draft: Draft
+
+    async def get(self, namespace: str, key: str) -> Entry | None:
+        return (await self.draft.get_many(namespace, (key,)))[0]
+
+    async def get_many(self, namespace: str, keys: Sequence[str]) -> list[Entry | None]:
+        return await self.draft.get_many(namespace, keys)
+
+    def changed(self, namespace: str) -> int | None:
+        return None
+
+
+class MongoEngine:
+    abilities = base.Abilities(is_only_server=False)
+    has_purged = False
+
+    @classmethod
+    async def open(cls, to: Database, clock: Clock, *, creates: bool = True) -> MongoEngine:
+        """Open the store, or create it. Closes ``to`` after an error."""
+        try:
+            slow = asyncio.get_running_loop().call_later(3, _LOG.warning, "waiting for MongoDB")
+            try:
+                header = await patiently(to.header)
+            finally:
+                slow.cancel()
+            if header is None and creates:
+                await patiently(to.create, new_header(0), Record(0, 0, 0, "", 0, 0, []))
+                header = await patiently(to.header)
+            if header is None:
+                raise base.Unusable("the database contains no store")
+            if header.format != FORMAT:
+                raise base.NewerFormat(
+                    f"the store has format {header.format}, and this release reads {FORMAT}; upgrade"
+                )
+            if header.slot < 0:
+                raise base.Unusable("a copy into this database is running or has failed; wait, or drop the database")
+            await patiently(to.has_after, header.slot)
+            await patiently(to.marks, header.slot)
+            found, _ = await patiently(to.records, header.slot - 1)
+            if not found or found[0].slot != header.slot:
+                raise base.Corrupted(f"the log of the store lacks record {header.slot}")
+            log = Log(to, Window(found[0], records.as_checkpoint(header.checkpoint)), clock)
+            clock.advance_to(found[0].time)
+            await log.current()
+        except BaseException:
+            await to.close()
+            raise
+        return cls(header, log)
+
+    def __init__(self, header: Header, log: Log) -> None:
+        self.store_id, self.secret = header.id, header.secret
+        self.lock: Lock = NoLock()
+        self.log, self.window, self.reader, self.sequencer = log, log.window, Reader(log), Sequencer(log)
+        self.indexes = StoredIndexes(self.reader, self._move)
+        self.applier = Applier(log, self.sequencer)
+        self.watches = Watches(self.reader, self.find_oldest)
+        self.held = ""
+        """The storage that ``hold_expiry`` has named. Other servers do not write to it meanwhile."""
+        self._holding: asyncio.Task[None] | None = None
+        self._hold_changed = asyncio.Event()
+        self._keep_us: dict[str, int] = {}
+        self._numbers = itertools.count()
+        self._is_closed = False
+        self.chores = Upkeep(self)
+
+    @property
+    def failed(self) -> str | None:
+        return self.log.failed
+
+    def _check(self) -> None:
+        if self._is_closed:
+            raise base.Closed("the store was closed")
+
+    # ── other servers ─────────────────────────────────────────────────────────────────────────────────────────
+
+    @property
+    def known_until(self) -> int:
+        return self.log.known_until
+
+    async def current(self, since_s: float | None = None) -> None:
+        self._check()
+        await self.log.current(since_s)
+
+    def meet(self, url: str, send: Send) -> None:
+        self.sequencer.name, self.sequencer.send = f"{self.sequencer.id} {url}", send
+
+    async def answer(self, message: bytes) -> bytes:
+        self._check()
+        return await self.sequencer.answer(message)
+
+    def follow(self, listener: Callable[[Sequence[Write]], object], *prefixes: str) -> None:
+        spans = [span_of(SYSTEM_NAMESPACE, prefix, prefix_end(prefix)) for prefix in prefixes]
+
+        def note(record: Record, groups: list[Logged]) -> None:
+            for one in groups:
+                if places := [place for span in spans for place in one.group.within(span)]:
+                    last = [(place.partition("\0")[2], one.decoded.chains[place][-1]) for place in places]
+                    listener([_write_of(key, state) for key, state in last])
+
+        self.log.listeners.append(note)
+
+    def hold_expiry(self, namespace: str) -> None:
+        self.held = namespace
+        self._hold_changed.set()
+        if self._holding is None:
+            self._holding = started(self._hold())
+
+    async def _hold(self) -> None:
+        """Renew the claim for the held storage, and end it as soon as the storage is released."""
+        while True:
+            self._hold_changed.clear()
+            spans = [span_of(self.held)] if self.held else []
+            with suppress(base.EngineError):
+                await self.sequencer.sending.ask(
+                    Proposal(self.window.head.slot, spans=spans, claimant=self.sequencer.id)
+                )
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._hold_changed.wait(), CLAIM_S / 4 if spans else None)
+
+    # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    def snapshot(
+        self, revision: int | None = None, time: int | None = None, pause: base.Pause = base.at_once
+    ) -> Snapshot:
+        self._check()
+        newest, parts = self.window.head.last, (self.reader, self.indexes, self.find_oldest)
+        if revision is None and (draft := _DRAFT.get()) is not None:
+            inside = _DraftSnapshot(*parts, draft.base, draft.now)
+            inside.draft = draft
+            return inside
+        if revision is None or revision == newest:
+            return Snapshot(*parts, newest, self.log.clock.now() if time is None else time)
+        if revision > newest:
+            raise base.Compacted(f"revision {revision} is in the future; the newest one is {newest}")
+        return Snapshot(*parts, revision, -NEVER if time is None else time)
+
+    def watch(self, namespace: str, from_revision: int, interest: Interest | None = None) -> AsyncIterator[base.Commit]:
+        return self.watches.watch(namespace, from_revision)
+
+    def shown_revision(self, namespace: str) -> int:
+        return self.window.head.last
+
+    # ── committing ────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def drafted(self, act: Callable[[Draft], Awaitable[T]]) -> tuple[T, int]:
+        """Let ``act`` fill a draft, until one is committed. Return its result, and the shift of the revisions."""
+        window, sequencer, ends_s = self.window, self.sequencer, time.monotonic() + database.PATIENCE_S
+        claimant = ""
+        try:
+            for tries in itertools.count():
+                await self._wait_for_applying(ends_s)
+                with window.pinned():
+                    draft = Draft(self.reader, self.indexes, self.log.clock.now(), self.held)
+                    result = await act(draft)
+                    if draft.is_empty:
+                        return result, 0
+                    group, read = draft.group(f"{sequencer.id}.{next(self._numbers)}")
+                    claimant = claimant or (group.id if tries >= _INSISTS_AFTER else "")
+                    proposal = Proposal(draft.slot, group, read, [*draft.spans], draft.now, draft.until, claimant)
+                    landed = await sequencer.submit(proposal)
+                if landed is not None:
+                    claimant = ""
+                    return result, landed.last - len(draft.commits) - PROVISIONAL
+                if time.monotonic() > ends_s:
+                    break
+                if window.head.slot == draft.slot:  # a claim is in the way, or a pair has just expired
+                    await asyncio.sleep(min(0.001 * 2 ** min(tries, 6), 0.05))
+        finally:
+            if claimant and not self._is_closed:
+                ended = sequencer.sending.ask(Proposal(window.head.slot, claimant=claimant))
+                ended.add_done_callback(lambda _: ended.exception())
+        hint = "nothing was applied; run the transaction again"
+        raise errors.error(errors.CONFLICT, "could not serialize access: other commits kept coming first", hint=hint)
+
+    async def _wait_for_applying(self, ends_s: float) -> None:
+        self._check()
+        while self.window.lag_bytes > LAG_BYTES:
+            if time.monotonic() > ends_s:
+                raise base.Unreachable("MongoDB has not taken the earlier writes yet")
+            await asyncio.sleep(0.02)
+            self._check()
+
+    async def as_group(self, act: Callable[[], Awaitable[T]]) -> tuple[T, int]:
+        async def inside(draft: Draft) -> T:
+            token = _DRAFT.set(draft)
+            try:
+                return await act()
+            finally:
+                _DRAFT.reset(token)
+
+        return await self.drafted(inside)
+
+    async def commit_many(
+        self, transactions: Sequence[base.Transaction], relied: Sequence[Guard] = ()
+    ) -> list[CommitOutcome]:
+        if (draft := _DRAFT.get()) is not None:
+            return await draft.run(transactions, relied)
+        outcomes, shift = await self.drafted(lambda draft: draft.run(transactions, relied))
+        return [outcome + shift if type(outcome) is int else outcome for outcome in outcomes]
+
+    async def commit_large(
+        self, transaction: base.Transaction, pages: AsyncIterator[Sequence[Write]], pause: base.Pause
+    ) -> CommitOutcome:
+        writes, size = list[Write](), 0
+        async for page in pages:
+            writes += page
+            size += sum([2 * len(put.key) + value_bytes(put.value) // 4 for put in page if isinstance(put, Put)])
+            if size > records.RECORD_BYTES:  # do not read the old values of a commit that cannot fit
+                raise too_large()
+        whole = base.Transaction(transaction.guards, writes, transaction.user, transaction.comment)
+        return (await self.commit_many([whole]))[0]
+
+    async def commit_puts(self, run: base.PutRun, relied: Sequence[Guard] = ()) -> int | None:
+        return None
+
+    async def _move(self, index: Stored, moves: Sequence[Move]) -> Duplicate | None:
+        return (await self.drafted(lambda draft: draft.move(index, moves)))[0]
+
+    async def find_duplicate(
+        self, puts: Sequence[Put], written: Callable[[str, str], Write | None], claimed: dict[str, str]
+    ) -> Duplicate | None:
+        snapshot = self.snapshot()
+        entries = [
+            (put, index, place)
+            for put in puts
+            for index in self.indexes.declared.get(put.namespace, {}).values()
+            if index.unique and (put.expires_at or NEVER) > snapshot.time and (place := index.place(put.key, put.value))
+        ]
+        await self.reader.states([place for *_, place in entries], snapshot.revision)
+        for put, index, place in entries:
+            other = claimed.get(place, put.key)
+            earlier = written(put.namespace, other)
+            if other == put.key or not isinstance(earlier, Put) or index.place(other, earlier.value) != place:
+                holder = await snapshot.get(index.storage, place[len(index.storage) + 1 :])
+                other = put.key if holder is None or written(put.namespace, str(holder.value)) else str(holder.value)
+            if other != put.key:
+                return Duplicate(put.namespace, index.definition, put.key, put.value, other)
+            claimed[place] = put.key
+        return None
+
+    async def synced(self, revision: int) -> None:
+        self._check()
+
+    def sync(self, revision: int) -> None:
+        self._check()
+
+    # ── history and sizes ─────────────────────────────────────────────────────────────────────────────────────
+
+    def keep_history(self, namespace: str, keep_us: int, bytes_max: int) -> None:
+        self._keep_us[namespace] = keep_us if bytes_max else 0
+
+    def forget(self, namespace: str) -> None:
+        if namespace not in self.window.sizes:
+            self._keep_us.pop(namespace, None)
+
+    @property
+    def longest_us(self) -> int:
+        """How long the store keeps replaced states. All namespaces share the log, so the longest history counts."""
+        return max([base.HISTORY_US, *self._keep_us.values()])
+
+    async def find_oldest(self, namespace: str) -> tuple[int, int | None]:
+        head, keep_us = self.window.head, self._keep_us.get(namespace, base.HISTORY_US)
+        if not keep_us:
+            return head.last, head.time
+        found = await patiently(self.log.database.record_at, self.log.clock.now() - keep_us)
+        if found is None or found[1] < self.window.head.horizon:
+            return self.window.head.horizon, None
+        return min(found[1], head.last), found[2] or None
+
+    async def find_revision(self, namespace: str, time: int) -> int:
+        found = await patiently(self.log.database.record_at, max(time, 0))
+        oldest, _ = await self.find_oldest(namespace)
+        if found is None or found[1] < min(oldest, self.window.changed(namespace)):
+            raise base.Compacted("the history does not reach back so far", oldest)
+        return min(max(found[1], oldest), self.window.head.last)
+
+    @property
+    def pair_bytes(self) -> int:
+        return sum([size for _, size, _ in self.window.sizes.values()])
+
+    def size(self, namespace: str) -> tuple[int, int]:
+        size, draft = self.window.sizes.get(namespace, EMPTY), _DRAFT.get()
+        pairs, taken, _ = size if draft is None else plus(size, draft.growth.get(namespace, EMPTY))
+        indexes = self.indexes.declared.get(namespace, {}).values()
+        return pairs, taken + sum([self.window.sizes.get(index.storage, EMPTY)[1] for index in indexes])
+
+    def usage(self) -> Iterable[tuple[str, int, int]]:
+        return [(storage, self.size(storage)[1], 0) for storage in self.window.sizes if HIDDEN not in storage]
+
+    # ── upkeep ────────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def expire(self) -> None:
+        if self.log.clock.now() >= self.window.due:
+            await self.chores.sweeping.ask(None)
+
+    def expire_due(self) -> bool:
+        return False
+
+    def upkeep(self) -> Iterator[None]:
+        self.tick()
+        return iter(())
+
+    def tick(self) -> None:
+        if not self._is_closed:
+            self.chores.maintain()
+
+    def trim_history(self, namespace: str) -> None: ...
+
+    def shorten_log(self) -> None: ...
+
+    def _replaced(self, *arguments: object) -> NoReturn:
+        raise NotImplementedError("use the method of engines.peers")
+
+    oldest = oldest_time = revision_at = _replaced
+
+    @property
+    def together(self) -> AbstractContextManager[None]:
+        self._replaced()
+
+    async def close(self) -> None:
+        if self._is_closed:
+            return
+        self._is_closed = True
+        self.watches.close()
+        if self._holding is not None:
+            self._holding.cancel()
+        await self.chores.stop()
+        with suppress(base.EngineError, TimeoutError):  # other servers apply what is left
+            async with asyncio.timeout(_CLOSE_S):
+                while self.applier.own:
+                    await self.applier.step()
+                await self.chores.save()
+        log, sequencer = self.log, self.sequencer
+        for calls in (log.confirming, log.polling, sequencer.sending, sequencer.ordering, self.reader.getting):
+            calls.close()
+        self.chores.sweeping.close()
+        await log.database.close()
+
+
+def _write_of(key: str, state: records.State | None) -> Write:
+    if type(state) is base.WholeEntry:
+        return Put(SYSTEM_NAMESPACE, key, state.value, state.expires_at)
+    return Delete(SYSTEM_NAMESPACE, key)

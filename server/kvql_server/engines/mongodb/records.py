@@ -1,0 +1,155 @@
+"""The format of a store in MongoDB: records of the log, and the states of pairs.
+
+A *place* is the name of a storage, ``\\0`` and a key. A *group* is a list of commits that enter the log together. Its
+body has no revisions and no time, because only its position in the log decides them.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from decimal import Decimal
+from typing import Any, Final, NamedTuple, TypeAlias
+
+import msgspec
+
+from kvql.values import Json
+from kvql_server.engines.base import Removed, WholeEntry
+
+FORMAT: Final = 1
+NEVER: Final = 2**63 - 1
+RECORD_BYTES: Final = 15_000_000
+"""The maximum size of a record. MongoDB allows a document 16 MiB."""
+_JSON, _DECIMAL = 1, 2
+
+State: TypeAlias = WholeEntry | Removed
+Span: TypeAlias = tuple[str, str]
+"""The places from the first text up to, but not including, the second."""
+Size: TypeAlias = tuple[int, int, int]
+"""The number of pairs, their bytes, and the number of those that expire."""
+EMPTY: Final[Size] = (0, 0, 0)
+EVERYWHERE: Final[Span] = ("", "\U0010ffff")
+
+
+def span_of(storage: str, start: str = "", end: str | None = None) -> Span:
+    return f"{storage}\0{start}", f"{storage}\1" if end is None else f"{storage}\0{end}"
+
+
+def storage_of(place: str) -> str:
+    return place[: place.index("\0")]
+
+
+def marker_of(storage: str) -> str:
+    """Return the name that all writers of a storage read, and that a commit writes if it changes the whole storage."""
+    return f"\0{storage}\0"
+
+
+def plus(size: Size, more: Size, sign: int = 1) -> Size:
+    return size[0] + sign * more[0], size[1] + sign * more[1], size[2] + sign * more[2]
+
+
+class Group(msgspec.Struct, array_like=True, gc=False):
+    """A group, with all that a server needs to follow the log without decoding ``body``."""
+
+    id: str
+    """The id of the server that made the group, a dot, and a number."""
+    commits: int
+    written: list[str]
+    """Sorted: the places that it changes, markers, and ``\\0`` with the id. So a group conflicts with its own copy."""
+    body: bytes = b""
+    """Empty if the group was refused. Then it is in the log only to keep a late copy of it out."""
+    sizes: dict[str, Size] = {}
+    """The growth of each storage that it changes."""
+    clears: list[tuple[str, int, str, str]] = []
+    """The storages that it empties, each with the number, user and comment of the commit."""
+    first_expiry: int = NEVER
+
+    def within(self, span: Span) -> list[str]:
+        return self.written[bisect_left(self.written, span[0]) : bisect_left(self.written, span[1])]
+
+
+class Record(msgspec.Struct, array_like=True, gc=False):
+    slot: int
+    last: int
+    """The revision of its last commit."""
+    time: int
+    by: str
+    """The sequencer: its id, a space, and its URL."""
+    horizon: int
+    """States that were replaced up to this revision may be deleted."""
+    swept: int
+    """Up to this revision, they are deleted."""
+    groups: list[Group]
+
+
+class Checkpoint(msgspec.Struct, array_like=True):
+    """The figures of all storages at an applied slot. A server starts with them, and reads the log from there."""
+
+    sizes: dict[str, Size] = {}
+    clears: dict[str, list[Removed]] = {}
+
+
+class Changed(NamedTuple):
+    """A change of one place. ``was_there`` says whether ``previous`` was a pair, and not removed in any way."""
+
+    place: str
+    state: State
+    previous: State | None
+    was_there: bool
+
+
+class Decoded(NamedTuple):
+    """The commits of a group, and for each place its state before the group followed by its new states."""
+
+    commits: list[tuple[int, str, str, list[Changed]]]
+    chains: dict[str, list[State | None]]
+
+
+encode: Final = msgspec.msgpack.Encoder().encode
+as_record: Final = msgspec.msgpack.Decoder(Record).decode
+as_checkpoint: Final = msgspec.msgpack.Decoder(Checkpoint).decode
+
+
+def _extension(code: int, data: memoryview) -> Any:
+    text = str(data, "utf-8")
+    return Json(text) if code == _JSON else Decimal(text)
+
+
+_decode: Final = msgspec.msgpack.Decoder(ext_hook=_extension).decode
+
+
+def packed_value(value: Any) -> Any:
+    if type(value) is Json:
+        return msgspec.msgpack.Ext(_JSON, value.text.encode())
+    return msgspec.msgpack.Ext(_DECIMAL, str(value).encode()) if type(value) is Decimal else value
+
+
+def packed(state: State) -> tuple[Any, ...]:
+    fields = msgspec.structs.astuple(state)
+    return fields if type(state) is Removed else (packed_value(fields[0]), *fields[1:])
+
+
+def _unpacked(fields: list[Any]) -> State:
+    return Removed(*fields) if len(fields) == len(Removed.__struct_fields__) else WholeEntry(*fields)
+
+
+def state_of(data: bytes) -> State:
+    return _unpacked(_decode(data))
+
+
+def decoded(group: Group, revision: int, now: int) -> Decoded:
+    """Decode a group whose first commit follows ``revision``, and whose record has the time ``now``."""
+    out = Decoded([], {})
+    for user, comment, expired, changes in _decode(group.body) if group.body else ():
+        revision += 1
+        own: list[Changed] = []
+        for place, value, version, created_at, expires_at, before, was_there in changes:
+            chain = out.chains.get(place) or out.chains.setdefault(place, [before and _unpacked(before)])
+            state: State
+            if version:
+                state = WholeEntry(value, revision, version, created_at or now, now, user, comment, expires_at)
+            else:
+                state = Removed(revision, now, user, comment, expired)
+            own.append(Changed(place, state, chain[-1], was_there))
+            chain.append(state)
+        out.commits.append((revision, user, comment, own))
+    return out

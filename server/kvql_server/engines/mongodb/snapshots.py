@@ -1,0 +1,133 @@
+"""Show the pairs of a store in MongoDB as they were at one revision. A snapshot holds nothing but this number."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from typing import Any, Final
+
+from kvql_server.engines import base
+from kvql_server.engines.base import Entry, Order, Page, Removed, WholeEntry
+from kvql_server.engines.index_entries import Found, Search
+from kvql_server.engines.mongodb import filtering
+from kvql_server.engines.mongodb.database import Choice
+from kvql_server.engines.mongodb.indexes import StoredIndexes, escaped, unescaped
+from kvql_server.engines.mongodb.reading import PAGE, Reader, States
+from kvql_server.engines.mongodb.records import State, span_of
+from kvql_server.engines.peers import Grouping, Test
+
+_HISTORY_KEYS: Final = 256
+
+
+class Snapshot(base.WholeSnapshot):
+    __slots__ = ("_due", "_indexes", "_oldest", "_reader", "revision", "time")
+
+    def __init__(
+        self,
+        reader: Reader,
+        indexes: StoredIndexes,
+        oldest: Callable[[str], Awaitable[tuple[int, int | None]]],
+        revision: int,
+        time: int,
+    ) -> None:
+        self._reader, self._indexes, self._oldest, self.revision, self.time = reader, indexes, oldest, revision, time
+        self._due = reader.window.due if revision == reader.window.head.last else 0
+
+    def _is_shown(self, state: State | None, since: int) -> bool:
+        if type(state) is not WholeEntry or state.revision < since:
+            return False
+        return state.expires_at is None or state.expires_at > self.time
+
+    def _choice(self, namespace: str, tests: Sequence[Test] = ()) -> Choice:
+        return Choice(self._reader.window.cleared(namespace, self.revision), self.revision, tests)
+
+    async def get(self, namespace: str, key: str) -> Entry | None:
+        window, place = self._reader.window, f"{namespace}\0{key}"
+        # most reads are for the catalog, which is in the cache
+        state: Any = self if place in window.touched else window.cache.get(place, self)
+        if state is self or self.revision < window.floor.last:
+            state = (await self._reader.states((place,), self.revision))[place]
+        return state if self._is_shown(state, window.cleared(namespace, self.revision)) else None
+
+    async def get_many(self, namespace: str, keys: Sequence[str]) -> list[Entry | None]:
+        places = [f"{namespace}\0{key}" for key in keys]
+        states, since = await self._reader.states(places, self.revision), self._choice(namespace).since
+        return [states[place] if self._is_shown(states[place], since) else None for place in places]
+
+    async def _shown(self, namespace: str, pages: AsyncIterator[tuple[Any, States]]) -> AsyncIterator[Page]:
+        cut, since = len(namespace) + 1, self._choice(namespace).since
+        async for _, states in pages:
+            shown = [(place[cut:], state) for place, state in states.items() if self._is_shown(state, since)]
+            for at in range(0, len(shown) or 1, PAGE):
+                yield Page.of(shown[at : at + PAGE])
+
+    def scan(
+        self, namespace: str, start: str = "", end: str | None = None, order: Order = "key"
+    ) -> AsyncIterator[Page]:
+        span = span_of(namespace, start, end)
+        return self._shown(namespace, self._reader.pages(span, self._choice(namespace), reverse=order == "reverse"))
+
+    def matching(
+        self, namespace: str, start: str, end: str | None, order: Order, tests: Sequence[Test], by: Grouping | None
+    ) -> AsyncIterator[Page]:
+        span, choice = span_of(namespace, start, end), self._choice(namespace, tests)
+        return self._shown(namespace, filtering.pages(self._reader, span, choice, by, reverse=order == "reverse"))
+
+    def changed(self, namespace: str) -> int | None:
+        changed = self._reader.window.changed(namespace)
+        return changed if changed <= self.revision else None
+
+    def kinds(self, namespace: str) -> frozenset[type] | None:
+        return None
+
+    async def count(self, namespace: str, pause: base.Pause = base.at_once) -> int:
+        size = self._reader.window.size(namespace, self.revision)
+        if size is not None and (not size[2] or self.time < self._due):
+            return size[0]
+        return await base.counted(self.scan(namespace), pause)
+
+    async def find(self, namespace: str, search: Search) -> Found | None:
+        index = self._indexes.declared.get(namespace, {}).get(search.name)
+        if index is None:
+            return None
+        entries: list[tuple[str, Any]] = []
+        for start, end in search.ranges:
+            order: Order = "reverse" if search.order == "last" else "key"
+            async for page in self.scan(index.storage, escaped(start), end and escaped(end), order):
+                entries += page
+                if len(entries) > search.limit:
+                    if search.order == "all":
+                        return None
+                    del entries[search.limit :]
+                    return Found([entry.value for _, entry in entries], [], unescaped(entries[-1][0]))
+        return Found([entry.value for _, entry in entries], [])
+
+    async def history(self, namespace: str, start: str = "", end: str | None = None) -> AsyncIterator[Page]:
+        reader, cut = self._reader, len(namespace) + 1
+        oldest, _ = await self._oldest(namespace)
+        clears = [one for one in reader.window.clears.get(namespace, ()) if one.revision <= self.revision]
+        span = span_of(namespace, start, end)
+        async for part, states in reader.pages(span, Choice(0, self.revision), limit=_HISTORY_KEYS):
+            earlier, found = await reader.history(part, self.revision), []
+            for place, state in states.items():
+                if state is not None:
+                    chain = earlier.get(place, {}) | {state.revision: state}
+                    found += [(place[cut:], one) for one in _kept([chain[at] for at in sorted(chain)], clears, oldest)]
+            for at in range(0, len(found), PAGE):
+                yield Page.of(found[at : at + PAGE])
+
+    def close(self) -> None: ...
+
+
+def _kept(chain: list[State], clears: Sequence[Removed], oldest: int) -> list[State]:
+    """Add to the states of a place its removals by ``clears``, and leave out those that ended up to ``oldest``."""
+    whole: list[State] = []
+    for state, following in zip(chain, [*chain[1:], None], strict=True):
+        whole.append(state)
+        clear = next((one for one in clears if one.revision > state.revision), None)
+        if clear and type(state) is WholeEntry and (following is None or clear.revision < following.revision):
+            whole.append(clear)
+    return [
+        state
+        for state, following in zip(whole, [*whole[1:], None], strict=True)
+        if state.revision > oldest or (type(state) is WholeEntry and (following is None or following.revision > oldest))
+    ]

@@ -1,0 +1,218 @@
+"""Keep the newest records of the log in memory, with the figures that follow from all records.
+
+The collections contain every change up to ``floor``, and perhaps later ones. All later changes are in the window. To
+follow a record costs little, because only its places are indexed; its values are decoded when somebody needs them.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import Counter, deque
+from collections.abc import Iterator
+from contextlib import contextmanager
+from operator import attrgetter
+from typing import Final
+
+from kvql_server.engines.base import Removed
+from kvql_server.engines.mongodb import records
+from kvql_server.engines.mongodb.records import EMPTY, Checkpoint, Decoded, Group, Record, Size, Span, State, plus
+from kvql_server.engines.sizes import pair_bytes
+
+KEPT_BYTES: Final = 8 << 20
+"""Applied records stay in the window up to this weight."""
+CACHE_BYTES: Final = 16 << 20
+_PLACE_BYTES, _RECORD_BYTES = 200, 2000
+_LAST, _SLOT, _REVISION = attrgetter("last"), attrgetter("slot"), attrgetter("revision")
+
+
+class Logged:
+    """A group with its position in the log. Its commits have the revisions after ``base``, up to ``last``."""
+
+    __slots__ = ("_decoded", "base", "group", "last", "slot", "time")
+
+    def __init__(self, group: Group, record: Record, base: int) -> None:
+        self.group, self.slot, self.time, self.base, self.last = (
+            group,
+            record.slot,
+            record.time,
+            base,
+            base + group.commits,
+        )
+        self._decoded: Decoded | None = None
+
+    @property
+    def decoded(self) -> Decoded:
+        if self._decoded is None:
+            self._decoded = records.decoded(self.group, self.base, self.time)
+        return self._decoded
+
+    @property
+    def clears(self) -> list[tuple[str, Removed]]:
+        return [(name, Removed(self.base + at, self.time, *who, False)) for name, at, *who in self.group.clears]  # type: ignore[call-arg, arg-type]  # user and comment
+
+
+def logged(record: Record) -> list[Logged]:
+    out, base = [], record.last - sum([group.commits for group in record.groups])
+    for group in record.groups:
+        out.append(Logged(group, record, base))
+        base += group.commits
+    return out
+
+
+def weight(record: Record) -> int:
+    """Estimate the bytes of memory that a record takes in the window."""
+    return _RECORD_BYTES + sum([len(group.body) + _PLACE_BYTES * len(group.written) for group in record.groups])
+
+
+class Window:
+    def __init__(self, head: Record, checkpoint: Checkpoint) -> None:
+        self.head = self.floor = self.applied = head
+        """The newest known record, the last one that has left the window, and the one up to which all are applied."""
+        self.records: deque[Record] = deque()
+        self.groups: list[Logged] = []
+        self.touched: dict[str, Logged] = {}
+        """The last group that has written each place."""
+        self.sizes, self.clears = checkpoint.sizes, checkpoint.clears
+        self.due = 0
+        """No pair expires before this time."""
+        self.lag_bytes = self._bytes = 0
+        """The weight of the records after ``applied``."""
+        self.cache: dict[str, State | None] = {}
+        """The states of some places at ``floor``. It is valid only for places that are not in ``touched``."""
+        self._cached_bytes = 0
+        self._changed: dict[str, int] = {}
+        self._begun = head.last
+        self._pins = Counter[int]()
+
+    # ── following the log ─────────────────────────────────────────────────────────────────────────────────────
+
+    def take(self, record: Record) -> list[Logged]:
+        """Add the record that follows ``head``, and return its groups."""
+        groups = logged(record)
+        for one in groups:
+            self.touched.update(dict.fromkeys(one.group.written, one))
+            self.due = min(self.due, one.group.first_expiry)
+            for storage, growth in one.group.sizes.items():
+                self._changed[storage] = one.last
+                self.sizes[storage] = plus(self.sizes.get(storage, EMPTY), growth)
+                if not self.sizes[storage][0]:
+                    del self.sizes[storage]
+            for storage, clear in one.clears:
+                self.clears.setdefault(storage, []).append(clear)
+        if record.swept > self.head.swept:
+            self._forget(record.swept)
+        self.groups += groups
+        self.records.append(record)
+        self.head = record
+        self.lag_bytes += (size := weight(record))
+        self._bytes += size
+        return groups
+
+    def _forget(self, swept: int) -> None:
+        """Forget the figures that only deleted documents need."""
+        for storage, clears in list(self.clears.items()):
+            # keep the last one: the history may have a pair that it removed, and whose key was written much later
+            del clears[: max(0, bisect_right(clears, swept, key=_REVISION) - 1)]
+            if self.changed(storage) <= swept:
+                del self.clears[storage]
+        self._changed = {storage: last for storage, last in self._changed.items() if last > swept}
+        self._begun = max(self._begun, swept)
+
+    def record(self, slot: int) -> Record:
+        return self.records[slot - self.floor.slot - 1]
+
+    def advance(self, slot: int) -> None:
+        """Note that all records up to ``slot`` are applied, and remove old ones that no read needs."""
+        while self.applied.slot < min(slot, self.head.slot):
+            self.applied = self.record(self.applied.slot + 1)
+            self.lag_bytes -= weight(self.applied)
+        last, count, touched = min([self.applied.slot, *self._pins]), 0, self.touched
+        while self._bytes > KEPT_BYTES and self.floor.slot < last:
+            self.floor = self.records.popleft()
+            self._bytes -= weight(self.floor)
+            count += len(self.floor.groups)
+        for one in self.groups[:count]:
+            for place in self.cache.keys() & one.group.written:
+                del self.cache[place]
+            for place in one.group.written:
+                if touched[place] is one:
+                    del touched[place]
+        del self.groups[:count]
+
+    @contextmanager
+    def pinned(self) -> Iterator[None]:
+        """Keep the records that are not applied yet, because a read that begins now may not see their changes."""
+        slot = self.applied.slot
+        self._pins[slot] += 1
+        try:
+            yield
+        finally:
+            self._pins[slot] -= 1
+            if not self._pins[slot]:
+                del self._pins[slot]
+
+    def remember(self, place: str, state: State | None) -> None:
+        self._cached_bytes += pair_bytes(place, None if state is None else state.value)
+        if self._cached_bytes > CACHE_BYTES:
+            self.cache.clear()
+            self._cached_bytes = 0
+        self.cache[place] = state
+
+    # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    def after(self, revision: int) -> list[Logged]:
+        return self.groups[bisect_right(self.groups, revision, key=_LAST) :]
+
+    def after_slot(self, slot: int) -> list[Logged]:
+        return self.groups[bisect_right(self.groups, slot, key=_SLOT) :]
+
+    def places(self, span: Span, revision: int) -> set[str]:
+        """Return the places of a range that the groups with commits after a revision have written."""
+        if self.changed(records.storage_of(span[0])) <= revision:
+            return set()
+        return {place for one in self.after(revision) for place in one.group.within(span)}
+
+    def state(self, place: str, revision: int) -> State | None:
+        """Return the state of a touched place at a revision. If it is too old for the window, return a newer one."""
+        one = self.touched[place]
+        while True:
+            for state in reversed(one.decoded.chains[place]):
+                if state is None or state.revision <= revision:
+                    return state
+            assert state is not None
+            if state.revision <= self.floor.last:
+                return state
+            one = self.groups[bisect_right(self.groups, state.revision - 1, key=_LAST)]
+
+    def changed(self, storage: str) -> int:
+        """Return a revision after which the storage has not changed."""
+        return self._changed.get(storage, self._begun)
+
+    def cleared(self, storage: str, revision: int) -> int:
+        """Return the last commit up to ``revision`` that emptied the storage, or 0. Older states do not count."""
+        clears = self.clears.get(storage)
+        at = 0 if clears is None else bisect_right(clears, revision, key=_REVISION)
+        return clears[at - 1].revision if clears and at else 0
+
+    def size(self, storage: str, revision: int) -> Size | None:
+        """Return the size of a storage at a revision, or None if the window cannot tell."""
+        size = self.sizes.get(storage, EMPTY)
+        if self.changed(storage) <= revision:
+            return size
+        later = [one for one in self.after(revision) if storage in one.group.sizes]
+        if revision < self.floor.last or (later and later[0].base < revision):
+            return None
+        for one in later:
+            size = plus(size, one.group.sizes[storage], -1)
+        return size
+
+    def checkpoint(self) -> Checkpoint:
+        """Return the figures at ``applied``."""
+        last, sizes = self.applied.last, dict(self.sizes)
+        for one in self.after(last):
+            for storage, growth in one.group.sizes.items():
+                sizes[storage] = plus(sizes.get(storage, EMPTY), growth, -1)
+        clears = {storage: [one for one in some if one.revision <= last] for storage, some in self.clears.items()}
+        return Checkpoint(
+            {name: size for name, size in sizes.items() if size[0]}, {n: c for n, c in clears.items() if c}
+        )

@@ -1,0 +1,102 @@
+"""The additions to the contract for an engine whose store several servers use at the same time.
+
+Such an engine has ``abilities.is_only_server`` false, and differs from the rules in ``base``:
+
+- ``snapshot`` shows the newest revision that this server has learnt of. Await ``current`` first.
+- Every coroutine can suspend, and can raise ``Unreachable``. A commit is durable when it returns.
+- ``OutcomeUnknown`` does not stop the engine.
+- The methods below replace ``together``, ``expire_due``, ``oldest``, ``oldest_time`` and ``revision_at``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from typing import Any, Final, Literal, NamedTuple, Protocol, TypeAlias, TypeVar, cast
+
+from kvql_server.engines.base import Duplicate, Engine, Order, Page, Put, Snapshot, Write
+
+T = TypeVar("T")
+PROVISIONAL: Final = 1 << 62
+"""Inside ``as_group``, the commits get the revisions ``PROVISIONAL + 1``, ``PROVISIONAL + 2`` and so on."""
+
+Send: TypeAlias = Callable[[str, bytes], Awaitable[bytes]]
+"""Sends a message to ``answer`` of the server with a URL, and returns the answer. Raises OSError if there is none."""
+
+
+class Test(NamedTuple):
+    """A comparison of a top-level field of JSON values with constants, which are all integers or all texts."""
+
+    field: str
+    operator: Literal["in", "lt", "lte", "gt", "gte"]
+    constants: tuple[Any, ...]
+
+
+class Summary(NamedTuple):
+    """Pairs of one group that a scan has left out. ``totals`` has the sum of each summed field."""
+
+    values: tuple[Any, ...]
+    pairs: int
+    totals: dict[str, int]
+
+
+class Grouping(NamedTuple):
+    """Asks a scan to return only the first pairs of each group, and to pass summaries of the others to ``add``."""
+
+    by: tuple[str, ...]
+    summed: tuple[str, ...]
+    add: Callable[[list[Summary]], None]
+
+
+class PeerSnapshot(Snapshot, Protocol):
+    def matching(
+        self, namespace: str, start: str, end: str | None, order: Order, tests: Sequence[Test], by: Grouping | None
+    ) -> AsyncIterator[Page]:
+        """Scan, but leave out most pairs for which ``tests``, evaluated in order, reach one that is false. A pair is
+        returned if a field that is reached has another type than the constants, or is missing. For each field that
+        any pair reaches, at least one such pair is returned, so that a query has the same notices as with ``scan``."""
+
+
+class PeerEngine(Engine, Protocol):
+    secret: str
+    """A random text that only the servers of this store can read."""
+
+    @property
+    def known_until(self) -> int:
+        """The time up to which this server has learnt of all commits."""
+
+    async def current(self, since_s: float | None = None) -> None:
+        """Learn of every commit that was confirmed before the call, or before ``since_s`` of ``time.monotonic``."""
+
+    def follow(self, listener: Callable[[Sequence[Write]], object], *prefixes: str) -> None:
+        """Call ``listener`` with all later writes to keys of the system namespace that have these prefixes, by any
+        server, before a snapshot shows them."""
+
+    async def as_group(self, act: Callable[[], Awaitable[T]]) -> tuple[T, int]:
+        """Call ``act``, and commit everything that it commits, or nothing. Call it again if another commit has changed
+        what it has read. Return its result, and the number to add to the provisional revisions."""
+
+    async def expire(self) -> None:
+        """Commit the removal of the pairs that have expired, or of many of them."""
+
+    async def find_oldest(self, namespace: str) -> tuple[int, int | None]:
+        """Return ``oldest`` and ``oldest_time``."""
+
+    async def find_revision(self, namespace: str, time: int) -> int:
+        """Return ``revision_at``."""
+
+    async def find_duplicate(
+        self, puts: Sequence[Put], written: Callable[[str, str], Write | None], claimed: dict[str, str]
+    ) -> Duplicate | None:
+        """Return the first of some writes of an open transaction that a unique index forbids. ``written`` returns its
+        last write to a key. Pass the same ``claimed`` for all writes of one transaction."""
+
+    def meet(self, url: str, send: Send) -> None:
+        """Let other servers reach this one at ``url``, and this one reach them by ``send``."""
+
+    async def answer(self, message: bytes) -> bytes:
+        """Answer the message of another server."""
+
+
+def of(engine: Engine) -> PeerEngine | None:
+    """Return the engine if other servers share its store, otherwise None."""
+    return None if engine.abilities.is_only_server else cast(PeerEngine, engine)
