@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import secrets
 import time
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -34,6 +35,7 @@ class Access:
     timeout_s: float = 10.0
     places: tuple[Target, ...] = ()
     """The servers with the same data. ``target`` is the one that is used now."""
+    _has_chosen: bool = field(default=False, init=False, repr=False)
 
     def __post_init__(self) -> None:
         self.places = self.target.places
@@ -47,6 +49,13 @@ class Access:
     def try_next(self) -> None:
         """Use the next server from now on."""
         self.target = self.places[(self.places.index(self.target) + 1) % len(self.places)]
+
+    def spread(self) -> bool:
+        """Choose one of the servers at random, but only once. Return whether it is another one than before."""
+        before = self.target
+        if not self._has_chosen:
+            self.target, self._has_chosen = secrets.choice(self.places), True
+        return self.target != before
 
     @property
     def plain(self) -> bool:
@@ -95,6 +104,11 @@ class Login:
     def repeats_runs(self) -> bool:
         """Whether the server also stores the outcome of a request with several writes."""
         return self._tokens is not None and "repeat_runs" in self._tokens.features
+
+    @property
+    def all_active(self) -> bool:
+        """Whether all servers of the store work, so that clients should spread over them."""
+        return self._tokens is not None and "all_active" in self._tokens.features
 
     def knows_language(self, number: int) -> bool:
         """Return whether the server understands requests with this ``Request.language``."""

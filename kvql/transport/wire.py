@@ -270,6 +270,9 @@ class WireTransport:
                     await self._channel.connect()
                     if self._login.due:
                         await self._login.renew(self._channel.stub)
+                        if self._login.all_active and self._access.spread():
+                            await self._channel.drop()
+                            await self._channel.connect()
                     self._absent_s = 0.0
                     return self._channel.stub, self._login.metadata()
                 except Error as e:
