@@ -11,7 +11,7 @@ import contextlib
 import os
 import signal
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Final
 
@@ -21,6 +21,7 @@ import msgspec
 from kvql_server.engines import base
 from kvql_server.system import config
 from kvql_server.system.exits import DAMAGED, FAILED, FOLDER, LOCKED, TORN, USAGE, fail
+from kvql_server.system.settings import MONGODB
 from kvql_server.tools.findings import Effect, count
 
 if TYPE_CHECKING:
@@ -43,20 +44,28 @@ number of seconds."""
 def _reported(target: str) -> Iterator[Place]:
     """Return a context manager with the place of a store: a folder, or the URL of a store in etcd. If it cannot be
     used, print the error and end the program with an exit code."""
-    from kvql_server.engines.etcd.address import AddressError
     from kvql_server.tools import places
+
+    if target.startswith(MONGODB):
+        fail("this command works on the files of a store, and one in MongoDB has none; make a backup first", USAGE)
+    with _exit_codes(target), places.opened(target) as place:
+        yield place
+
+
+@contextlib.contextmanager
+def _exit_codes(target: str) -> Iterator[None]:
+    from kvql_server.engines.etcd.address import AddressError
     from kvql_server.tools.examine import NoStore
 
     try:
-        with places.opened(target) as place:
-            yield place
-    except AddressError as e:
+        yield
+    except (AddressError, base.BadAddress) as e:
         fail(str(e), USAGE)
     except NoStore as e:
         fail(str(e), FOLDER)
     except base.Locked as e:
         fail(str(e), LOCKED)
-    except base.Unusable as e:
+    except (base.Unusable, base.Unreachable) as e:
         fail(str(e), FOLDER)
     except base.EngineError as e:
         fail(str(e), DAMAGED)
@@ -249,16 +258,20 @@ def reset_time(folder: str, yes: bool) -> None:
 def backup(target: str, to: str) -> None:
     """Copy a store to the new folder TO. The store may be in use.
 
-    The store is in the folder DIR, or in etcd (etcd://HOST:PORT/PREFIX).
+    The store is in the folder DIR, in etcd (etcd://HOST:PORT/PREFIX), or in MongoDB (mongodb://HOST:PORT/DATABASE).
     """
     _copy(target, to)
 
 
 @click.command()
-@click.option("--from", "target", required=True, metavar="DIR|URL", help="The store: a folder, or etcd://…/PREFIX.")
-@click.option("--to", required=True, metavar="DIR|URL", help="A new folder, or an empty prefix in etcd.")
+@click.option(
+    "--from", "target", required=True, metavar="DIR|URL", help="A folder, etcd://…/PREFIX or mongodb://…/DATABASE."
+)
+@click.option(
+    "--to", required=True, metavar="DIR|URL", help="A new folder, an empty prefix in etcd, or a new database."
+)
 def copy(target: str, to: str) -> None:
-    """Copy a store from a folder to etcd, or back. To move a store, stop its servers first."""
+    """Copy a store between folders, etcd and MongoDB. To move a store, stop its servers first."""
     if _copy(target, to):
         click.echo("the store is in use: later commits are not in the copy", err=True)
 
@@ -271,6 +284,8 @@ def _copy(target: str, to: str) -> bool:
 
     # turn SIGTERM into an exception, so that the unfinished copy is removed before the program ends
     signal.signal(signal.SIGTERM, lambda number, frame: sys.exit(128 + number))
+    if target.startswith(MONGODB) or to.startswith(MONGODB):
+        return _copy_pairs(target, to)
     with _reported(target) as place:
         in_use = place.in_use
         try:
@@ -286,6 +301,23 @@ def _copy(target: str, to: str) -> bool:
     return in_use
 
 
+def _copy_pairs(target: str, to: str) -> bool:
+    import asyncio
+
+    from kvql_server.tools import in_mongodb
+    from kvql_server.tools.targets import NoBackup
+
+    with _exit_codes(target):
+        try:
+            done, in_use = asyncio.run(in_mongodb.copy(target, to, _show_progress))
+        except NoBackup as e:
+            fail(str(e), DAMAGED if e.damaged else FAILED)
+        finally:
+            _show_progress("")
+    click.echo(f"{to.partition('?')[0]}: {done}")
+    return in_use
+
+
 def _show_progress(text: str) -> None:
     """Replace the last line on the terminal."""
     if sys.stderr.isatty():
@@ -298,13 +330,14 @@ def _show_progress(text: str) -> None:
 @click.command()
 @click.argument("target", required=False)
 @click.option("--data", help="Folder of the store (./data).")
-@click.option("--engine", help="The store in etcd: etcd://HOST:PORT,…/PREFIX.")
+@click.option("--engine", help="The URL of the store in etcd or MongoDB.")
 @click.option("--format", "form", type=click.Choice(["text", "json"]), default="text", show_default=True)
 def status(target: str | None, data: str | None, engine: str | None, form: str) -> None:
     """Show the state and size of a store. The store may be in use.
 
-    TARGET is its folder, or its URL in etcd.
+    TARGET is its folder, or its URL in etcd or MongoDB.
     """
+    import asyncio
     import time
 
     from kvql_server.tools.places import is_url
@@ -312,18 +345,26 @@ def status(target: str | None, data: str | None, engine: str | None, form: str) 
 
     if target is not None and (data is not None or engine is not None):
         fail("name the store once, as TARGET or with --data or --engine", USAGE)
-    if target is not None and "://" in target and not is_url(target):
+    if target is not None and "://" in target and not (is_url(target) or target.startswith(MONGODB)):
         fail(f"status does not support servers yet; use the folder of the store instead of {target}", USAGE)
     try:
         settings = config.load({"data": data, "engine": engine}, os.environ)
     except config.SettingsError as e:
         fail(str(e), USAGE)
-    with _reported(target or (settings.engine if settings.in_etcd else settings.data)) as place:
-        found = place.state() | figures(place.reader, place.folder, time.time())
+    target = target or (settings.engine if settings.in_etcd or settings.in_mongodb else settings.data)
+    lines: Iterable[tuple[str, str]]
+    if target.startswith(MONGODB):
+        from kvql_server.tools import in_mongodb
+
+        with _exit_codes(target):
+            lines = in_mongodb.lines(found := asyncio.run(in_mongodb.figures(target)))
+    else:
+        with _reported(target) as place:
+            lines = _status_lines(found := place.state() | figures(place.reader, place.folder, time.time()))
     if form == "json":
         click.echo(msgspec.json.encode(found))
     else:
-        for name, text in _status_lines(found):
+        for name, text in lines:
             click.echo(f"{name + ':':<12}{text}")
 
 

@@ -1,0 +1,131 @@
+"""Show the state of a store in MongoDB, and copy it from and to other places. Servers may use it meanwhile.
+
+A copy has the pairs of one revision, with all their metadata, but no history. The other side always passes through a
+temporary folder, so that the tools for files check it, and so that it can be in etcd.
+"""
+
+from __future__ import annotations
+
+import os
+import secrets
+import tempfile
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AsyncExitStack, closing
+from typing import Any
+
+from kvql_server.access.catalog import Catalog
+from kvql_server.engines import base, mongodb, opening
+from kvql_server.engines.disk import manifest
+from kvql_server.engines.disk.os_files import OsFiles, OsReader
+from kvql_server.engines.entries import ChangedEntry, Entry, Meta
+from kvql_server.engines.hashtable import checkpoint_file
+from kvql_server.engines.index_entries import Definition
+from kvql_server.engines.mongodb import address, loading, records
+from kvql_server.engines.mongodb.database import patiently
+from kvql_server.expressions.terms import definition
+from kvql_server.system.clock import SystemClock
+from kvql_server.system.settings import MONGODB
+from kvql_server.tools import places
+from kvql_server.tools.backup import copy_store
+from kvql_server.transaction import Transaction
+
+Show = Callable[[str], None]
+
+
+async def figures(url: str) -> dict[str, Any]:
+    engine = await opening.in_mongodb(url, SystemClock(), creates=False)
+    try:
+        await engine.log.look_at_marks()
+        head, sizes = engine.window.head, [engine.size(name) for name, *_ in engine.usage() if name[0] != "$"]
+        return {
+            "database": address.read(url).name,
+            "format": records.FORMAT,
+            "store": engine.store_id,
+            "revision": head.last,
+            "applied_revision": engine.window.applied.last,
+            "oldest_revision": head.horizon,
+            "sequencer": head.by.partition(" ")[2] or None,
+            "pairs": sum([pairs for pairs, _ in sizes]),
+            "bytes": sum([size for _, size in sizes]),
+            "shards": dict(await patiently(engine.log.database.shards)),
+        }
+    finally:
+        await engine.close()
+
+
+def lines(found: dict[str, Any]) -> list[tuple[str, str]]:
+    return [
+        *[(name, str(found[name])) for name in ("database", "format", "store")],
+        ("revision", f"{found['revision']}, applied up to {found['applied_revision']}"),
+        ("history", f"from revision {found['oldest_revision']} on"),
+        ("sequencer", found["sequencer"] or "none yet"),
+        ("pairs", f"{found['pairs']:,}, about {found['bytes']:,} bytes"),
+        *[("shard", f"{name}, {count:,} documents") for name, count in found["shards"].items()],
+    ]
+
+
+async def copy(source: str, to: str, show: Show) -> tuple[str, bool]:
+    """Copy a store. Return a line about the copy, and whether the source is known to be in use."""
+    in_use = False
+    async with AsyncExitStack() as stack:
+        folder = os.path.join(stack.enter_context(tempfile.TemporaryDirectory(prefix="kvql-copy-")), "store")
+        if to.startswith(MONGODB):
+            stack.push_async_callback((database := mongodb.connected(to)).close)
+        else:
+            (target := places.target_at(to)).check()
+        engine: base.Engine
+        if source.startswith(MONGODB):
+            engine = await opening.in_mongodb(source, SystemClock(), creates=False)
+        else:
+            with places.opened(source) as place:
+                in_use = place.in_use
+                copy_store(place.reader, place.folder, places.target_at(folder), show)
+            engine = opening.in_folder(folder, SystemClock())
+        stack.push_async_callback(engine.close)
+        transaction = stack.enter_context(closing(Transaction(engine, "", tracked=False, read_only=True)))
+        pages = _Pages(transaction, [name for name, *_ in engine.usage()], show)
+        if to.startswith(MONGODB):
+            store = await loading.fill(database, transaction.revision, transaction.time, pages.read())
+        else:
+            await _write_folder(folder, transaction, pages)
+            store = copy_store(OsReader(), folder, target, show).store
+        return f"store {store}, up to revision {transaction.revision}, {pages.count:,} pairs", in_use
+
+
+class _Pages:
+    def __init__(self, transaction: Transaction, storages: Sequence[str], show: Show) -> None:
+        self._transaction, self._storages, self._show = transaction, storages, show
+        self.count = 0
+
+    async def read(self) -> AsyncIterator[tuple[str, Sequence[Definition], base.Page]]:
+        """Yield all pairs in order, each page with its storage and the indexes of its namespace."""
+        transaction, catalog = self._transaction, Catalog()
+        known = {record.storage_of(name): record for name, record in await catalog.namespaces(transaction)}
+        known |= {kept.namespace.storage: kept.namespace for _, kept in await catalog.all_dropped(transaction)}
+        for storage in sorted({*self._storages, base.SYSTEM_NAMESPACE}):
+            record = known.get(storage)
+            indexes = [] if record is None else [definition(index, record.fields) for index in record.indexes]
+            async for page in transaction.scan(storage):
+                self.count += 0 if storage == base.SYSTEM_NAMESPACE else len(page)
+                self._show(f"{self.count:,} pairs")
+                yield storage, indexes, page
+
+
+async def _write_folder(folder: str, transaction: Transaction, pages: _Pages) -> None:
+    """Write a store that consists of one checkpoint."""
+    files, store, revision = OsFiles(), secrets.token_bytes(8), transaction.revision
+    os.mkdir(folder, 0o700)
+    with closing(files.create(checkpoint_file.path_of(folder, revision))) as file:
+        writer = checkpoint_file.Writer(file, checkpoint_file.Header(0, store, revision, transaction.time))
+        async for storage, _, page in pages.read():
+            writer.add(storage, [(key, _entry(entry)) for key, entry in page])
+        writer.finish()
+    checkpoint = manifest.Checkpoint(checkpoint_file.checkpoint_name(revision), revision)
+    manifest.write(files, folder, manifest.Manifest(store=store.hex(), checkpoint=checkpoint))
+
+
+def _entry(one: base.Entry) -> Entry:
+    meta = Meta(one.updated_at, one.updated_by, one.comment)
+    if one.version == 1 and one.expires_at is None and one.created_at == one.updated_at:
+        return Entry(one.value, one.revision, meta)
+    return ChangedEntry(one.value, one.revision, meta, one.version, one.created_at, one.expires_at, None)
