@@ -21,7 +21,7 @@ SECONDS ?= 1800
 # without the compiled files of tests and of changed modules, each process compiles them again
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install shell cluster cluster-down edge edge-down test test-long test-all check check-types check-others format proto grammar sync reference pictures console check-console golden bench fuzz logictest soak soak-kill mutants examples lock dist clean
+.PHONY: help install shell cluster cluster-down shards shards-down edge edge-down test test-long test-all check check-types check-others format proto grammar sync reference pictures console check-console golden bench fuzz logictest soak soak-kill mutants examples lock dist clean
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## (.*)/  make \1\t\2/' | expand -t 20
@@ -53,6 +53,12 @@ cluster: $(RUN_STAMP) ## three servers with one store in etcd, on this machine
 
 cluster-down: $(RUN_STAMP) ## stop them
 	@$(RUN) tools/cluster.py down
+
+shards: $(STAMP) ## two servers with one store in two shards of MongoDB, on this machine
+	@$(RUN) -m tools.shards up
+
+shards-down: $(STAMP) ## stop them
+	@$(RUN) -m tools.shards down
 
 edge: $(STAMP) ## a server, gateways, memcached and nginx, on this machine
 	@$(RUN) tools/edge.py up
@@ -129,7 +135,7 @@ golden: $(STAMP) ## rewrite the transcripts in tests/golden and tests/shell/sess
 	@$(RUN) -m pytest -q tests/golden tests/shell/test_sessions.py --golden-rewrite -p no:xdist
 	@git --no-pager diff --stat -- tests/golden tests/shell/sessions || true
 
-bench: $(STAMP) ## measure, and rewrite the figures in docs/benchmarks.md: ROW=load|load200k|load1m|import|gets|put64|get64|executemany|cluster|repeats|redis|commands|foreign|parse|shape|inprocess|processes|reopen|memory|history|checkpoint|snapshots|count|queries|families|indexes|prefix|where|stream|watch|turns|edge|http|start|all
+bench: $(STAMP) ## measure, and rewrite the figures in docs/benchmarks.md: ROW=load|load200k|load1m|import|gets|put64|get64|executemany|cluster|shards|repeats|redis|commands|foreign|parse|shape|inprocess|processes|reopen|memory|history|checkpoint|snapshots|count|queries|families|indexes|prefix|where|stream|watch|turns|edge|http|start|all
 	@$(RUN) -m bench $(ROW)
 
 fuzz: $(STAMP) ## N=20000 statements and wire messages from the grammar, mutated; SEED= repeats a run

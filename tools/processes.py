@@ -1,4 +1,4 @@
-"""Run programs in the background for ``make cluster`` and ``make edge``, and stop them again.
+"""Run programs in the background for ``make cluster``, ``make shards`` and ``make edge``, and stop them again.
 
 Each program has the files ``NAME.pid``, ``NAME.log`` and ``NAME.command`` in one folder.
 """
@@ -64,12 +64,12 @@ def revive(folder: Path) -> list[str]:
     return ended
 
 
-def stop(folder: Path) -> None:
-    """Stop all processes, in the reverse order of their names."""
+def stop(folder: Path, kills: tuple[str, ...] = ()) -> None:
+    """Stop all processes, in the reverse order of their names. Kill those whose names begin with one of ``kills``."""
     for path in sorted(folder.glob("*.pid"), reverse=True):
         with contextlib.suppress(ProcessLookupError, ValueError):
             process = int(path.read_text())
-            os.kill(process, signal.SIGTERM)
+            os.kill(process, signal.SIGKILL if path.name.startswith(kills) else signal.SIGTERM)
             wait(lambda process=process: not _lives(process), f"{path.stem} does not stop")  # type: ignore[misc]  # mypy cannot infer lambdas with defaults
         path.unlink()
 
