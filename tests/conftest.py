@@ -8,6 +8,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 from hypothesis import settings
@@ -15,7 +16,7 @@ from hypothesis.internal.conjecture import providers
 
 from tests.cluster.members import EtcdCluster
 from tests.hash_tables import killed_store
-from tests.servers import Server
+from tests.servers import Server, TwoServers
 
 # tests fork children while gRPC runs threads; gRPC's fork handlers could end such a child before it starts
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
@@ -47,11 +48,13 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark the cases that run on a real etcd or Redis as long."""
+    """Mark the cases that run on a real etcd, MongoDB or Redis as long."""
     parameters = getattr(getattr(item, "callspec", None), "params", {})
     on_redis = item.path.parent.name == "foreign" and {"redis_process", "start"} & {*getattr(item, "fixturenames", ())}
-    if on_redis or parameters.get("engine") == "etcd":
+    if on_redis or parameters.get("engine") in ("etcd", "mongodb"):
         item.add_marker(pytest.mark.long)
+    if parameters.get("engine") == "mongodb" or "mongodb" in getattr(item, "fixturenames", ()):
+        item.add_marker(pytest.mark.xdist_group("mongodb"))  # so that only one worker starts it
 
 
 @pytest.fixture(autouse=True)
@@ -63,7 +66,18 @@ def _clean_environment(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(scope="session")
-def server_of(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], Server]]:
+def mongodb(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
+    """Start a replica set of MongoDB with one member. All tests share it; each uses a database of its own."""
+    from tests.shards.mongodb import running
+
+    with running(tmp_path_factory.mktemp("mongodb"), routers=0) as started:
+        yield started
+
+
+@pytest.fixture(scope="session")
+def server_of(
+    tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest
+) -> Iterator[Callable[[str], Server]]:
     """Return a function that starts a server on the named engine. All tests share it; they drop their namespaces."""
     running: dict[str, Server] = {}
     members: list[EtcdCluster] = []
@@ -74,6 +88,10 @@ def server_of(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[st
             if engine == "etcd":
                 members.append(EtcdCluster(folder))
                 running[engine] = Server(folder, arguments=("--engine", members[0].url("store"))).start()
+            elif engine == "mongodb":
+                running[engine] = TwoServers(
+                    folder, arguments=("--engine", request.getfixturevalue("mongodb").url("store"))
+                ).start()
             else:
                 running[engine] = Server(folder, engine).start()
         return running[engine]

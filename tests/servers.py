@@ -156,6 +156,30 @@ class Server:
             self.process.stdout.close()
 
 
+@dataclass
+class TwoServers(Server):
+    """Two servers with one store in MongoDB. Each use of ``port`` or ``connect`` takes the other one."""
+
+    servers: list[Server] = field(default_factory=list)
+
+    def start(self) -> Server:
+        self.prepare()
+        for number in range(2):  # they share the folder, but not their logs
+            self.servers.append(
+                Server(self.folder, arguments=self.arguments, logs=[self.folder] * 100 * number).start()
+            )
+        return self
+
+    def __getattribute__(self, name: str) -> Any:
+        if name not in ("port", "redis_port"):
+            return super().__getattribute__(name)
+        self.servers.reverse()
+        return getattr(self.servers[0], name)
+
+    def stop(self) -> int:
+        return max(server.stop() for server in self.servers)
+
+
 def wait_until(condition: Any, timeout_s: float = WAIT_S) -> None:
     """Poll ``condition`` until it holds."""
     end = time.monotonic() + timeout_s

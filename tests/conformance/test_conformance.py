@@ -18,6 +18,7 @@ import pytest
 from kvql.v1 import kvql_pb2 as pb
 from tests.conformance.driver import Connection, Failure, Json, Result, Watch
 from tests.servers import ADMIN, PASSWORD, WAIT_S, Server
+from tests.shards.suites import sample
 
 FOLDER: Final = Path(__file__).parent
 NODE: Final = FOLDER / "node"
@@ -170,6 +171,17 @@ def connection(server_of: Callable[[str], Server]) -> Iterator[Connection]:
 def test_case(connection: Connection, case: Mapping[str, Any], alone: bool) -> None:
     connection.run(connection.request("DROP NAMESPACE IF EXISTS conformance PURGE"))
     Case(connection, alone=alone).run(case["steps"])
+
+
+@pytest.mark.parametrize("engine", ["mongodb"])
+def test_all_cases_through_two_servers(engine: str, server_of: Callable[[str], Server]) -> None:
+    connections = [connect(server_of(engine)) for _ in range(2)]
+    for case in sample(CASES, 3):
+        connections.reverse()
+        connections[0].run(connections[0].request("DROP NAMESPACE IF EXISTS conformance PURGE"))
+        Case(connections[1], alone=False).run(case.values[0]["steps"])
+    for one in connections:
+        one.close()
 
 
 def test_a_message_that_is_too_large_ends_only_the_session(connection: Connection) -> None:

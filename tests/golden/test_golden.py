@@ -14,6 +14,7 @@ import pytest
 import kvql
 from tests.golden import harness
 from tests.servers import ADMIN, Server
+from tests.shards.suites import comparable, sample
 
 LOCAL = [p for p in harness.scripts() if not harness.read(p).server and not harness.read(p).sessions]
 REMOTE = [
@@ -35,6 +36,17 @@ for folder in sys.stdin:
 def in_etcd(paths: list[Path]) -> list[tuple[Path, str]]:
     """Return the cases for a store in etcd. Its engine is that of ``hashtable``, with other files."""
     return [(path, "etcd") for path in paths]
+
+
+def in_mongodb(paths: list[Path]) -> list[Any]:
+    """Return the cases for two servers with a store in MongoDB, which refuses the option ``history_bytes``."""
+    return [(path, "mongodb") for path in sample(paths, 8) if "history_bytes" not in harness.read(path).text]
+
+
+def _same(transcript: str, expected: str, engine: str) -> None:
+    if engine == "mongodb":
+        transcript, expected = comparable(transcript), comparable(expected)
+    assert transcript == expected
 
 
 def _session(server: Server, script: harness.Script, name: str) -> Any:
@@ -108,7 +120,9 @@ def test_beside_another_program(path: Path, sharing: subprocess.Popen[str], tmp_
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("path", "engine"), [*zip(LOCAL, cycle(ENGINES), strict=False), *in_etcd(LOCAL)], ids=name)
+@pytest.mark.parametrize(
+    ("path", "engine"), [*zip(LOCAL, cycle(ENGINES), strict=False), *in_etcd(LOCAL), *in_mongodb(LOCAL)], ids=name
+)
 def test_the_same_over_tls(path: Path, engine: str, server_of: Callable[[str], Server]) -> None:
     """Scripts that run in process must give exactly the same output on a server. Half of them run on each engine,
     because ``test_in_process`` compares the engines."""
@@ -116,10 +130,12 @@ def test_the_same_over_tls(path: Path, engine: str, server_of: Callable[[str], S
     server = server_of(engine)
     server.drop_namespaces()
     blocks = harness.through_api(script, lambda _: server.connect("main"))
-    assert harness.transcript(blocks) == script.expected()
+    _same(harness.transcript(blocks), script.expected(), engine)
 
 
-@pytest.mark.parametrize(("path", "engine"), [*product(REMOTE, ENGINES), *in_etcd(REMOTE)], ids=name)
+@pytest.mark.parametrize(
+    ("path", "engine"), [*product(REMOTE, ENGINES), *in_etcd(REMOTE), *in_mongodb(REMOTE)], ids=name
+)
 def test_over_tls(path: Path, engine: str, server_of: Callable[[str], Server], request: pytest.FixtureRequest) -> None:
     script = harness.read(path)
     server = server_of(engine)
@@ -129,8 +145,8 @@ def test_over_tls(path: Path, engine: str, server_of: Callable[[str], Server], r
         if engine == "hashtable" and (script.server or script.sessions):
             script.transcript.write_text(harness.transcript(blocks), encoding="utf-8")
         return
-    assert harness.transcript(blocks) == script.expected()
-    if script.sessions:
+    _same(harness.transcript(blocks), script.expected(), engine)
+    if script.sessions or engine == "mongodb":
         return
     for arguments, stdin in (
         (harness.shell_arguments(script, server.url, server.options), script.text),

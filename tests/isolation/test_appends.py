@@ -58,7 +58,7 @@ def test_interleaved_transactions_that_read_by_an_index(engine: str, tmp_path: P
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("engine", [*ENGINES, "etcd"])
+@pytest.mark.parametrize("engine", [*ENGINES, "etcd", "mongodb"])
 def test_concurrent_clients_over_tls(engine: str, server_of: Callable[[str], Server]) -> None:
     server = server_of(engine)
     server.drop_namespaces()

@@ -40,7 +40,7 @@ def test_across_kills(engine: str, keeps_port: bool, tmp_path: Path, monkeypatch
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("engine", [*ENGINES, "etcd"])
+@pytest.mark.parametrize("engine", [*ENGINES, "etcd", "mongodb"])
 def test_concurrent_clients(engine: str, server_of: Callable[[str], Server]) -> None:
     server = server_of(engine)
     server.drop_namespaces()

@@ -31,10 +31,12 @@ class Here(NamedTuple):
 
 
 @contextlib.asynccontextmanager
-async def serving(*names: str) -> AsyncIterator[Here]:
+async def serving(*names: str, engine: Any = None) -> AsyncIterator[Here]:
     """Run a service with these users. Each has the password ``word``. The user ``admin`` is an administrator."""
-    engine, settings = Oracle(), Settings()
+    engine, settings = engine or Oracle(), Settings()
     executor = Executor(engine, settings=settings)
+    if executor.peers is not None:
+        await executor.start()
     listed = [users.Listed(name, hash_password("word"), ("ADMIN",) if name == "admin" else ()) for name in names]
     await users.apply(engine, listed)
     tokens = Tokens(engine, executor.catalog, settings.token_lifetime_s, settings.refresh_lifetime_s)

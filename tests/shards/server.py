@@ -1,0 +1,78 @@
+"""Run ``kvql-server`` for the fault run: ``python -m tests.shards.server AHEAD_S SPEED FAULT ARGUMENT…``.
+
+Its window and cache are tiny, so that most reads reach MongoDB, and it deletes old states within minutes. FAULT names a
+function of ``PLANTED``, or is ``none``.
+"""
+
+from __future__ import annotations
+
+import sys
+
+from tests.cluster import clocks
+
+
+def reads_without_asking() -> None:
+    """Answer from the window, without asking for newer records."""
+    from kvql_server.engines.mongodb.engine import MongoEngine
+
+    async def current(self, since_s=None):
+        if since_s is None:
+            await self.log.current()
+
+    MongoEngine.current = current
+
+
+def sequencer_accepts_all() -> None:
+    from kvql_server.engines.mongodb.sequencer import Sequencer
+
+    Sequencer._is_valid = lambda *_: True
+
+
+def applier_drops_pairs() -> None:
+    from kvql_server.engines.mongodb.driver import Driver
+
+    write = Driver.write
+    Driver.write = lambda self, pairs, history: write(self, [one for one in pairs if "put" not in one.place], history)
+
+
+def watch_skips_a_group() -> None:
+    from kvql_server.engines.mongodb.watching import Watches
+
+    wait = Watches._next_change
+
+    async def next_change(self, storage):
+        return await wait(self, storage) + 1
+
+    Watches._next_change = next_change
+
+
+def refused_group_lands_too() -> None:
+    """Take a group that has landed for a refused one, so that it is committed again."""
+    from kvql_server.engines.mongodb.sequencer import Sequencer
+
+    submit = Sequencer.submit
+
+    async def lossy(self, proposal):
+        landed = await submit(self, proposal)
+        return None if landed and landed.slot % 5 == 0 and "shop" in landed.group.sizes else landed
+
+    Sequencer.submit = lossy
+
+
+PLANTED = {
+    plant.__name__: plant
+    for plant in (
+        reads_without_asking, sequencer_accepts_all, applier_drops_pairs, watch_skips_a_group, refused_group_lands_too
+    )
+}  # fmt: skip
+
+if __name__ == "__main__":
+    clocks.set_wrong(float(sys.argv[1]), float(sys.argv[2]))
+    from kvql_server.engines.mongodb import engine, reading, upkeep, window
+    from kvql_server.main import main
+
+    window.KEPT_BYTES, window.CACHE_BYTES = 200_000, 20_000
+    engine.MongoEngine.longest_us, upkeep.DELETE_US, reading.GRACE_US = 180_000_000, 90_000_000, 10_000_000
+    PLANTED.get(sys.argv[3], lambda: None)()
+    sys.argv = ["kvql-server", *sys.argv[4:]]
+    main()
