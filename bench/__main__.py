@@ -27,6 +27,7 @@ from bench import (
     queries,
     record,
     redis_clients,
+    shards,
     start,
     together,
     turns,
@@ -49,6 +50,7 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
     "get64": (network.get64, "over TLS; redis plain TCP; both on uvloop."),
     "executemany": (network.executemany, "durable over TLS; redis-py pipeline of 1,000, AOF everysec."),
     "cluster": (cluster.measure, "three members of etcd on this machine, with TLS everywhere."),
+    "shards": (shards.measure, shards.METHOD),
     "repeats": (etcd.repeat_keys, "over TLS, the store in one member of etcd 3.4 without TLS."),
     "redis": (redis_clients.measure, "both over TLS; KVQL durable, redis-server AOF everysec."),
     "commands": (redis_clients.commands, "CPU time of the server and its Lua processes; durable over TLS; 1,000 keys."),
@@ -100,6 +102,8 @@ GOALS = {
     "gets": "at most 0.9 of the time of etcd (1.11×).",
     "put64": "3× against redis.asyncio.",
     "get64": "2.7× against redis.asyncio.",
+    "shards": "at most twice the time of PyMongo for new pairs (0.5×), a quarter for GET (4×), and the same for a "
+    "transfer. A write costs another server a tenth (10×). The filter fetches at most 2 % of the pairs.",
     "parse": "5× against sqlglot.",
     "shape": "3 µs for PUT, and 13 µs for SELECT.",
     "inprocess": "at most 1.5 times the time of sqlite3 for GET (0.67×), 3 times for SELECT (0.33×), and twice for "
