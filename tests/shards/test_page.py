@@ -81,6 +81,8 @@ def test_tls_and_a_login(tmp_path, monkeypatch):
                 "replSetInitiate", {"_id": "one", "members": [{"_id": 0, "host": f"localhost:{port}"}]}
             )
             wait_until(lambda: client.admin.command("hello")["isWritablePrimary"])
+            client.admin.command("createUser", "root", pwd="first", roles=["root"])
+        with pymongo.MongoClient(f"mongodb://root:first@localhost:{port}", tlsCAFile=str(ca)) as client:
             roles = [{"role": role, "db": "shop"} for role in ("readWrite", "dbAdmin", "enableSharding")]
             client.admin.command("createUser", "kvql", pwd="right", roles=roles)
         url = f"mongodb://kvql@localhost:{port}/shop?ca={ca}"
