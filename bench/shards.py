@@ -153,7 +153,7 @@ async def _filter(ours: kvql.aio.Connection, client: pymongo.AsyncMongoClient[An
     for member in members:
         await member.close()
     return Figure(
-        "a filter that at most 1 % of the pairs pass: fetched from the shards", statistics.median(shares), "%"
+        f"a filter that 1 % of {count:,} pairs pass: documents that the shards return", statistics.median(shares), "%"
     )
 
 

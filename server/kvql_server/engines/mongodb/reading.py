@@ -19,8 +19,10 @@ from kvql_server.engines.mongodb.records import EMPTY, EVERYWHERE, NEVER, Span, 
 States: TypeAlias = dict[str, State | None]
 PAGE: Final = 4096
 _FIRST_PAGE, _PAGE_BYTES = 128, 2 << 20
-PART_PAIRS: Final = 20_000
-"""The number of documents that one call examines if it leaves some out. More could take longer than a call may."""
+PART_PAIRS: Final = 250_000
+"""The number of documents that one call examines if it leaves some out. More could take longer than a call may.
+To find the end of such a part, the router may have to receive its keys."""
+_UNCOUNTED_PAIRS: Final = 20_000
 _ASKED_MAX, _EARLIER_MAX, EXPIRING_MAX = 2000, 200, 2000
 GRACE_US: Final = 60_000_000
 """Old states are deleted so long after their horizon was committed. So a reader that has confirmed the end of the log
@@ -89,9 +91,10 @@ class Reader:
     async def parts(self, span: Span, choice: Choice, *, reverse: bool = False) -> AsyncIterator[Span]:
         """Split a range into parts that one call can examine."""
         (low, high), storage = span, storage_of(span[0])
-        count = min(PART_PAIRS, 32 * self.page_size(storage))
-        # the documents of a storage that was emptied are not counted
-        is_large = choice.since > self.window.head.swept or self.window.sizes.get(storage, EMPTY)[0] > count
+        count = min(PART_PAIRS, 64 * self.page_size(storage))
+        is_large = self.window.sizes.get(storage, EMPTY)[0] > count
+        if choice.since > self.window.head.swept:  # the documents of a storage that was emptied are not counted
+            count, is_large = min(count, _UNCOUNTED_PAIRS), True
         while is_large and (edge := await patiently(self.database.boundary, (low, high), count, reverse)) is not None:
             yield (edge, high) if reverse else (low, edge)
             low, high = (low, edge) if reverse else (edge, high)
