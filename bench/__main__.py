@@ -14,6 +14,7 @@ from bench import (
     edge,
     etcd,
     families,
+    folders,
     foreign,
     history,
     http,
@@ -66,8 +67,12 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
         local.processes,
         "elapsed time, one key in one folder; sqlite3 with WAL and `synchronous = FULL`. Slow syncs favour KVQL.",
     ),
-    "reopen": (local.reopen, "folder to first answer; redis from process start to PING."),
-    "memory": (local.memory, "resident memory after reopening; redis after loading."),
+    "folders": (folders.measure, folders.METHOD),
+    "reopen": (
+        local.reopen,
+        "folder to first answer of a program, which loads no pairs; redis from process start to PING.",
+    ),
+    "memory": (local.memory, "resident memory after reopening and loading the namespace; redis after loading."),
     "history": (
         history.measure,
         "resident memory of the store in process; keys and values of the present not counted.",
@@ -110,6 +115,7 @@ GOALS = {
     "UPSERT (0.5×).",
     "processes": "0.4× against sqlite3.",
     "commands": "at most twice a SET in a pipeline (0.5×), and for the script four times an INCR (0.25×).",
+    "folders": folders.GOAL,
     "reopen": "at most 1.5 times the time of Redis (0.67×).",
     "memory": "at most 3 times the memory of Redis for integers (0.33×), and twice for texts (0.5×).",
     "families": "3× against SQLite for each repeated query, and at most twice the time of DuckDB (0.5×) in the mean. A "

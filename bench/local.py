@@ -121,6 +121,8 @@ start = time.perf_counter()
 con = kvql.connect(sys.argv[1], autocommit=True)
 (found,) = con.execute("GET key000000001").fetchall()
 took = time.perf_counter() - start
+store = con._client._transport._store._shared.engine._store
+store.want(store.tables["main"], whole=True)
 rss = [l for l in open("/proc/self/status") if l.startswith("VmRSS")][0].split()[1]
 ((count,),) = con.execute("COUNT").fetchall()
 print(json.dumps([took, (int(rss) - int(base)) * 1024, count]))

@@ -1,0 +1,111 @@
+"""ROW=folders: measure what a program pays for a store that is not in its memory."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from bench.measure import Figure, compare
+
+DOCUMENTS = 1_000_000
+CAP_BYTES = 96 << 20
+METHOD = (
+    "CPU time and peak resident memory of whole processes; documents of 300 bytes, files in the page cache. The cap is "
+    "RLIMIT_DATA, and the store under it has texts of 4,000 bytes."
+)
+GOAL = (
+    "at most 1.5 times the cost of the small store (0.67×), 2.5 times a GET from memory (0.4×), and twice the time of "
+    "loading and scanning (0.5×). A store of four times the cap can be used."
+)
+_HEAD = """
+import json, os, random, resource, sys, time
+folder, count, found = sys.argv[1], int(sys.argv[2]), {}
+def key(n): return f"k{n * 7919 % count:07d}"
+def timed(name, work, each=1):
+    before = time.process_time()
+    work()
+    found[name] = (time.process_time() - before) / each
+def connect():
+    import kvql
+    return kvql.connect(folder, autocommit=True)
+"""
+_TAIL = """
+peak = [line.split()[1] for line in open("/proc/self/status") if line.startswith("VmHWM")]
+print(json.dumps(found | {"cpu": time.process_time(), "mb": int(peak[0]) / 1024}))
+"""
+FILL = """
+with connect() as con:
+    con.executemany("PUT ? ?", ((key(n), {"n": n, "city": f"c{n % 50}", "text": "x" * 260}) for n in range(count)))
+"""
+OPEN = """
+with connect() as con:
+    assert con.get(key(5))["n"] == 5
+"""
+SHORT_PROGRAMS = """
+for program in range(200):
+    with connect() as con:
+        con.executemany("UPSERT ? ?", [(key(10 + program * 100 + n), {"n": -1, "text": "y" * 260}) for n in range(100)])
+"""
+GETS = """
+with connect() as con:
+    keys = [key(n) for n in random.Random(1).sample(range(count), 5000)]
+    con.get("other")
+    for name in ("cold", "warm"):
+        timed(name, lambda: list(map(con.get, keys)), len(keys) / 1e6)
+"""
+SCAN = """
+with connect() as con:
+    timed("scan", lambda: con.execute("SELECT count(*) WHERE city = 'c7' AND n > 500").fetchall())
+"""
+CAPPED = f"""
+resource.setrlimit(resource.RLIMIT_DATA, ({CAP_BYTES}, {CAP_BYTES}))
+with connect() as con:
+    con.executemany("PUT ? ?", ((key(n), "x" * 4000) for n in range(count)))
+    con.executemany("UPSERT ? ?", ((key(n), "y" * 4000) for n in range(0, count, 10)))
+    assert sum(value[0] == "y" for value, in con.execute("SELECT value")) == count // 10
+    con.execute("VACUUM")
+found["store"] = sum(entry.stat().st_size for entry in os.scandir(folder)) / 2**20
+"""
+
+
+def _run(code: str, folder: Path, count: int) -> dict[str, float]:
+    command = [sys.executable, "-c", _HEAD + code + _TAIL, str(folder), str(count)]
+    found: dict[str, float] = json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
+    return found
+
+
+def _figure(title: str, unit: str, peer: str, rounds: list[tuple[float, float]]) -> Figure:
+    return compare(title, unit, [{"kvql": ours, peer: theirs} for ours, theirs in rounds], more_is_better=False)
+
+
+def _opening(title: str, large: Path, small: Path) -> list[Figure]:
+    rounds = [(_run(OPEN, large, DOCUMENTS), _run(OPEN, small, 10_000)) for _ in range(3)]
+    return [
+        _figure(f"{title}: {what}", unit, "10,000 documents", [(ours[name], other[name]) for ours, other in rounds])
+        for what, unit, name in (("CPU time", "s", "cpu"), ("memory", "MB", "mb"))
+    ]
+
+
+def measure() -> list[Figure]:
+    with tempfile.TemporaryDirectory() as name:
+        large, small, tiny, capped = (Path(name, each) for each in ("large", "small", "tiny", "capped"))
+        for folder, count in ((large, DOCUMENTS), (small, 10_000), (tiny, 10)):
+            _run(FILL, folder, count)
+        figures = _opening(f"open, GET and close, {DOCUMENTS:,} documents", large, small)
+        _run(SHORT_PROGRAMS, large, DOCUMENTS)
+        figures += _opening("the same after 20,000 writes by 200 programs", large, small)
+        starts = [(_run(OPEN, tiny, 10)["cpu"], _run("import sqlite3", tiny, 10)["cpu"]) for _ in range(7)]
+        figures.append(_figure("open, GET and close, 10 documents", "s", "`import sqlite3`", starts))
+        gets = [_run(GETS, large, DOCUMENTS) for _ in range(3)]
+        figures.append(
+            _figure("GET from the layers", "µs", "from memory", [(one["cold"], one["warm"]) for one in gets])
+        )
+        streamed = 'os.environ["KVQL_MEMORY_BYTES"] = "50000000"' + SCAN
+        scans = [(_run(streamed, large, DOCUMENTS)["scan"], _run(SCAN, large, DOCUMENTS)["scan"]) for _ in range(3)]
+        figures.append(_figure("a filter over the layers", "s", "loading, then the filter", scans))
+        used = _run(CAPPED, capped, 110_000)
+        title = f"load, change, scan and merge under a cap of {CAP_BYTES >> 20} MB: memory"
+        return [*figures, _figure(title, "MB", "size of the store", [(used["mb"], used["store"])])]
