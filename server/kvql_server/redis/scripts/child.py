@@ -35,7 +35,7 @@ def main(packages: str, bytes_max: str, server: str) -> None:
     # a second line of defence, in case Lua has a fault: no new files, sockets or processes, and no core dump
     for limit in (resource.RLIMIT_NOFILE, resource.RLIMIT_FSIZE, resource.RLIMIT_NPROC, resource.RLIMIT_CORE):
         resource.setrlimit(limit, (0, 0))
-    lua.execute(sandbox, int.from_bytes(os.urandom(3)), *libraries)
+    lua.execute(sandbox, int.from_bytes(os.urandom(3)), *libraries, name=b"=sandbox")
 
 
 if __name__ == "__main__":

@@ -264,6 +264,9 @@ end
 
 -- In Lua 5.1, the number of results overflows for huge positions, and unpack then writes beyond its stack.
 function globals.unpack(list, first, last)
+  if not first and not last then
+    return unpack(list) -- further arguments would lower the limit of 7,999 results
+  end
   first, last = tonumber(first or 1), tonumber(last or #list)
   if not (math.abs(first) < 2 ^ 30 and math.abs(last) < 2 ^ 30) then
     error("too many results to unpack", 2)
