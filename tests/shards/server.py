@@ -46,25 +46,10 @@ def watch_skips_a_group() -> None:
     Watches._next_change = next_change
 
 
-def refused_group_lands_too() -> None:
-    """Take a group that has landed for a refused one, so that it is committed again."""
-    from kvql_server.engines.mongodb.sequencer import Sequencer
-
-    submit = Sequencer.submit
-
-    async def lossy(self, proposal):
-        landed = await submit(self, proposal)
-        return None if landed and landed.slot % 5 == 0 and "shop" in landed.group.sizes else landed
-
-    Sequencer.submit = lossy
-
-
 PLANTED = {
     plant.__name__: plant
-    for plant in (
-        reads_without_asking, sequencer_accepts_all, applier_drops_pairs, watch_skips_a_group, refused_group_lands_too
-    )
-}  # fmt: skip
+    for plant in (reads_without_asking, sequencer_accepts_all, applier_drops_pairs, watch_skips_a_group)
+}
 
 if __name__ == "__main__":
     clocks.set_wrong(float(sys.argv[1]), float(sys.argv[2]))

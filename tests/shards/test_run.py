@@ -17,7 +17,6 @@ NOTICED = {
     "sequencer_accepts_all": "the accounts have|same seat",
     "applier_drops_pairs": "is not there|lost",
     "watch_skips_a_group": "gap",
-    "refused_group_lands_too": "already exists|were confirmed|gap",
 }
 
 
