@@ -93,6 +93,7 @@ class Served(Door):
         """Check the password of ``Basic``. A right one is remembered, because the check takes a tenth of a second. Any
         other one removes it, so that guesses cannot pass by the limit for failed logins."""
         service, place = self._service, (user, address_of(peer))
+        await service.catch_up()  # another server of the store may have changed the password
         record = await service.user(user) if place in self._known else None
         if record is None or not hmac.compare_digest(self._known.get(place, b""), self._digest(password, record.hash)):
             self._known.pop(place, None)
