@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from pathlib import Path
 
 import pytest
 
 from tests.servers import TwoServers
+from tests.shards.suites import ALL
 
 CAP_BYTES = 240 << 20
 VALUE_BYTES = 100_000
@@ -17,7 +19,8 @@ pytestmark = [pytest.mark.long, pytest.mark.skipif(sys.platform != "linux", reas
 
 
 @pytest.mark.timeout(900)
-def test_it_is_loaded_read_and_queried(mongodb, tmp_path):
+@pytest.mark.skipif(ALL not in os.environ, reason="it takes minutes; run: make soak ONLY=on-mongodb")
+def test_a_large_store_in_mongodb(mongodb, tmp_path):
     both = TwoServers(tmp_path, arguments=("--engine", mongodb.url("large"))).start()
     try:
         with both.connect("main") as one, both.connect("main") as other:
