@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import grpc
 from kvql_server.access.catalog import Catalog
-from kvql_server.redis.scan import Cursors
+from kvql_server.redis.server import RedisServer
 from kvql_server.redis.session import Session
 from kvql_server.transaction import Transaction
 
@@ -37,7 +37,7 @@ class Client:
         transaction.close()
         assert record is not None
         tokens, _ = await here.service.tokens.log_in(user, record)
-        redis = partial(Session, here.service, user, record, "unix:", Cursors(), _Nowhere())
+        redis = partial(Session, RedisServer(here.service, [], None, 1).connection(1, "unix:"), user, record)
         return cls(here, (("authorization", f"Bearer {tokens.access_token}"),), redis)
 
     async def send(self, way: str, request: pb.Request, text: str) -> tuple[str, str]:
@@ -96,16 +96,6 @@ class Client:
 
     def close(self) -> None:
         self._session.cancel()
-
-
-class _Nowhere:
-    """The connection of a session that is called without a network."""
-
-    def close(self, error: Error) -> None:
-        raise error
-
-    def count_unread(self) -> None:
-        return
 
 
 async def outcome(call: Any) -> tuple[str, str]:
