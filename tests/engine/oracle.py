@@ -425,6 +425,9 @@ class Oracle:
         """Always None, because this engine writes no files that could fail."""
         return None
 
+    async def vacuum(self, pause: base.Pause) -> None:
+        """There are no files."""
+
     async def close(self) -> None:
         self._closed = True
         self._watchers.close()

@@ -553,6 +553,9 @@ class Engine(Protocol):
     def shorten_log(self) -> None:
         """Remove such values from the files now, instead of at the next checkpoint."""
 
+    async def vacuum(self, pause: Pause) -> None:
+        """Rewrite the files while other requests run, so that values whose history has ended leave the disk."""
+
     def upkeep(self) -> Iterator[None]:
         """Remove expired pairs, write checkpoints and free memory. Call this ten times a second, and let other requests
         run at each ``yield``."""

@@ -362,6 +362,9 @@ class MongoEngine:
 
     def shorten_log(self) -> None: ...
 
+    async def vacuum(self, pause: base.Pause) -> None:
+        raise NotImplementedError("MongoDB has the files")
+
     def _replaced(self, *arguments: object) -> NoReturn:
         raise NotImplementedError("use the method of engines.peers")
 

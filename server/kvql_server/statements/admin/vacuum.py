@@ -14,11 +14,10 @@ async def vacuum(transaction: Transaction, call: Call) -> Result:
     await call.access.check_admin(transaction, call.principal, "run VACUUM")
     if transaction.is_block:
         raise errors.error(errors.ACTIVE_TRANSACTION, "VACUUM cannot run inside a transaction block")
-    rewrite = getattr(call.engine, "vacuum", None)
-    if rewrite is None:
-        raise errors.error(errors.NOT_SUPPORTED, "VACUUM is not supported by this store")
+    if not (call.engine.abilities.is_near and call.engine.abilities.is_only_server):
+        raise errors.error(errors.NOT_SUPPORTED, "VACUUM is not supported: another database has the files")
     try:
-        await rewrite(call.work.turn)
+        await call.engine.vacuum(call.work.turn)
     except base.DiskFailed as e:
         raise errors.error(errors.DISK_FULL, f"VACUUM has not removed any value: {e}") from e
     return Result()
