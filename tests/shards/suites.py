@@ -26,7 +26,7 @@ def soak(seconds: float, seed: int) -> str:
     if not shards.is_installed():
         return f"SKIPPED: {shards.MISSING}"
     folders = ["tests/golden", "tests/conformance", "tests/shards/test_rights.py", "tests/shards/test_large.py"]
-    command = [sys.executable, "-m", "pytest", "-q", "-k", "mongodb", *folders]
+    command = [sys.executable, "-m", "pytest", "-q", "-o", "faulthandler_timeout=0", "-k", "mongodb", *folders]
     done = subprocess.run(command, env={**os.environ, ALL: "1"}, capture_output=True, text=True, check=False)
     assert not done.returncode, done.stdout
     return done.stdout.splitlines()[-1]

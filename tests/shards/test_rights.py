@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import secrets
 from itertools import product
 
@@ -17,7 +18,7 @@ from tests.rights.test_privileges import Pairs, World, wrong_answers
 from tests.rights.ways import Client
 from tests.server.here import serving
 from tests.shards.engines import meeting
-from tests.shards.suites import sample
+from tests.shards.suites import ALL
 
 pytestmark = pytest.mark.long
 
@@ -41,6 +42,6 @@ async def test_rights_on_mongodb(mongodb, monkeypatch):
         world = World(one, await Pairs.of(first), await Client.of(other, "root"), await Client.of(other, "ann"))
         await world.run("root", "CREATE ROLE staff; CREATE ROLE crew")
         world._empty, answers = await Pairs.of(first), {}
-        for given, state in sample(product(GIVEN, STATES), 23):
+        for given, state in product(GIVEN, STATES) if ALL in os.environ else [("write", "of another user")]:
             wrong = await wrong_answers(world, GIVEN[given], state, answers)
             assert not wrong, f"{given}, and the namespace is {state}\n" + "\n".join(wrong)
