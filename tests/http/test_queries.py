@@ -101,12 +101,11 @@ def test_a_watch_resumes_inside_a_commit(client):
     watch.close()
     again = client.watch({"last-event-id": watch.position}, namespace="shop")
     assert [next(again)["key"], next(again)["key"]] == ["c", "d"]
-    client.run("DROP NAMESPACE shop")
+    client.run("DROP NAMESPACE shop PURGE")
     with pytest.raises(Refused, match="3F000"):
         while True:
             next(again)
     again.close()
-    client.run("DROP NAMESPACE IF EXISTS shop PURGE")
 
 
 @pytest.mark.parametrize("text", ["SELECT 1", "DELETE a", "WATCH; WATCH"])

@@ -13,11 +13,14 @@ from typing import Any
 import pytest
 from kvql_server.access.auth import LOCAL
 from kvql_server.access.catalog import Namespace
+from kvql_server.engines.base import Compacted
 from kvql_server.executor import Executor, Lane, Watching, step
 from kvql_server.request.scheduler import Scheduler
 from kvql_server.system.clock import ManualClock
 from kvql_server.system.settings import Settings
+from kvql_server.watching import watcher
 from kvql_server.watching.running_watches import may_rest
+from kvql_server.watching.watcher import Watcher
 
 import kvql
 from kvql.client.events import Event
@@ -229,6 +232,25 @@ def test_a_namespace_that_is_dropped_ends_it(store: Watched) -> None:
     with pytest.raises(kvql.Error, match="shop does not exist") as caught:
         watch.next(WAIT_S)
     assert caught.value.sqlstate == "3F000" and watch.closed and watch.next(1) is None
+
+
+def test_a_purge_is_not_mistaken_for_falling_behind(store: Watched, monkeypatch: pytest.MonkeyPatch) -> None:
+    purged = threading.Event()
+
+    async def changes(_: Watcher) -> None:
+        """Read nothing before the purge, and then find the history deleted."""
+        if purged.is_set():
+            raise Compacted("the history is deleted")
+
+    monkeypatch.setattr(Watcher, "_changes", changes)
+    monkeypatch.setattr(watcher, "CHECK_S", float("inf"))
+    store.run("INSERT INTO shop VALUES ('a', 1)")
+    watch = store.connection.watch("WATCH shop")
+    store.run("DROP NAMESPACE shop PURGE")
+    purged.set()
+    with pytest.raises(kvql.Error) as caught:
+        watch.next(WAIT_S)
+    assert caught.value.sqlstate == "3F000"
 
 
 def test_a_recreated_namespace_does_not_show_the_old_one(store: Watched) -> None:

@@ -123,6 +123,7 @@ class Watcher:
                 await self._check()
             return shown
         except base.Compacted as e:
+            await self._check()  # PURGE deletes the history, too
             message = str(e).replace(self._storage, self.namespace)
             raise compacted(
                 message, begun=not self._position.named or (self._reported_at > 0 and self._snapshot is None)
