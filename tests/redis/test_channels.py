@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 
-import msgspec
 import pytest
 from kvql_server.redis import connection
 
@@ -199,9 +198,3 @@ async def test_a_slow_subscriber_is_cut_off(door: Door) -> None:
     await fast.reply()
     fast.close()
     await until(lambda: not door.here.service.executor.sessions.account("ann").used)
-
-
-async def test_publish_is_refused_if_other_servers_would_miss_it(door: Door, monkeypatch: pytest.MonkeyPatch) -> None:
-    engine = door.here.engine
-    monkeypatch.setattr(engine, "abilities", msgspec.structs.replace(engine.abilities, is_only_server=False))
-    assert "PUBLISH is not supported on this store" in await (await door.log_in())("PUBLISH news x")

@@ -108,3 +108,17 @@ async def test_copy_and_move_between_databases(door: Door) -> None:
         ("PERSIST a", 1),
     ):
         assert await wire(command) == wanted, command
+
+
+async def test_move_needs_the_right_to_write_on_both_sides(door: Door) -> None:
+    ann, bob = await door.log_in(), await door.log_in("bob")
+    await ann("SET a 1")
+    await ann("KVQL", "GRANT READ ON NAMESPACE main TO bob")
+    await bob("SELECT 1")
+    await bob("SET b 1")
+    assert "NOPERM" in await bob("MOVE b 0")
+    await bob("SELECT 0")
+    assert "NOPERM" in await bob("MOVE a 1")
+    assert await ann("KEYS *") == [b"a"]
+    await bob("SELECT 1")
+    assert await bob("KEYS *") == [b"b"]

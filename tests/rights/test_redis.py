@@ -17,12 +17,12 @@ from tests.server.here import Here, serving
 READS: Final = """
 GET b1|MGET b1 b5|STRLEN b1|GETRANGE b1 0 0|SUBSTR b1 0 0|EXISTS b1|TOUCH b1|TYPE b1|KEYS b*|SCAN 0 MATCH b*|DBSIZE
 TTL b1|PTTL b1|EXPIRETIME b1|PEXPIRETIME b1|HGET b5 f|HMGET b5 f|HGETALL b5|HKEYS b5|HVALS b5|HLEN b5|HEXISTS b5 f
-HSTRLEN b5 f|HSCAN b5 0
+HSTRLEN b5 f|HSCAN b5 0|MEMORY USAGE b1|EVAL_RO return(redis.call('GET','b1')) 0
 """
 CREATES: Final = """
 SET b9 1|SETEX b9 100 1|PSETEX b9 100000 1|SETNX b9 1|GETSET b9 1|MSET b8 1 b9 1|MSETNX b8 1 b9 1|APPEND b9 x
 SETRANGE b9 0 x|INCR b9|DECR b9|INCRBY b9 5|DECRBY b9 5|INCRBYFLOAT b9 0.5|HSET b9 f 1|HMSET b9 f 1|HSETNX b9 f 1
-HINCRBY b9 f 1|HINCRBYFLOAT b9 f 0.5
+HINCRBY b9 f 1|HINCRBYFLOAT b9 f 0.5|EVAL return(redis.call('SET','b9',1)) 0
 """
 CHANGES: Final = """
 GETDEL b1|GETEX b1 EX 100|DEL b1|UNLINK b1|RENAME b1 b8|RENAMENX b1 b8|COPY b1 b8|FLUSHDB|EXPIRE b1 100
@@ -34,12 +34,20 @@ POLICIES: Final = {
     for example in examples.replace("\n", "|").strip("|").split("|")
 }
 """An example of each command that uses pairs, with the KVQL statement whose policy it has."""
+ELSEWHERE: Final = {
+    "tests/redis/lua/test_scripts.py": {b"EVALSHA", b"EVALSHA_RO", b"SCRIPT"},
+    "tests/redis/test_channels.py": {b"PUBLISH", b"PUBSUB"},
+    "tests/redis/test_info.py": {b"INFO", b"FLUSHALL", b"MOVE"},
+}
+"""The commands that no statement resembles, by the file that tests their rights."""
 
 
 def test_each_command_has_a_policy() -> None:
     names = [example.split()[0].encode() for example in POLICIES]
     assert len(names) == len(set(names))
-    assert set(names) == {name for name, command in COMMANDS.items() if command.kind != "client"}
+    assert set(names).union(*ELSEWHERE.values()) == {
+        name for name, command in COMMANDS.items() if command.kind != "client"
+    }
 
 
 class Replies:

@@ -100,7 +100,7 @@ def test_each_command_is_audited_or_exempt() -> None:
     without_keys = {
         name for name, known in redis_commands.COMMANDS.items() if known.kind == "write" and known.accepts(1)
     }
-    assert without_keys == {b"FLUSHDB"}
+    assert without_keys == {b"FLUSHDB", b"FLUSHALL"}
 
 
 @pytest.fixture(scope="module")
@@ -204,6 +204,8 @@ def test_flushdb_is_logged(server: Server) -> None:
         log = Log(server)
         admin.flushdb()
         admin.set("a", 1)
+        assert log.new() == ["flushdb | main | ok"]
+        admin.flushall()
         assert log.new() == ["flushdb | main | ok"]
         admin.pipeline().set("b", 1).flushdb().execute()
         assert log.new() == ["flushdb | main | ok"]

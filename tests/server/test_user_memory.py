@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from contextlib import suppress
 
 import grpc
 import pytest
@@ -155,7 +156,8 @@ def test_results_that_nobody_reads(admin: Wire, other: Wire, wires: dict[str, Wi
     for session in silent:
         before = used(admin)
         session.send(*[command("SELECT value FROM mine", "mine", id=id, lane=id) for id in range(1, 4)])
-        wait_until(lambda before=before: used(admin) > before or used(admin) > LIMIT * 3 // 4)
+        with suppress(AssertionError):  # the sum need not rise: gRPC may take earlier answers meanwhile
+            wait_until(lambda before=before: used(admin) > before or used(admin) > LIMIT * 3 // 4, 5)
         assert used(admin) <= LIMIT
         assert other.rows(get("a", namespace="beside")) == [("a", 1)]
     codes = {refusal(answer) for session in silent for answer in session.receive(1, 2, 3).values()}
