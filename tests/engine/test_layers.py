@@ -110,7 +110,8 @@ def compare_with_memory(seed: int = 0, steps: int = 250) -> None:
             assert pairs(engines[0]) == pairs(engines[1])
             for engine in engines:  # one commit for each pair, so that both have the same revisions
                 for delete in sorted(engine._store.due(clock.now(), 10**6) + rest_due(engine, clock), key=repr):
-                    if engine._store.current(delete.namespace, delete.key).expires_at:
+                    entry = engine._store.current(delete.namespace, delete.key)
+                    if entry is not None and entry.expires_at:  # two calls of due can name the same pair
                         engine._expire_page([delete], clock.now())
         elif roll < 0.85:
             engines[1]._resident.budget = rng.choice([0, 0, 10**9])
