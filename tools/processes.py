@@ -90,4 +90,6 @@ def _lives(process: int) -> bool:
         os.kill(process, 0)
     except ProcessLookupError:
         return False
+    with contextlib.suppress(OSError):  # in a container, an orphan that has ended can stay a zombie for long
+        return Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
     return True
