@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import signal
 import subprocess
 from typing import Any
 
@@ -13,6 +14,8 @@ from tests.servers import BIN, WAIT_S
 class Ui:
     def __init__(self, *arguments: Any, command: Any = None, **options: Any) -> None:
         command = command or [BIN / "kvql", "ui", "--no-browser", *arguments]
+        # a shell ignores SIGINT in the commands that it runs in the background, and so in their children
+        options["preexec_fn"] = lambda: signal.signal(signal.SIGINT, signal.SIG_DFL)
         self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True, **options)
         self._link: str | None = self.link(printed=True)
         self.port = int(re.findall(r":(\d+)/", self._link)[0])

@@ -26,8 +26,9 @@ import pymongo
 from kvql_server.engines.mongodb.records import as_record
 from kvql_server.system import certs
 
+import kvql
 from tests.cluster.run import CLOCKS
-from tests.servers import USERS, WAIT_S
+from tests.servers import ADMIN, PASSWORD, USERS, WAIT_S
 from tests.shards.clients import Clients
 from tests.shards.mongodb import running
 from tests.shards.relay import Relay
@@ -78,6 +79,7 @@ class Run:
             for number in range(len(self.ports)):
                 await self._start(number)
             await self.clients.prepare()
+            await asyncio.to_thread(self._read_through_another)
             if self.mongodb.routers:
                 self._away = self.mongodb.shard_of(self.database)
                 await self._move()
@@ -105,6 +107,15 @@ class Run:
         writes = clients.confirmed["count0"] + clients.confirmed["count1"] + len(clients.made) + clients.transfers
         revisions = f"revision {head.last:,}, deleted up to {head.swept:,}"
         return f"{count} faults, {writes:,} confirmed writes, {revisions}, errors: {dict(clients.errors)}"
+
+    def _read_through_another(self) -> None:
+        """Read each write at once through an idle server. A busy one learns of it by its own commits."""
+        options = {"password": PASSWORD, "ca": str(self.folder / "certs" / "ca.pem"), "autocommit": True}
+        first, second = (kvql.connect(f"kvql://{ADMIN}@localhost:{port}/quiet", **options) for port in self.ports[:2])
+        with first, second:
+            for number in range(10):
+                first.execute("UPSERT n ?", [number])
+                assert second.get("n") == number, f"{number} was confirmed, and another server does not show it"
 
     async def _end_clients(self) -> None:
         for task in self.tasks:

@@ -25,7 +25,11 @@ def comparable(transcript: str) -> str:
 def soak(seconds: float, seed: int) -> str:
     if not shards.is_installed():
         return f"SKIPPED: {shards.MISSING}"
-    folders = ["tests/golden", "tests/conformance", "tests/shards/test_rights.py", "tests/shards/test_large.py"]
+    folders = [
+        "tests/golden",
+        "tests/conformance",
+        *(f"tests/shards/test_{name}.py" for name in ("conformance", "rights", "large")),
+    ]
     command = [sys.executable, "-m", "pytest", "-q", "-o", "faulthandler_timeout=0", "-k", "mongodb", *folders]
     done = subprocess.run(command, env={**os.environ, ALL: "1"}, capture_output=True, text=True, check=False)
     assert not done.returncode, done.stdout

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import secrets
 from functools import partial
 
@@ -13,6 +14,7 @@ from tests.engine.history_conformance import HistoryConformance
 from tests.engine.index_conformance import IndexConformance
 from tests.shards.engines import InTurns
 from tests.shards.fake import Connection, FakeMongo, Faults
+from tests.shards.suites import ALL
 
 DIFFERENT = {
     "history is limited by time only, and deleted for all namespaces together; see test_upkeep": (
@@ -61,4 +63,6 @@ class TestMongoDB(Cases):
     async def make(self, clock, tmp_path):
         return InTurns(partial(package.connected, self.url), clock)
 
-    test_two_truncations_in_one_commit = test_a_slow_watcher_never_gets_half_a_commit = None  # 10 s each
+    if ALL not in os.environ:  # these need 10 s each, or more on a busy machine
+        test_two_truncations_in_one_commit = test_a_slow_watcher_never_gets_half_a_commit = None
+        test_keys_that_stayed_absent_are_unchanged = None
