@@ -20,7 +20,7 @@ PROVISIONAL: Final = 1 << 62
 """Inside ``as_group``, the commits get the revisions ``PROVISIONAL + 1``, ``PROVISIONAL + 2`` and so on."""
 
 Send: TypeAlias = Callable[[str, bytes], Awaitable[bytes]]
-"""Sends a message to ``answer`` of the server with a URL, and returns the answer. Raises OSError if there is none."""
+"""Sends a message to ``answer`` of the server with a URL, and returns the answer. Raises OSError if none comes."""
 
 
 class Test(NamedTuple):

@@ -55,7 +55,7 @@ class Query(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def credentials(request: Request) -> Credentials:
-    """Return the content of the header ``Authorization``. Raises error 28000 if there is none."""
+    """Return the content of the header ``Authorization``. Raises error 28000 if it is missing."""
     scheme, _, rest = request.headers.get("authorization", "").partition(" ")
     if scheme.lower() == "bearer":
         return Credentials(None, rest.strip())

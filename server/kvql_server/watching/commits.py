@@ -58,7 +58,7 @@ class Commits:
             # it again
 
     async def loaded(self) -> Commit | None:
-        """Return the next commit, or None if there is none. An engine that must load it waits for a task meanwhile."""
+        """Return the next commit, or None. If the engine must load it first, a task does this meanwhile."""
         while (commit := self.next()) is None and isinstance(self._future, asyncio.Task):
             await asyncio.wait({self._future})
         return commit

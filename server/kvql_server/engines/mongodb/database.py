@@ -205,7 +205,7 @@ class Gathered(Generic[T, R]):
         try:
             result = await self._serve([item for item, _ in waiting])
             failure = None
-        except Exception as e:  # noqa: BLE001 - each caller gets it
+        except Exception as e:  # noqa: BLE001 - it is raised again in each waiting caller
             failure = e
         finally:
             for _, future in waiting:

@@ -159,7 +159,7 @@ class Draft:
         left = [
             place for place in places if HIDDEN in storage_of(place) and self.present(place) and not self._live(place)
         ]
-        self._write(self._expiry, {p: None for p in left if self.states[p].revision < PROVISIONAL})  # type: ignore[union-attr]  # it is present
+        self._write(self._expiry, {p: None for p in left if self.states[p].revision < PROVISIONAL})  # type: ignore[union-attr]  # these places have an entry
 
     # ── guards ────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -203,7 +203,7 @@ class Draft:
             return bool(places)
         found = [await self._reader.states(places, revision) for revision in (guard.revision, self.base)]
         keys = [state.value for states in found for state in states.values() if type(state) is WholeEntry]
-        return any(within(key, *readable) for key in keys for readable in guard.keys)  # type: ignore[arg-type]  # texts
+        return any(within(key, *readable) for key in keys for readable in guard.keys)  # type: ignore[arg-type]  # the bounds are keys, which are texts
 
     async def _complete(self, guard: NoDuplicates) -> bool:
         """Add the last changes to a new index, and keep it from now on. Return False if this is not possible."""
@@ -232,7 +232,7 @@ class Draft:
         storage = storage_of(low)
         own = [place for place in self._written.get(storage, ()) if low <= place < high]
         is_cleared = self._cleared(storage) > max(guard.revision, PROVISIONAL)
-        return not is_cleared and all(self.states[place].revision <= guard.revision for place in own)  # type: ignore[union-attr]  # it was written
+        return not is_cleared and all(self.states[place].revision <= guard.revision for place in own)  # type: ignore[union-attr]  # a written place has a state
 
     # ── commits ───────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -259,8 +259,8 @@ class Draft:
         moves: dict[Stored, list[Move]] = {}
         for write in writes:
             for index in () if isinstance(write, Clear) else self._indexes_of(write.namespace):
-                old = self.present(f"{write.namespace}\0{write.key}")  # type: ignore[union-attr]  # not Clear
-                moves.setdefault(index, []).append((write.key, old, write if isinstance(write, Put) else None))  # type: ignore[union-attr]  # not Clear
+                old = self.present(f"{write.namespace}\0{write.key}")  # type: ignore[union-attr]  # only Clear lacks a key, and it does not come here
+                moves.setdefault(index, []).append((write.key, old, write if isinstance(write, Put) else None))  # type: ignore[union-attr]  # only Clear lacks a key, and it does not come here
         for index, some in moves.items():
             await self._fetch_entries(index, some)
 

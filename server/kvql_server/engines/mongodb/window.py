@@ -48,7 +48,7 @@ class Logged:
 
     @property
     def clears(self) -> list[tuple[str, Removed]]:
-        return [(name, Removed(self.base + at, self.time, *who, False)) for name, at, *who in self.group.clears]  # type: ignore[call-arg, arg-type]  # user and comment
+        return [(name, Removed(self.base + at, self.time, *who, False)) for name, at, *who in self.group.clears]  # type: ignore[call-arg, arg-type]  # ``who`` is the user and the comment
 
 
 def logged(record: Record) -> list[Logged]:
