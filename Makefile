@@ -78,7 +78,7 @@ test-long: $(STAMP) ## the other tests: slow ones, and those that need root, etc
 test-all: $(STAMP) ## both
 	@$(TESTS) $(PYTEST)
 
-check: $(STAMP) ## format, lint, types, layers, drift of generated code, golden coverage
+check: $(STAMP) ## format, lint, types, layers, drift of generated code, golden coverage, house rules
 	@$(MAKE) --no-print-directory --jobs=2 check-types check-others
 
 check-types: $(STAMP)
@@ -98,6 +98,7 @@ check-others: $(STAMP)
 	@$(RUN) tools/make_settings.py --check
 	@$(RUN) tools/golden_coverage.py
 	@$(RUN) tools/golden_rules.py
+	@out=$$($(RUN) -m pytest -q --noconftest tests/contracts/test_house_rules.py) || { echo "$$out"; exit 1; }
 
 format: $(STAMP) ## put the code into ruff's format
 	@$(RUN) -m ruff format --quiet .

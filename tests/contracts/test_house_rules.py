@@ -6,8 +6,6 @@ import re
 import tokenize
 from pathlib import Path
 
-import pytest
-
 ROOT = Path(__file__).resolve().parent.parent.parent
 FOLDERS = ("kvql", "server", "shell", "tests", "bench", "tools", "examples")
 GENERATED = ("kvql/v1/", "kvql/_gen/", "kvql/_sync/")
@@ -27,6 +25,8 @@ def by_hand() -> list[Path]:
 
 def without_reason(path: Path) -> list[str]:
     """Return the positions of ``noqa`` and ``type: ignore`` comments without a reason."""
+    if all(_WITH_REASON.search(line) for line in path.read_text("utf-8").splitlines() if _IGNORE.search(line)):
+        return []  # tokenizing all files would take seconds
     with tokenize.open(path) as file:
         comments = [t for t in tokenize.generate_tokens(file.readline) if t.type == tokenize.COMMENT]
     return [
@@ -36,7 +36,6 @@ def without_reason(path: Path) -> list[str]:
     ]
 
 
-@pytest.mark.long
 def test_every_ignore_says_why() -> None:
     assert [position for path in by_hand() for position in without_reason(path)] == []
 

@@ -48,7 +48,10 @@ class Logged:
 
     @property
     def clears(self) -> list[tuple[str, Removed]]:
-        return [(name, Removed(self.base + at, self.time, *who, False)) for name, at, *who in self.group.clears]  # type: ignore[call-arg, arg-type]  # ``who`` is the user and the comment
+        return [
+            (name, Removed(self.base + at, self.time, user, comment, False))
+            for name, at, user, comment in self.group.clears
+        ]
 
 
 def logged(record: Record) -> list[Logged]:
