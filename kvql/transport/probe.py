@@ -80,7 +80,12 @@ def _handshake(raw: socket.socket, target: Target, ca: str | None) -> Error:
             return busy(target) if tls.selected_alpn_protocol() == "h2" else _cannot_speak(target)
     except ssl.SSLCertVerificationError as e:
         return _untrusted(target, ca, e)
-    except ssl.SSLError:
+    except (ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError):
+        return _ended(target)
+    except ssl.SSLError as e:
+        if "ALERT" in (e.reason or ""):
+            why = f"it refused the TLS handshake ({e.reason.lower().replace('_', ' ')})"
+            return _cannot(target, why, "is this the port of kvql-server?")
         hint = "is this the port of kvql-server, and does it serve with TLS?"
         if target.loopback:
             hint = "if it is a kvql-server without TLS, add --plain-text (in Python: insecure=True)"
@@ -88,7 +93,12 @@ def _handshake(raw: socket.socket, target: Target, ca: str | None) -> Error:
     except TimeoutError:
         return busy(target)
     except OSError:
-        return _cannot(target, "it ended the connection during the TLS handshake", "look into the server's log")
+        return _ended(target)
+
+
+def _ended(target: Target) -> Error:
+    hint = "look into the log of the server, and of any proxy in front of it"
+    return _cannot(target, "it ended the connection during the TLS handshake", hint)
 
 
 def _untrusted(target: Target, ca: str | None, e: ssl.SSLCertVerificationError) -> Error:
