@@ -57,6 +57,29 @@ def test_a_port_in_use(stopped: Server) -> None:
     assert "--listen" in said
 
 
+@pytest.mark.long
+def test_port_0_is_free_on_every_address_of_the_host() -> None:
+    """In a network of its own, nearly all ports are taken on 127.0.0.1, and none on ::1."""
+    program = """
+import asyncio, socket, grpc
+from pathlib import Path
+from kvql_server.service import listening
+
+async def main():
+    Path("/proc/sys/net/ipv4/ip_local_port_range").write_text("40000 40099")
+    taken = [socket.create_server(("127.0.0.1", port)) for port in range(40_000, 40_090)]
+    servers = [grpc.aio.server(options=[("grpc.so_reuseport", 0)]) for _ in range(5)]
+    print(min(listening.bind(server, None, "localhost", 0) for server in servers))
+
+asyncio.run(main())
+"""
+    ip, unshare = needs.program("ip", "apt install iproute2"), needs.program("unshare", "apt install util-linux")
+    if subprocess.run([unshare, "--net", "true"], capture_output=True, check=False).returncode:
+        needs.missing("only root can make a network namespace")
+    command = [unshare, "--net", "sh", "-c", f'{ip} link set lo up && exec "$@"', "sh", sys.executable, "-c", program]
+    assert int(subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout) >= 40_090
+
+
 def test_two_servers_on_one_port(stopped: Server, tmp_path: Path) -> None:
     first = Server(tmp_path / "first", engine="memory").start()
     try:

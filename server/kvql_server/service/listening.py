@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import ipaddress
 import os
 import resource
 import socket
@@ -72,7 +73,7 @@ def for_redis(
     host, port = address(settings.redis, "redis") if settings.redis else address(settings.listen)
     if settings.redis and not sockets:
         try:
-            sockets = listen(host, port)
+            sockets = listen(host, port or _free_port(host))
         except OSError as e:
             raise StartError(
                 f"cannot listen on {settings.redis} for Redis clients: {e.strerror or e}; choose another with --redis",
@@ -115,9 +116,10 @@ def listener(
 
 
 def bind(server: grpc.aio.Server, credentials: grpc.ServerCredentials | None, host: str, port: int) -> int:
-    place = f"unix:{host}" if port < 0 else f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     if port > 0:
         _check_free(host, port)
+    port = port or _free_port(host)
+    place = f"unix:{host}" if port < 0 else f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     try:
         bound = server.add_insecure_port(place) if credentials is None else server.add_secure_port(place, credentials)
     except RuntimeError:
@@ -130,6 +132,20 @@ def bind(server: grpc.aio.Server, credentials: grpc.ServerCredentials | None, ho
     if port < 0:
         os.chmod(host, 0o600)
     return bound
+
+
+def _free_port(host: str) -> int:
+    """Return a port that is free on all addresses, or 0 if the system can choose it. For a name, the system would look
+    only at the first address: for ``localhost``, gRPC would listen on ::1 alone if the port is taken on 127.0.0.1."""
+    with contextlib.suppress(ValueError):
+        ipaddress.ip_address(host)
+        return 0
+    if not socket.has_dualstack_ipv6():
+        return 0
+    with socket.socket(socket.AF_INET6) as probe:
+        probe.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        probe.bind(("::", 0))
+        return int(probe.getsockname()[1])
 
 
 def _check_free(host: str, port: int) -> None:
