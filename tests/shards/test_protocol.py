@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import random
+import time
+from contextlib import suppress
+from types import SimpleNamespace
 
 import pytest
 from kvql_server.engines import base
@@ -201,3 +204,67 @@ async def test_a_server_that_is_cut_off_answers_nothing_and_then_goes_on(three, 
     one.log.database.is_cut = False
     await one.current()
     assert one.failed is None and [*await pairs(one)] == ["j"]
+
+
+@pytest.mark.parametrize("is_dead", [False, True], ids=["own records", "records of a dead server"])
+async def test_writers_wait_as_long_as_applying_goes_on(three, monkeypatch, is_dead):
+    monkeypatch.setattr(engine, "LAG_BYTES", 0)
+    monkeypatch.setattr(applying, "_INSERTS", 1)
+    mongo, (one, other, third) = await three()
+    await third.chores.stop()
+    await (one if is_dead else other).chores.stop()
+    now_s, write = [time.monotonic()], mongo.write
+    clock = SimpleNamespace(monotonic=lambda: now_s[0])
+    monkeypatch.setattr(engine, "time", clock)
+    monkeypatch.setattr(applying, "time", clock)
+
+    def slowly(*arguments):
+        now_s[0] += database.PATIENCE_S / 2
+        write(*arguments)
+        return asyncio.ensure_future(asyncio.sleep(0.02))
+
+    monkeypatch.setattr(mongo, "write", slowly)
+    await commit(one, *[Put("a", f"k{n}", n) for n in range(10)])
+    await other.current()
+    waiting = asyncio.create_task(commit(other if is_dead else one, Put("a", "last", 1)))
+    while not (await asyncio.wait([waiting], timeout=0.01))[0]:
+        now_s[0] += 0 if mongo.pairs else applying.HELP_AFTER_S
+    assert await waiting == 2 and len(mongo.pairs) >= 10
+
+
+async def test_writers_give_up_if_applying_stands_still(three, monkeypatch):
+    monkeypatch.setattr(engine, "LAG_BYTES", 0)
+    mongo, (one, *_) = await three()
+
+    def refuse(*arguments):
+        raise database.Silent("a shard is down")
+
+    monkeypatch.setattr(mongo, "write", refuse)
+    await commit(one, Put("a", "k", 1))
+    monkeypatch.setattr(database, "PATIENCE_S", 0.05)
+    with pytest.raises(base.Unreachable, match="has not taken the earlier writes"):
+        await commit(one, Put("a", "j", 1))
+    assert [*await pairs(one)] == ["k"]
+
+
+@pytest.mark.parametrize("is_answered", [True, False])
+async def test_an_engine_closes_although_the_driver_swallows_a_cancellation(three, monkeypatch, is_answered):
+    _, (one, *_) = await three()
+    called, records = asyncio.Event(), one.log.database.records
+
+    async def swallowing(after):
+        if not called.is_set():
+            called.set()
+            with suppress(asyncio.CancelledError):
+                await asyncio.Future()
+            if not is_answered:
+                raise database.Silent("no answer")
+        return await records(after)
+
+    async def step():
+        await database.patiently(swallowing, 0)
+
+    one.chores._repeat(step, lambda: 0.001)
+    await called.wait()
+    async with asyncio.timeout(10):
+        await one.close()

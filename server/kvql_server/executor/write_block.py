@@ -54,7 +54,8 @@ class Hold:
         while self.call is not None and self.call is not call and self._stops(call, transaction):
             call.work.check()
             try:
-                await asyncio.wait_for(self._released.wait(), LOOK_S)
+                async with asyncio.timeout(LOOK_S):
+                    await self._released.wait()
             except TimeoutError:
                 continue
 

@@ -67,7 +67,8 @@ class Node(asyncio.Protocol):
         while True:
             self._lost.clear()
             try:
-                await asyncio.wait_for(loop.create_connection(lambda: self, host.strip("[]"), int(port)), 5)
+                async with asyncio.timeout(5):
+                    await loop.create_connection(lambda: self, host.strip("[]"), int(port))
             except (OSError, TimeoutError) as e:
                 if not is_reported:
                     _LOG.warning("memcached %s cannot be reached: %s", self.address, e or "no answer")

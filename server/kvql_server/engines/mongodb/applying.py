@@ -38,6 +38,8 @@ class Applier:
         self._log, self._window, self._sequencer, self._prefix = log, log.window, sequencer, f"{sequencer.id}."
         self.own: list[Record] = []
         self._moved_s = time.monotonic()
+        self.active_s = self._moved_s
+        """When MongoDB last took some changes, or this server last saw that it is too early to help another one."""
         log.listeners.append(self._note)
 
     def _note(self, record: Record, groups: list[Logged]) -> None:
@@ -53,8 +55,10 @@ class Applier:
         before = window.applied.slot
         waiting = await self._log.look_at_marks() if before < window.head.slot else []
         if window.applied.slot > before or not waiting:
-            self._moved_s = time.monotonic()
-        elif time.monotonic() > self._moved_s + HELP_AFTER_S * (1 if self._sequencer.leads else 4):
+            self._moved_s = self.active_s = time.monotonic()
+        elif time.monotonic() <= self._moved_s + HELP_AFTER_S * (1 if self._sequencer.leads else 4):
+            self.active_s = time.monotonic()
+        else:
             while waiting := [slot for slot in waiting if slot > window.applied.slot]:
                 del waiting[: await self._apply([window.record(slot) for slot in waiting])]
                 await self._log.look_at_marks()
@@ -84,11 +88,15 @@ class Applier:
             pairs.append(pair_of(place, state, is_new=place in new))
             await breathe(number)
         if slots:
-            write, inserted = self._log.database.write, [pair for pair in pairs if pair.is_new]
+            inserted = [pair for pair in pairs if pair.is_new]
             for at in range(0, max(len(inserted), len(history)), _INSERTS):
-                await patiently(write, inserted[at : at + _INSERTS], history[at : at + _INSERTS])
+                await self._write(inserted[at : at + _INSERTS], history[at : at + _INSERTS])
             replaced = [pair for pair in pairs if not pair.is_new]
             for at in range(0, len(replaced), _UPDATES):
-                await patiently(write, replaced[at : at + _UPDATES], ())
+                await self._write(replaced[at : at + _UPDATES], ())
             await patiently(self._log.database.mark, slots)
         return len(slots)
+
+    async def _write(self, pairs: Sequence[Pair], history: Sequence[Replaced]) -> None:
+        await patiently(self._log.database.write, pairs, history)
+        self.active_s = time.monotonic()

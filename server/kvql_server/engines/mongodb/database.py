@@ -10,7 +10,8 @@ import asyncio
 import contextvars
 import logging
 import time
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any, Final, Generic, NamedTuple, ParamSpec, Protocol, TypeVar
 
 from kvql_server.engines import base
@@ -161,12 +162,27 @@ def started(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     return asyncio.get_running_loop().create_task(work, context=contextvars.Context())
 
 
+@contextmanager
+def _cancellable() -> Iterator[None]:
+    """Raise a cancellation again that the block has swallowed, so that a task which repeats calls can be stopped.
+    PyMongo uses ``asyncio.wait_for``, which in Python 3.11 drops a cancellation that arrives with the result."""
+    task = asyncio.current_task()
+    assert task is not None
+    before = task.cancelling()
+    try:
+        yield
+    finally:
+        if task.cancelling() > before:
+            raise asyncio.CancelledError
+
+
 async def patiently(call: Callable[P, Awaitable[T]], *arguments: P.args, **named: P.kwargs) -> T:
     """Repeat a call until it is answered. Raises ``Unreachable`` after ``PATIENCE_S``."""
     ends_s, pause_s = time.monotonic() + PATIENCE_S, 0.001
     while True:
         try:
-            return await call(*arguments, **named)
+            with _cancellable():
+                return await call(*arguments, **named)
         except Silent as e:
             if time.monotonic() > ends_s:
                 _LOG.warning("MongoDB does not answer: %s", e)

@@ -169,7 +169,8 @@ class MongoEngine:
                     Proposal(self.window.head.slot, spans=spans, claimant=self.sequencer.id)
                 )
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._hold_changed.wait(), CLAIM_S / 4 if spans else None)
+                async with asyncio.timeout(CLAIM_S / 4 if spans else None):
+                    await self._hold_changed.wait()
 
     # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -202,7 +203,7 @@ class MongoEngine:
         claimant = ""
         try:
             for tries in itertools.count():
-                await self._wait_for_applying(ends_s)
+                ends_s += await self._wait_for_applying()
                 with window.pinned():
                     draft = Draft(self.reader, self.indexes, self.log.clock.now(), self.held)
                     result = await act(draft)
@@ -226,13 +227,16 @@ class MongoEngine:
         hint = "nothing was applied; run the transaction again"
         raise errors.error(errors.CONFLICT, "could not serialize access: other commits kept coming first", hint=hint)
 
-    async def _wait_for_applying(self, ends_s: float) -> None:
+    async def _wait_for_applying(self) -> float:
+        """Wait while applying lags, and return the seconds. Raises ``Unreachable`` only if it makes no progress."""
         self._check()
+        begun_s = time.monotonic()
         while self.window.lag_bytes > LAG_BYTES:
-            if time.monotonic() > ends_s:
+            if time.monotonic() > max(begun_s, self.applier.active_s) + database.PATIENCE_S:
                 raise base.Unreachable("MongoDB has not taken the earlier writes yet")
             await asyncio.sleep(0.02)
             self._check()
+        return time.monotonic() - begun_s
 
     async def as_group(self, act: Callable[[], Awaitable[T]]) -> tuple[T, int]:
         async def inside(draft: Draft) -> T:
