@@ -19,6 +19,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+import kvql
 from tests.servers import BIN, Server
 
 HERE = Path(__file__).parent
@@ -48,6 +49,22 @@ CREATE NAMESPACE words WITH (values = 'word', history = '0s');
 USE words; PUT apples 5, pears seven;
 CREATE NAMESPACE dropped; INSERT INTO dropped VALUES ('x', 1); DROP NAMESPACE dropped
 """
+BY_PROGRAMS = (
+    """
+    CREATE TABLE visits (n INTEGER, at TIMESTAMP, page TEXT, note JSON);
+    CREATE UNIQUE INDEX ON visits (n); CREATE INDEX ON visits (at, page); CREATE INDEX ON visits (note) WHERE n < 0;
+    INSERT INTO visits (key, n, at, page, note) VALUES
+      ('a', 1, TIMESTAMP '2026-01-02T03:04:05Z', 'ü', NULL), ('b', -20, NULL, repeat('x', 300), {"a": [1, 2.50]}),
+      ('c', -3, NULL, NULL, [0.25, true]), ('d', -4, NULL, '', {}), ('e', 5, NULL, 'e', NULL),
+      ('f', 6, NULL, 'f', NULL)
+    """,
+    """
+    UPDATE visits SET n = 50 WHERE n = 5; DELETE FROM visits WHERE n = 6;
+    INSERT INTO shop VALUES ('filler', repeat('x', 33000)); DELETE FROM shop WHERE key = 'filler'
+    """,
+    "UPDATE visits SET page = 'in the log' WHERE n = 50",
+)
+"""The first program converts the checkpoint to a layer, and the second one writes enough for another layer."""
 
 
 def main(name: str) -> None:
@@ -58,12 +75,16 @@ def main(name: str) -> None:
     with tempfile.TemporaryDirectory() as made:
         server = Server(Path(made), arguments=("--checkpoint-interval", "2")).start()
         try:
-            expected = _fill(server)
+            _fill(server)
         finally:
             server.stop()
+        for script in BY_PROGRAMS:
+            with kvql.connect(server.data, autocommit=True) as program:
+                _run(program, script)
+                expected = content(program)
         subprocess.run([BIN / "kvql-server", "backup", server.data, folder / "backup"], check=True)
         shutil.move(server.data / "users.json", folder / "users.json")
-        shutil.copytree(server.data, folder / "store", ignore=shutil.ignore_patterns("LOCK"))
+        shutil.copytree(server.data, folder / "store", ignore=shutil.ignore_patterns("LOCK", "SHARED", "WRITE", "MERGE"))
     lines = ",\n".join(f"  {json.dumps(pair, ensure_ascii=False)}" for pair in expected)
     (folder / "expected.json").write_text(f"[\n{lines}\n]\n", encoding="utf-8")
 
@@ -72,7 +93,7 @@ CONTENTS = ("pairs", "bytes", "values", "history")
 """Kinds of rows with which DESCRIBE summarizes the pairs and their history. Earlier commits did not have them."""
 
 
-def _fill(server: Server) -> list[Any]:
+def _fill(server: Server) -> None:
     with server.connect(user="user") as user, server.connect() as admin:
         _run(user, STATEMENTS)
         time.sleep(3)  # checkpoint first, so that later commits are in the log
@@ -80,7 +101,6 @@ def _fill(server: Server) -> list[Any]:
         user.executemany("PUT ? ?", [(f"box{n:03}", n) for n in range(200)])
         _run(user, AFTER_CHECKPOINT)
         _run(admin, "CREATE NAMESPACE admins; INSERT INTO admins VALUES ('secret', 1)")
-        return content(admin)
 
 
 def _run(connection: Any, script: str) -> None:
