@@ -31,6 +31,7 @@ from tests.hash_tables import commit
 from tests.isolation.append_clients import Client, History, IndexedClient, in_turns
 from tests.isolation.appends import check
 from tests.servers import WAIT_S, wait_until
+from tests.shell.terminal import Terminal
 from tests.soak import sharing
 
 pytestmark = pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
@@ -339,10 +340,18 @@ def test_programs_that_are_killed_and_suspended() -> None:
 @pytest.mark.long
 def test_the_example_of_the_readme_in_four_processes(tmp_path: Path) -> None:
     (example,) = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)[:1]
-    with kvql.connect(tmp_path / "stock", autocommit=True) as beside:
-        programs = [subprocess.Popen([sys.executable, "-c", example], cwd=tmp_path) for _ in range(4)]
-        assert [each.wait(WAIT_S) for each in programs] == [0] * 4
-        assert beside.get("apples") == 20
+    shell = Terminal(["./stock"], {**os.environ, "HOME": str(tmp_path), "TERM": "xterm"}, tmp_path)
+    shell.wait_for("main >")
+    shell.keys("PUT plums 3;\r")
+    shell.wait_for("1 pair put")
+    command = [sys.executable, "-c", example]
+    programs = [subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.PIPE, text=True) for _ in range(4)]
+    assert ["plums: 3" in each.communicate(timeout=WAIT_S)[0] for each in programs] == [True] * 4
+    assert [each.returncode for each in programs] == [0] * 4
+    shell.keys("SELECT 'apples: ' || value::text WHERE key = 'apples';\r")
+    shell.wait_for("apples: 20")
+    shell.keys("\\q\r")
+    assert shell.leave() == 0
 
 
 # ── read-only ─────────────────────────────────────────────────────────────────────────────────────────────────────

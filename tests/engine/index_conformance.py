@@ -31,8 +31,8 @@ def term(key: str, value: Any) -> str | None:
     return None if type(value) is int else "0" if value is None else value[:1]
 
 
-PLAIN = Definition("plain", False, term, "plain", str)
-UNIQUE = Definition("unique", True, term, "unique", str)
+PLAIN = Definition("plain", False, term, "plain", str, form="letter")
+UNIQUE = Definition("unique", True, term, "unique", str, form="letter")
 ALL = ("", None)
 
 

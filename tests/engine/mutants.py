@@ -21,7 +21,7 @@ from typing import Any, Final, NamedTuple
 
 import pytest
 
-from tests.engine import test_layers
+from tests.engine import test_layers, test_stored_indexes
 from tests.engine.damage import harm
 from tests.engine.powerloss import explore
 from tests.engine.test_clock import test_a_system_clock_that_is_years_ahead_for_a_moment_is_not_followed
@@ -371,6 +371,12 @@ MUTANTS: Final = (
            "layers"),
     Mutant("the checksum of a piece is not checked", "hashtable.layers.file", "Pieces.piece",
            "checksum(payload, self.header.salt, offset) != expected", "0", "layers"),
+    Mutant("a layer keeps the old entries of an index", "hashtable.layers.stored_index", "add_changes",
+           "before ^ after", "after - before", "indexes"),
+    Mutant("a stored entry counts though its pair has changed", "hashtable.layers.stored_index",
+           "StoredEntries._stored", "if key_of(entry) not in unsaved", "", "indexes"),
+    Mutant("an index is used though a layer lacks its changes", "hashtable.layers.stack", "Stack._has_all_changes",
+           "return section is not None", "return True", "indexes"),
 )  # fmt: skip
 
 
@@ -434,6 +440,7 @@ def judges(seeds: int) -> dict[str, list[Callable[[], object]]]:
         partial(test_layers.with_tiny_layers, test)
         for test in (test_layers.lose_power_during_merges, test_layers.compare_with_memory, test_layers.damage_bytes)
     ]
+    found["indexes"] = [partial(test_layers.with_tiny_layers, test_stored_indexes.compare_with_memory)]
     found["shared"] = [
         partial(test_a_writer_is_killed_at_each_change_of_the_disk, on) for on in (take_over, read_alone, leave)
     ]

@@ -230,6 +230,9 @@ class Oracle:
     def live_keys(self, namespace: str) -> list[str]:
         return list(self.namespaces[namespace].states) if namespace in self.namespaces else []
 
+    def use_stored(self, index: Any) -> bool:
+        return False
+
     def add_bytes(self, namespace: str, size: int) -> None:
         if namespace in self.namespaces:
             self.namespaces[namespace].bytes += size

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Sequence
 from sys import maxsize
@@ -27,6 +28,7 @@ RECENT_MAX: Final = 16_384
 transaction cannot use the index, and if it has used it, it cannot commit."""
 ENTRY_BYTES: Final = 60
 """The approximate memory of an entry in bytes, without its characters."""
+_SURROGATES: Final = "[\ud7ff-\udfff]"
 
 
 class Definition(NamedTuple):
@@ -43,6 +45,9 @@ class Definition(NamedTuple):
     """Return the indexed fields of a value for error messages, such as ``email = 'ann@example.com'``."""
     id: str = ""
     """Distinguishes indexes of the same title in an engine that stores their entries."""
+    form: str = ""
+    """A text that is equal only for indexes with the same terms, also in other releases. Layers store the entries under
+    it. Without it they do not store them."""
 
 
 def entries_of(term: str) -> tuple[str, str]:
@@ -61,6 +66,15 @@ def key_of(entry: str) -> str:
 def is_null(term: str) -> bool:
     """Return whether one of the fields is NULL. A unique index then allows several pairs with this term."""
     return term.startswith(NULL) or PART + NULL in term
+
+
+def escaped(text: str) -> str:
+    """Replace surrogates, which JSON can contain and UTF-8 cannot. The order of texts stays the same."""
+    return text if text.isascii() else re.sub(_SURROGATES, lambda found: f"\ud7ff{ord(found[0]):x}", text)
+
+
+def unescaped(text: str) -> str:
+    return re.sub("\ud7ff(.{4})", lambda found: chr(int(found[1], 16)), text) if "\ud7ff" in text else text
 
 
 def within(text: str, start: str, end: str | None) -> bool:
@@ -102,7 +116,7 @@ class Index:
 
     __slots__ = (
         "_forgotten", "_noted", "_recent", "bytes", "complete", "definition", "duplicates", "enforced", "entries",
-        "is_kept", "name", "namespace", "term", "twice", "unique", "users",
+        "is_kept", "is_stored", "name", "namespace", "term", "twice", "unique", "users",
     )  # fmt: skip
 
     def __init__(self, namespace: str, definition: Definition, revision: int) -> None:
@@ -114,6 +128,8 @@ class Index:
         """The approximate memory of the entries, in bytes."""
         self.complete = False
         """Whether the index contains all pairs of its namespace."""
+        self.is_stored = False
+        """Whether ``entries`` reads files, and has only the entries of recently changed pairs in memory."""
         self.enforced = False
         """Whether commits fail that would give two pairs the same term."""
         self.is_kept = False
@@ -144,7 +160,7 @@ class Index:
             if before != after:
                 self._remove(before, key)
             self._note(before + END + key, revision)
-        if after is not None and after != before:
+        if after is not None and (after != before or self.is_stored):
             self.add(after, key)
             self._note(after + END + key, revision)
         return self.bytes - size
@@ -152,7 +168,7 @@ class Index:
     def add(self, term: str, key: str) -> None:
         """Add a pair, unless it is in the index already."""
         entry = term + END + key
-        is_second = self.unique and not is_null(term) and self.has(term)
+        is_second = self.unique and not self.is_stored and not is_null(term) and self.has(term)
         if self.entries.add(entry):
             self.bytes += ENTRY_BYTES + len(entry)
             if is_second:
@@ -196,23 +212,31 @@ class Index:
         if len(recent) > RECENT_MAX:
             _, self._forgotten = recent.popitem(last=False)
 
-    def load(self, entries: list[str]) -> None:
-        """Replace the content by all entries of the namespace, which must be sorted."""
-        self.entries = SortedTexts(entries)
-        self.bytes = ENTRY_BYTES * len(entries) + sum(map(len, entries))
-        self.complete = True
+    def load(self, entries: list[str], stored: SortedTexts | None = None) -> int:
+        """Replace the content by all entries of the namespace, which must be sorted; or by ``stored``, which has these
+        ``entries`` in memory. Return by how many bytes the index has grown."""
+        self.entries = SortedTexts(entries) if stored is None else stored
+        size, self.bytes = self.bytes, ENTRY_BYTES * len(entries) + sum(map(len, entries))
+        self.complete, self.is_stored, self.duplicates = True, stored is not None, 0
         last = ""
-        for term in map(term_of, entries) if self.unique else ():
+        for term in map(term_of, entries) if self.unique and stored is None else ():
             if term == last and not is_null(term):
                 self.duplicates += 1
                 self.twice = term
             last = term
+        return self.bytes - size
+
+    def forget(self) -> int:
+        """Drop the entries, so that the index is built again. Return by how many bytes it has grown."""
+        size = self.load([])
+        self.complete = False
+        return size
 
     def clear(self, revision: int) -> SortedTexts:
         """Remove all pairs. Return the old entries, whose memory must be freed."""
         old, self.entries = self.entries, SortedTexts()
         self.bytes = self.duplicates = 0
-        self.complete, self._forgotten = True, revision
+        self.complete, self.is_stored, self._forgotten = True, False, revision
         self._recent.clear()
         return old
 

@@ -5,8 +5,9 @@ key. The term is a text that the caller computes from the indexed fields. Pairs 
 the terms are sorted as the fields are. So the pairs with certain fields are a range of entries.
 
 An index shows the newest state only. ``find`` also returns the pairs that have changed since the snapshot of the
-caller, who must read all of them from the snapshot and check the condition again. An index is only in memory. The
-server declares the indexes of a namespace when it starts, and after each commit that changes them.
+caller, who must read all of them from the snapshot and check the condition again. A server has its indexes only in
+memory; programs also keep them in layers. The server declares the indexes of a namespace when it starts, and after each
+commit that changes them.
 """
 
 from __future__ import annotations
@@ -39,6 +40,9 @@ class Pairs(Protocol):
     def add_bytes(self, namespace: str, size: int) -> None:
         """Add ``size`` bytes to the memory use of the namespace."""
 
+    def use_stored(self, index: Index) -> bool:
+        """Complete an index with entries from files, if they have it. Return whether they do."""
+
 
 class Indexes:
     """The indexes of all namespaces of a store."""
@@ -48,6 +52,8 @@ class Indexes:
         self.pairs = pairs
         self._is_lazy = is_lazy
         self._of: dict[str, dict[Hashable, Index]] = {}
+        self.are_declared = False
+        """Whether ``declare`` was called. Until then it is not known which indexes exist."""
         self.enforced = 0
         """The number of unique indexes that are enforced. If it is 0, commits need no check."""
         self.enforcements = 0
@@ -89,7 +95,7 @@ class Indexes:
         return index
 
     def _fill(self, namespace: str, index: Index) -> Iterator[None]:
-        if index.complete:
+        if index.complete or self.pairs.use_stored(index):
             return
         for key in self.pairs.live_keys(namespace):
             if index.complete:
@@ -112,11 +118,12 @@ class Indexes:
     def declare(self, namespace: str, definitions: Collection[Definition]) -> None:
         """Keep exactly these indexes, as the catalog has them, and enforce the unique ones. Unique indexes that are
         missing are built at once, and others when the first query needs them."""
+        self.are_declared = True
         if not definitions and namespace not in self._of:
             return
-        names = {definition.name for definition in definitions}
+        names = {(definition.name, definition.form) for definition in definitions}
         for index in list(self.of(namespace).values()):
-            index.is_kept = index.name in names
+            index.is_kept = (index.name, index.definition.form) in names
             self._drop_unused(index)
         for definition in definitions:
             index = self._add(namespace, definition)
@@ -128,7 +135,7 @@ class Indexes:
 
     def load(self, index: Index) -> None:
         """Add all pairs to an index at once, unless it is complete."""
-        if index.complete:
+        if index.complete or self.pairs.use_stored(index):
             return
         namespace = index.namespace
         entries: list[str] = []
@@ -138,9 +145,7 @@ class Indexes:
             if term is not None:
                 entries.append(term + END + key)
         entries.sort()
-        size = index.bytes
-        index.load(entries)
-        self.pairs.add_bytes(namespace, index.bytes - size)
+        self.pairs.add_bytes(namespace, index.load(entries))
 
     def complete(self, namespace: str, name: Hashable) -> Iterator[None]:
         """Add pairs to an index that is not complete yet, one for each step of the iterator."""

@@ -8,6 +8,7 @@ contains only its first characters and a hash.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Sequence
 from datetime import datetime
 from decimal import Decimal
@@ -26,11 +27,14 @@ from kvql_server.engines.index_entries import NULL, PART, Definition
 from kvql_server.expressions.fields import MISSING, kvql, reach, shown
 from kvql_server.expressions.library import casts
 from kvql_server.expressions.library.ordering import group_key, json_python, narrow_decoder
-from kvql_server.expressions.partial import test
+from kvql_server.expressions.partial import decoded, test
 from kvql_server.model.key_ranges import prefix_end
 
 Paths: TypeAlias = tuple[tuple[str, ...], ...]
 TermOf: TypeAlias = Callable[[str, Any], str | None]
+VERSION: Final = 1
+"""Increase this if a pair gets another term, or if the condition of a partial index gets another meaning. Programs then
+ignore the entries in their layers, and build the indexes again."""
 BOOLEAN, NUMBER, NAN, TIMESTAMP, TEXT, BYTES, JSON = ("1", "2", "3", "5", "6", "7", "8")
 """The first character of a part, for each type of value. They are sorted as the types are in ORDER BY."""
 LENGTH_MAX: Final = 200
@@ -61,7 +65,10 @@ def definition(index: Index, fields: tuple[Field, ...]) -> Definition:
     )
     if index.condition:
         term = _partial(term, test(index.condition, fields))
-    return Definition(index, index.unique, term, index.name, partial(_shown, index.paths), index.id)
+    named = {name.casefold() for name in decoded(index.condition).names} if index.condition else set()
+    used = [(one.name, one.type) for one in fields if one.name.casefold() in named or (one.name,) in index.paths]
+    form = _hash(json.dumps([VERSION, index.paths, index.condition, used]))
+    return Definition(index, index.unique, term, index.name, partial(_shown, index.paths), index.id, form)
 
 
 def _partial(term: TermOf, holds: Callable[[str, Any], bool]) -> TermOf:

@@ -1,4 +1,4 @@
-"""Check every piece of the layers of a store, and write a layer again if only its hash tables or lists are damaged.
+"""Check every piece of the layers of a store, and write a layer again if all its pairs and history can be read.
 
 A damaged block cannot be left out, because an older layer would then show outdated values for its keys.
 """
@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
+from functools import partial
 from itertools import pairwise
 
 import msgspec
@@ -17,7 +18,7 @@ from kvql_server.engines.disk.files import Files, Reader
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.entries import Entry
 from kvql_server.engines.hashtable.layers import writer
-from kvql_server.engines.hashtable.layers.file import GONE, HEADER_BYTES, PIECE, Damaged, Layer, Part, Section
+from kvql_server.engines.hashtable.layers.file import GONE, HEADER_BYTES, INDEX, PIECE, Damaged, Layer, Part, Section
 from kvql_server.engines.hashtable.layers.stack import PAGE_MAX, Stack, merged, sources_of, why_not_named
 from kvql_server.tools.findings import Effect, FileLine, Finding, count
 from kvql_server.tools.values import why_no_value
@@ -83,7 +84,7 @@ class LayersCheck:
             offset = HEADER_BYTES
             while offset < layer.size and len(self.findings) == known:
                 offset += PIECE.size + len(layer.piece(offset))
-        keys = sum(part.keys for section in sections for part in section.parts)
+        keys = sum(part.keys for section in sections if INDEX not in section.namespace for part in section.parts)
         steps = sum(block.steps for section in sections for block in section.history)
         past = f", {count(steps, 'step')} of history" if steps else ""
         self.lines.append(
@@ -92,7 +93,7 @@ class LayersCheck:
 
     def _part(self, layer: Layer, namespace: str, part: Part, last: str | None) -> None:
         firsts, offsets, slots, expiring, known = [], [], [], [], len(self.findings)
-        with self._noted(layer, lambda offset: _lost_keys(layer, namespace, part, offset)):
+        with self._noted(layer, None if INDEX in namespace else partial(_lost_keys, layer, namespace, part)):
             for offset, keys, entries in layer.blocks(part):
                 if (why := _why_wrong(keys if last is None else [last, *keys], entries, part)) is not None:
                     raise Damaged(layer.path, offset, why)
@@ -153,12 +154,15 @@ def _lost_keys(layer: Layer, namespace: str, part: Part, offset: int) -> str:
 
 
 def rebuild(files: Files, folder: str, name: str) -> str:
-    """Write the blocks of a layer into a new one. Return its name. Call ``sync_folder`` afterwards."""
+    """Write the blocks of a layer into a new one. Return its name. Call ``sync_folder`` afterwards.
+
+    The indexes are left out. The next program that needs one builds it from the pairs.
+    """
     old = Layer.open(files, os.path.join(folder, name))
     new = writer.Writer.create(files, folder, old.header.epoch, old.header.store.hex(), old.directory.revision)
     with closing(new.file):
         sections: list[Section] = []
-        for section in old.directory.sections:
+        for section in [one for one in old.directory.sections if INDEX not in one.namespace]:
             sections.append(msgspec.structs.replace(section, parts=[], history=[]))
             for _, keys, entries in (block for part in section.parts for block in old.blocks(part)):
                 new.add_pairs(sections[-1], keys, entries)

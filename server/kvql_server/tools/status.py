@@ -95,7 +95,7 @@ def _layers(stack: Stack, now: float) -> dict[str, Any]:
         "layers": len(stack.layers),
         "checkpoint_revision": stack.revision,
         "checkpoint_bytes": sum(layer.size for layer in stack.layers),
-        "checkpoint_pairs": sum(sections[-1][1].totals.pairs for sections in stack.sections.values()),
+        "checkpoint_pairs": sum(stack.sections[name][-1][1].totals.pairs for name in stack.namespaces),
         "checkpoint_time": newest.directory.time,
         "checkpoint_age_s": max(0, round(now - newest.directory.time / 1_000_000)),
         "history": history,

@@ -10,6 +10,7 @@ from kvql_server.engines.entries import Entry, Tombstone
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.store import Store
     from kvql_server.engines.hashtable.table import Table
+    from kvql_server.engines.index_entries import Index
 
 
 class IndexedPairs:
@@ -37,6 +38,10 @@ class IndexedPairs:
 
     def add_bytes(self, namespace: str, size: int) -> None:
         self._store.grow(self._store.table(namespace), size)
+
+    def use_stored(self, index: Index) -> bool:
+        resident = self._store.resident
+        return resident is not None and resident.use_stored(self._store.table(index.namespace), index)
 
 
 def _stored_keys(table: Table) -> Iterator[str]:

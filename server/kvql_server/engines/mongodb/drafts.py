@@ -29,9 +29,9 @@ from kvql_server.engines.base import (
     Unchanged,
     WholeEntry,
 )
-from kvql_server.engines.index_entries import within
+from kvql_server.engines.index_entries import escaped, within
 from kvql_server.engines.mongodb.database import Choice
-from kvql_server.engines.mongodb.indexes import HIDDEN, Move, Stored, StoredIndexes, escaped
+from kvql_server.engines.mongodb.indexes import HIDDEN, Move, Stored, StoredIndexes
 from kvql_server.engines.mongodb.reading import Reader, States, breathe
 from kvql_server.engines.mongodb.records import (
     EMPTY,

@@ -9,14 +9,13 @@ then adds what has changed since. The last of these steps is in the commit that 
 
 from __future__ import annotations
 
-import re
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterator, Sequence
 from hashlib import blake2b
 from typing import Any, Final, TypeAlias
 
 from kvql_server.engines import base
 from kvql_server.engines.base import Duplicate, WholeEntry
-from kvql_server.engines.index_entries import END, Definition, Index, Search, is_null
+from kvql_server.engines.index_entries import END, Definition, Index, Search, escaped, is_null
 from kvql_server.engines.indexes import Indexes
 from kvql_server.engines.mongodb.database import Choice
 from kvql_server.engines.mongodb.reading import Reader
@@ -27,17 +26,6 @@ HIDDEN: Final = "\2"
 Move: TypeAlias = tuple[str, Any, Any]
 """A key with its old and its new pair. Each is None, or has ``value`` and ``expires_at``."""
 _BATCH, _ROUNDS_MAX = 1000, 8
-_SURROGATES: Final = re.compile("[\ud7ff-\udfff]")
-_ESCAPES: Final = re.compile("\ud7ff(.{4})")
-
-
-def escaped(text: str) -> str:
-    """Replace surrogates, which JSON can contain and BSON cannot. The order of texts stays the same."""
-    return text if text.isascii() else _SURROGATES.sub(lambda found: f"\ud7ff{ord(found[0]):x}", text)
-
-
-def unescaped(text: str) -> str:
-    return _ESCAPES.sub(lambda found: chr(int(found[1], 16)), text)
 
 
 class Stored(Index):

@@ -7,10 +7,10 @@ from typing import Any, Final
 
 from kvql_server.engines import base
 from kvql_server.engines.base import Entry, Order, Page, Removed, WholeEntry
-from kvql_server.engines.index_entries import Found, Search
+from kvql_server.engines.index_entries import Found, Search, escaped, unescaped
 from kvql_server.engines.mongodb import filtering
 from kvql_server.engines.mongodb.database import Choice
-from kvql_server.engines.mongodb.indexes import StoredIndexes, escaped, unescaped
+from kvql_server.engines.mongodb.indexes import StoredIndexes
 from kvql_server.engines.mongodb.reading import PAGE, Reader, States
 from kvql_server.engines.mongodb.records import State, span_of
 from kvql_server.engines.peers import Grouping, Test

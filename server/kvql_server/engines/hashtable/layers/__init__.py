@@ -6,6 +6,7 @@ layer, and asks the layers for all other keys, the newest one first.
 
 - ``file`` reads a layer, and ``writer`` writes one.
 - ``stack`` combines the layers of a store: their pairs, their history, and their times of expiry.
+- ``stored_index`` reads and writes the entries of indexes.
 - ``resident`` decides what stays in memory, and moves the tables onto newer layers.
 - ``saving`` writes the changes of a store as a layer. ``merging`` makes one layer of several.
 - ``engine`` decides when these things happen, and changes MANIFEST.

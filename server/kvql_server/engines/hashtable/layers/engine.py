@@ -20,7 +20,7 @@ from kvql_server.engines.disk.log import FULL, Log, SyncMode
 from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.checkpoint_job import Folder
 from kvql_server.engines.hashtable.engine import HashTableEngine
-from kvql_server.engines.hashtable.layers import merging, saving
+from kvql_server.engines.hashtable.layers import merging, saving, stored_index
 from kvql_server.engines.hashtable.layers.file import Damaged, Layer, Pieces
 from kvql_server.engines.hashtable.layers.resident import default_budget
 from kvql_server.engines.hashtable.layers.stack import Stack
@@ -37,6 +37,8 @@ LOAD_BYTES: Final = 32 << 20
 """The same in bytes during a bulk load, if the memory allows it."""
 LOG_FILES: Final = 16
 """The same in log files. Each opening of the store that writes anything adds a file."""
+NEW_INDEX_PAIRS = 1024
+"""From this size of a namespace on, a program writes a layer after it has built an index."""
 MANY_LAYERS: Final = 16
 """From this number of layers on, merging keeps pace with a bulk load."""
 SPARE_BYTES = 16 << 20
@@ -92,13 +94,15 @@ class LayeredEngine(HashTableEngine):
     async def commit_many(
         self, transactions: Sequence[base.Transaction], relied: Sequence[base.Guard] = ()
     ) -> list[base.CommitOutcome]:
-        # read the old entries first, because damage in the middle of a commit would stop the engine
+        # read old entries and unique indexes first, because damage in the middle of a commit would stop the engine
         tables = self._store.tables
         for transaction in transactions if self._resident.stack.layers else ():
             for write in transaction.writes:
                 table = tables.get(write.namespace)
                 if table is not None and table.shelf is not None and not isinstance(write, base.Clear):
                     table.get(write.key)
+            if self.indexes.enforced and self._resident.reads_unique(transaction.writes):
+                self.indexes.duplicate(transaction.writes, self._clock.now())
         return await super().commit_many(transactions, relied)
 
     def _reserve(self, size: int, revisions: int) -> None:
@@ -146,7 +150,7 @@ class LayeredEngine(HashTableEngine):
             if self._clock.steady() >= self._retry_at and store.backlog is None:
                 if is_time and (self._owes_erasure or not self._folder.manifest.merges) and self._is_overdue():
                     self._erase(steps=_ALL if self._owes_erasure else 1)
-                elif has_written and self._is_log_long(*limits):
+                elif (has_written and self._is_log_long(*limits)) or self._has_new_index():
                     self._save_and_merge(steps=0 if is_loading else 1)
                 elif (has_written and not is_loading and self._next_merge()) or self._is_erasing():
                     with self._changing(saves=False) as may_change:
@@ -164,7 +168,9 @@ class LayeredEngine(HashTableEngine):
                 self.shorten_log()
             elif self._is_overdue():
                 self._erase()
-            elif self._is_log_long(*CLOSING) or self._folder.manifest.checkpoint is not None:
+            elif self._stack.indexes and not self.indexes.are_declared:
+                pass  # the layer would lack the entries of the indexes
+            elif self._is_log_long(*CLOSING) or self._folder.manifest.checkpoint is not None or self._has_new_index():
                 self._save_and_merge(steps=int(self._store.revision - self._saved < 16 * RUNNING[0]))
 
     @contextmanager
@@ -187,6 +193,15 @@ class LayeredEngine(HashTableEngine):
         # a program must check again each time of expiry that has passed since the newest layer
         work = self._store.revision - self._saved + self._store.wheel.taken
         return work >= commits or logged >= size or len(segments) > LOG_FILES
+
+    def _has_new_index(self) -> bool:
+        """Return whether this program has built a large index that the layers lack."""
+        return any(
+            index.complete and name not in self._stack.indexes.get(table.name, ())
+            for table in self._store.tables.values()
+            if table.indexes and table.live >= NEW_INDEX_PAIRS
+            for name, index in stored_index.storable(table, ()).items()
+        )
 
     def _has_waited(self) -> bool:
         """Return whether the interval has passed since all layers were last merged."""
@@ -288,7 +303,7 @@ class LayeredEngine(HashTableEngine):
         folder, store = self._folder, self._store
         found = folder.manifest
         with self._writer(None, store.revision) as writer, store.mutex:
-            saving.save(writer, store, self._stack.revision, self._clock.now(), self._resident.budget)
+            saving.save(writer, store, self._stack, self._clock.now(), self._resident.budget)
         layers = (*found.layers, manifest.Layer(os.path.basename(writer.path), store.revision))
         segments = tuple(segment for segment in found.segments if segment.number >= self._log.segment.number)
         merges = () if erases else found.merges

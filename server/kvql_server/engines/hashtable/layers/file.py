@@ -33,6 +33,8 @@ FOOTER_BYTES: Final = PIECE.size + 8
 EMPTY_SLOT: Final = b"\xff" * 8
 GONE: Final = Tombstone(None, 0, Meta(0, "", ""), None)
 """The entry of a key that a layer records as removed."""
+INDEX: Final = "\2"
+"""In the name of a section with the entries of an index: the character between the namespace and the index's form."""
 _GUESS_BYTES: Final = 12 << 10
 """The number of bytes that are read for a piece of unknown length. Most blocks are shorter."""
 _PAGE_BYTES: Final = 1 << 20
@@ -96,7 +98,7 @@ class Totals(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 
 class Section(msgspec.Struct, array_like=True):
-    """All that a layer contains of one namespace."""
+    """All that a layer contains of one namespace, or of one index."""
 
     namespace: str
     totals: Totals

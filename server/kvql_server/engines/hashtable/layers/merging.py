@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from kvql_server.engines.hashtable.layers.file import Directory, Layer, Pieces, Section
+from kvql_server.engines.hashtable.layers.file import INDEX, Directory, Layer, Pieces, Section
 from kvql_server.engines.hashtable.layers.stack import Stack, merged, sources_of, without_removed
 from kvql_server.engines.hashtable.layers.writer import Writer, encode
 from kvql_server.engines.journal import Journal
@@ -119,7 +119,8 @@ class Merge:
                 section.parts = whole[section.namespace].parts + section.parts
             whole[section.namespace] = section
         store, newest = self._store, self._stack.layers[-1].directory
-        unused = store.abandoned | (whole.keys() - store.journals.keys()) if self._is_full else set()
-        kept = [section for name, section in whole.items() if section.parts or section.history or name not in unused]
+        unused = store.abandoned | (set(self._stack.namespaces) - store.journals.keys()) if self._is_full else set()
+        gone = {name for name in unused & whole.keys() if not (whole[name].parts or whole[name].history)}
+        kept = [section for name, section in whole.items() if name.partition(INDEX)[0] not in gone]
         after = self._stack.layers[0].directory.after
         writer.finish(Directory(after, newest.revision, newest.time, newest.expired, kept))

@@ -2,12 +2,14 @@
 
 A table is either *loaded*, with all its pairs in ``entries``, or it has a ``shelf``. Then ``entries`` has each key that
 was changed after the revision of the layers, and a ``Tombstone`` if it was removed. Queries load a table if it fits
-into the budget. If the budget is exceeded, tables get a shelf again.
+into the budget. If the budget is exceeded, tables get a shelf again. The same holds for each index, whether its table
+is loaded or not.
 """
 
 from __future__ import annotations
 
 import os
+from collections.abc import Iterable
 from contextlib import suppress
 from datetime import datetime
 from decimal import Decimal
@@ -20,7 +22,9 @@ from kvql_server.engines.entries import Entry, Tombstone, part
 from kvql_server.engines.hashtable import heap
 from kvql_server.engines.hashtable.layers.file import GONE, Damaged
 from kvql_server.engines.hashtable.layers.stack import PAGE_MAX, Shelf, Stack, StoredExpiry, merged, without_removed
+from kvql_server.engines.hashtable.layers.stored_index import StoredEntries, entries_for, section_name
 from kvql_server.engines.hashtable.order import KeyOrder
+from kvql_server.engines.index_entries import Index
 from kvql_server.engines.journal import Journal
 from kvql_server.engines.sizes import pair_bytes
 
@@ -67,8 +71,8 @@ class Resident:
         """Make the tables of an empty store from layers. This reads no pairs."""
         store, self.stack = self._store, stack
         store.revision = stack.revision
-        for namespace, sections in stack.sections.items():
-            table, totals = store.table(namespace), sections[-1][1].totals
+        for namespace in stack.namespaces:
+            table, totals = store.table(namespace), stack.sections[namespace][-1][1].totals
             if totals.pairs:
                 table.shelf = Shelf(stack.parts(namespace), totals.pairs, self.budget // 2)
             table.expiring, table.longest = totals.expiring, totals.longest
@@ -101,12 +105,14 @@ class Resident:
         shelf = table.shelf
         if shelf is None or table.replaced or table.owed:
             return
-        if whole or shelf.read >= table.live or table.bytes <= _SMALL_BYTES:
-            loaded = sum(each.bytes for each in self._store.tables.values() if each.shelf is None)
-            if loaded + table.bytes <= self.budget * 3 // 4:
-                shelf.read = 0
-                with heap.without_collector(), suppress(Damaged):  # the statement fails if it needs the damaged part
-                    self._load(table)
+        is_worth = whole or shelf.read >= table.live or table.bytes <= _SMALL_BYTES
+        if is_worth and self._fits(table.bytes - _loaded_bytes(table)):
+            shelf.read = 0
+            with heap.without_collector(), suppress(Damaged):  # the statement fails if it needs the damaged part
+                self._load(table)
+
+    def _fits(self, size: int) -> bool:
+        return sum(map(_loaded_bytes, self._store.tables.values())) + size <= self.budget * 3 // 4
 
     def _load(self, table: Table) -> None:
         if table.shelf is None:
@@ -123,6 +129,33 @@ class Resident:
         entries |= needed
         order.add_many(list(needed))
         table.entries, table.order, table.tombstones, table.shelf = entries, order, len(needed), None
+
+    # ── indexes ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    def use_stored(self, table: Table, index: Index) -> bool:
+        """Let an index read its entries from the layers, instead of keeping them. Return False if they lack it."""
+        stack = self.stack
+        if not index.is_kept or table.born > stack.revision or section_name(index) not in stack.sections:
+            return False
+        unsaved = sorted(entries_for(index, [(key, table.entries.get(key)) for key in table.unsaved or ()]))
+        self._store.grow(table, index.load(unsaved, StoredEntries(stack, table, index, unsaved)))
+        return True
+
+    def reads_unique(self, writes: Iterable[base.Write]) -> bool:
+        """Return whether the check of unique indexes for these writes may read layers."""
+        indexes = (
+            index for name in {one.namespace for one in writes} for index in self._store.indexes.of(name).values()
+        )
+        return any(index.enforced and (index.is_stored or not index.complete) for index in indexes)
+
+    def _load_busy_indexes(self, table: Table) -> None:
+        """Load each index that fits, if searches in the layers have taken as long as this takes."""
+        for index in table.indexes.values():
+            stored = index.entries
+            if type(stored) is StoredEntries and stored.read > stored.totals.pairs and self._fits(stored.totals.bytes):
+                with heap.without_collector(), suppress(Damaged):
+                    self._store.grow(table, index.load(stored.page("", None, 2**62)))
+                stored.read = 0
 
     # ── freeing ───────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -142,12 +175,18 @@ class Resident:
                 table.unsaved = {key: revision for key, revision in table.unsaved.items() if revision > stack.revision}
             if table.shelf is not None:
                 self._unload(table)
+            for index in table.indexes.values():
+                if index.is_stored and not self.use_stored(table, index):
+                    store.grow(table, index.forget())
             if table.journal.stored is not None:
                 table.journal.stored = partial(stack.history, table.journal)
 
     def tidy(self) -> None:
-        """Free memory if the budget is exceeded: first caches and histories, then the largest tables."""
+        """Load the indexes that are much used. Free memory if the budget is exceeded: first caches and histories, then
+        the largest tables."""
         store = self._store
+        for table in store.tables.values():
+            self._load_busy_indexes(table)
         tables = sorted(store.tables.values(), key=lambda table: (table.shelf is None, -_bytes(table)))
         excess = sum(map(_bytes, tables)) - self.budget
         if excess <= 0 or store.backlog is not None:
@@ -162,6 +201,9 @@ class Resident:
                 table.shelf.forget()
                 table.shelf.pinned_bytes = table.shelf.read = 0
                 self._shed(table.journal)
+                for index in table.indexes.values():
+                    if not index.is_stored:
+                        self.use_stored(table, index)
 
     def _unload(self, table: Table) -> None:
         """Remove the entries from memory that the layers have."""
@@ -199,4 +241,8 @@ class Resident:
 def _bytes(table: Table) -> int:
     """Return the memory that a table could free."""
     shelf = table.shelf
-    return table.journal.bytes + (table.bytes if shelf is None else shelf.cache_bytes + shelf.pinned_bytes)
+    return table.journal.bytes + _loaded_bytes(table) + (0 if shelf is None else shelf.cache_bytes + shelf.pinned_bytes)
+
+
+def _loaded_bytes(table: Table) -> int:
+    return table.bytes if table.shelf is None else sum(index.bytes for index in table.indexes.values())

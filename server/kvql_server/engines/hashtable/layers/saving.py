@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING, Final
 
 from kvql_server.engines import base
 from kvql_server.engines.hashtable.checkpoint_history import steps_of
+from kvql_server.engines.hashtable.layers import stored_index
 from kvql_server.engines.hashtable.layers.file import GONE, Directory, Section, Totals
-from kvql_server.engines.hashtable.layers.stack import without_removed
+from kvql_server.engines.hashtable.layers.stack import Stack, without_removed
 from kvql_server.engines.hashtable.layers.writer import Writer
 from kvql_server.engines.journal_records import Sweep
 
@@ -19,18 +20,24 @@ if TYPE_CHECKING:
 _PAGE_PAIRS: Final = 4096
 
 
-def save(writer: Writer, store: Store, after: int, now: int, budget: int) -> None:
-    """Write a layer with the changes after the revision ``after``; with 0, it has everything. The store must not change
-    meanwhile."""
-    sections = []
+def save(writer: Writer, store: Store, stack: Stack, now: int, budget: int) -> None:
+    """Write a layer with the changes after the layers of ``stack``. The store must not change meanwhile."""
+    sections, after = [], stack.revision
     for name, table in sorted(store.tables.items()):
         is_whole = not after or table.born > after
         keys = list(table.entries) if is_whole else [key for key, at in (table.unsaved or {}).items() if at > after]
-        if keys or is_whole:
+        stored = set() if is_whole else stack.indexes.get(name, set())
+        indexes = stored_index.storable(table, stored)
+        if keys or is_whole or (store.indexes.are_declared and indexes.keys() != stored):
+            keys.sort()
             section = Section(name, _totals(table), is_whole)
-            _add_pairs(writer, section, table, sorted(keys))
+            _add_pairs(writer, section, table, keys)
             _add_history(writer, section, store, after, now, budget)
-            sections.append(section)
+            known = [index for each, index in indexes.items() if each in stored]
+            sections += [section, *stored_index.add_changes(writer, known, stack, table, keys)]
+            for index in [index for each, index in indexes.items() if each not in stored]:
+                store.indexes.load(index)
+                sections.append(stored_index.add_whole(writer, index))
     writer.finish(Directory(after, store.revision, now, store.expired(now), sections))
 
 

@@ -16,6 +16,7 @@ from kvql_server.engines.entries import Entry, Tombstone
 from kvql_server.engines.hashtable.checkpoint_history import linked
 from kvql_server.engines.hashtable.layers.file import (
     GONE,
+    INDEX,
     Damaged,
     Expiry,
     ExpiryBlock,
@@ -47,9 +48,26 @@ class Stack:
         self.layers = layers
         self.revision = layers[-1].directory.revision if layers else 0
         self.sections: dict[str, list[tuple[Layer, Section]]] = {}
+        """The sections of each namespace, and of each index that shows all changes of its namespace."""
         for layer in layers:
             for section in layer.directory.sections:
                 self.sections.setdefault(section.namespace, []).append((layer, section))
+        self.namespaces = [name for name in self.sections if INDEX not in name]
+        self.indexes: dict[str, set[str]] = {}
+        """For each namespace with indexes, the names of their sections."""
+        for name in [name for name in self.sections if INDEX in name]:
+            namespace = name.partition(INDEX)[0]
+            if self._has_all_changes(name, namespace):
+                self.indexes.setdefault(namespace, set()).add(name)
+            else:
+                del self.sections[name]
+
+    def _has_all_changes(self, index: str, namespace: str) -> bool:
+        for layer, _ in reversed(self.sections.get(namespace, ())):
+            section = layer.sections.get(index)
+            if section is None or section.is_whole:
+                return section is not None
+        return namespace in self.sections
 
     @classmethod
     def open(cls, files: Reader, folder: str, found: Manifest, known: Iterable[Layer] = ()) -> Stack:

@@ -1,0 +1,149 @@
+"""Read and write the entries of indexes in layers. They are the keys of a section of their own.
+
+The entries are computed from the pairs, so a layer may leave them out. The index is then built again when it is needed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Iterator
+from typing import TYPE_CHECKING, Final
+
+from kvql_server.engines.entries import Entry, Tombstone
+from kvql_server.engines.hashtable.layers.file import GONE, INDEX, Damaged, Section, Totals
+from kvql_server.engines.hashtable.layers.stack import (
+    LOOK_UP_PAIRS,
+    PAGE_MAX,
+    Stack,
+    look_up,
+    merged,
+    sources_of,
+    without_removed,
+)
+from kvql_server.engines.hashtable.layers.writer import Writer
+from kvql_server.engines.index_entries import END, ENTRY_BYTES, Index, escaped, key_of, unescaped
+from kvql_server.engines.sorted_texts import SortedTexts
+
+if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.table import Table
+
+_PRESENT: Final = Entry(None, 1, GONE.meta)
+_BLOCK_ENTRIES: Final = 64
+"""The number of entries that can be loaded in the time of one search in a layer."""
+
+
+def section_name(index: Index) -> str:
+    return index.namespace + INDEX + index.definition.form
+
+
+class StoredEntries(SortedTexts):
+    """The entries of an index that layers have. Only those of the table's unsaved keys are in memory, and they take the
+    place of the stored entries of these keys."""
+
+    __slots__ = ("_sources", "_table", "read", "totals")
+
+    def __init__(self, stack: Stack, table: Table, index: Index, unsaved: list[str]) -> None:
+        super().__init__(unsaved)
+        self._sources = sources_of(stack.parts(section_name(index)))
+        self._table = table
+        self.totals = stack.sections[section_name(index)][-1][1].totals
+        self.read = 0
+        """The number of entries that could have been loaded in the time that searches have spent in the layers."""
+
+    def following(self, text: str) -> str | None:
+        return next(iter(self.page(text, None, 1)), None)
+
+    def page(self, start: str, end: str | None, limit: int) -> list[str]:
+        return sorted(super().page(start, end, limit) + self._stored(start, end, limit, reverse=False))[:limit]
+
+    def page_reverse(self, start: str, end: str | None, limit: int) -> list[str]:
+        entries = super().page_reverse(start, end, limit) + self._stored(start, end, limit, reverse=True)
+        return sorted(entries, reverse=True)[:limit]
+
+    def _stored(self, start: str, end: str | None, limit: int, *, reverse: bool) -> list[str]:
+        """Return at least the first or last ``limit`` valid entries of the layers, if there are so many."""
+        start, end, unsaved = escaped(start), end and escaped(end), self._table.unsaved
+        out: list[str] = []
+        while len(out) < limit:
+            keys, states, at = merged(self._sources, start, end, min(limit - len(out), PAGE_MAX), reverse=reverse)
+            self.read += len(keys) + _BLOCK_ENTRIES * len(self._sources)
+            entries = map(unescaped, without_removed(keys, states)[0])
+            out += [entry for entry in entries if key_of(entry) not in unsaved] if unsaved else entries
+            if at is None:
+                break
+            start, end = (start, at) if reverse else (at, end)
+        return out
+
+
+def entries_for(index: Index, pairs: Iterable[tuple[str, Entry | None]]) -> Iterator[str]:
+    """Yield the entries of an index for those of these pairs that exist and belong to it."""
+    for key, entry in pairs:
+        if entry is not None and type(entry) is not Tombstone and (term := index.term(key, entry.value)) is not None:
+            yield term + END + key
+
+
+# ── writing ───────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def storable(table: Table, stored: Container[str]) -> dict[str, Index]:
+    """Return the indexes that the next layer can have without reading the table from the layers, by the names of their
+    sections. ``stored`` names those that the present layers have."""
+    return {
+        section_name(index): index
+        for index in table.indexes.values()
+        if index.is_kept and index.definition.form
+        if section_name(index) in stored or index.complete or table.shelf is None
+    }
+
+
+def add_whole(writer: Writer, index: Index) -> Section:
+    """Write all entries of an index that is complete."""
+    entries = index.entries.page("", None, 2**62)
+    return _add(writer, Section(section_name(index), _totals(None, entries, ()), True), entries, set())
+
+
+def add_changes(writer: Writer, indexes: list[Index], stack: Stack, table: Table, keys: list[str]) -> list[Section]:
+    """Write how the entries of these keys differ from those in ``stack``."""
+    if not indexes:
+        return []
+    old: list[set[str]] = [set() for _ in indexes]
+    try:
+        for pairs in _stored_pairs(stack, table, keys) if table.outdated > stack.revision else ():
+            for index, entries in zip(indexes, old, strict=True):
+                entries.update(entries_for(index, pairs))
+    except Damaged:  # the new pairs must be saved in any case
+        return []
+    sections = []
+    for index, before in zip(indexes, old, strict=True):
+        name, after = section_name(index), set(entries_for(index, zip(keys, map(table.entries.get, keys), strict=True)))
+        totals = _totals(stack.sections[name][-1][1].totals, after, before)
+        sections.append(_add(writer, Section(name, totals, False), sorted(before ^ after), before))
+    return sections
+
+
+def _stored_pairs(stack: Stack, table: Table, keys: list[str]) -> Iterator[list[tuple[str, Entry | None]]]:
+    """Yield the entries that the layers have for some sorted keys, a page at a time."""
+    parts = stack.parts(table.name)
+    if len(keys) * LOOK_UP_PAIRS * len(parts) < table.live:
+        yield from ([(key, look_up(parts, key))] for key in keys)
+        return
+    wanted, sources = set(keys), sources_of(parts)
+    start: str | None = keys[0] if keys else None
+    while start is not None:
+        found, entries, start = merged(sources, start, keys[-1] + "\0", PAGE_MAX // 4)
+        yield [pair for pair in zip(found, entries, strict=True) if pair[0] in wanted]
+
+
+def _totals(earlier: Totals | None, added: Iterable[str], removed: Iterable[str]) -> Totals:
+    count, size = (0, 0) if earlier is None else (earlier.pairs, earlier.bytes)
+    for sign, entries in ((1, added), (-1, removed)):
+        lengths = list(map(len, entries))
+        count, size = count + sign * len(lengths), size + sign * (sum(lengths) + ENTRY_BYTES * len(lengths))
+    return Totals(count, size, 0, (), 0)
+
+
+def _add(writer: Writer, section: Section, entries: list[str], removed: set[str]) -> Section:
+    for at in range(0, len(entries), PAGE_MAX):
+        some = entries[at : at + PAGE_MAX]
+        writer.add_pairs(section, list(map(escaped, some)), [GONE if one in removed else _PRESENT for one in some])
+    writer.end_part(section)
+    return section
