@@ -44,6 +44,14 @@ OPEN = """
 with connect() as con:
     assert con.get(key(5))["n"] == 5
 """
+CREATE_INDEX = """
+with connect() as con:
+    con.execute("CREATE INDEX ON main (n)")
+"""
+FIND = """
+with connect() as con:
+    assert con.execute("SELECT key WHERE n = 5").fetchall() == [(key(5),)]
+"""
 SHORT_PROGRAMS = """
 for program in range(200):
     with connect() as con:
@@ -81,8 +89,8 @@ def _figure(title: str, unit: str, peer: str, rounds: list[tuple[float, float]])
     return compare(title, unit, [{"kvql": ours, peer: theirs} for ours, theirs in rounds], more_is_better=False)
 
 
-def _opening(title: str, large: Path, small: Path) -> list[Figure]:
-    rounds = [(_run(OPEN, large, DOCUMENTS), _run(OPEN, small, 10_000)) for _ in range(3)]
+def _opening(title: str, large: Path, small: Path, code: str = OPEN) -> list[Figure]:
+    rounds = [(_run(code, large, DOCUMENTS), _run(code, small, 10_000)) for _ in range(3)]
     return [
         _figure(f"{title}: {what}", unit, "10,000 documents", [(ours[name], other[name]) for ours, other in rounds])
         for what, unit, name in (("CPU time", "s", "cpu"), ("memory", "MB", "mb"))
@@ -106,6 +114,9 @@ def measure() -> list[Figure]:
         streamed = 'os.environ["KVQL_MEMORY_BYTES"] = "50000000"' + SCAN
         scans = [(_run(streamed, large, DOCUMENTS)["scan"], _run(SCAN, large, DOCUMENTS)["scan"]) for _ in range(3)]
         figures.append(_figure("a filter over the layers", "s", "loading, then the filter", scans))
+        for folder, count in ((large, DOCUMENTS), (small, 10_000)):
+            _run(CREATE_INDEX, folder, count)
+        figures += _opening("open, find a pair by an index, and close", large, small, FIND)
         used = _run(CAPPED, capped, 110_000)
         title = f"load, change, scan and merge under a cap of {CAP_BYTES >> 20} MB: memory"
         return [*figures, _figure(title, "MB", "size of the store", [(used["mb"], used["store"])])]
