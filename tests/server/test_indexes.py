@@ -263,7 +263,10 @@ async def write(server: Server, confirmed: dict[str, str], seed: int) -> None:
 
 
 @pytest.mark.long
-def test_a_unique_index_holds_under_many_writers_and_after_a_kill(tmp_path: Path) -> None:
+def test_a_unique_index_holds_under_many_writers_and_after_a_kill(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("kvql.transport.repeats.RETURN_S", 0.3)  # the server starts again only after the writers end
     server = Server(tmp_path).start()
     confirmed: dict[str, str] = {}
     try:
