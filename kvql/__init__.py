@@ -7,10 +7,9 @@
 
 from __future__ import annotations
 
-from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
-from kvql import imports as _imports  # noqa: F401 - it must be in force before the first lazy import
+from kvql import imports as _imports
 
 if TYPE_CHECKING:
     from kvql import aio as aio
@@ -77,11 +76,11 @@ __all__.remove("open")  # ``from kvql import *`` must not replace Python's ``ope
 
 def __getattr__(name: str) -> Any:
     if name == "aio":
-        return import_module("kvql.aio")
+        return _imports.load("kvql.aio")
     home = _HOME.get(name)
     if home is None:
         raise AttributeError(f"module 'kvql' has no attribute {name!r}")
-    value = getattr(import_module(home), name)
+    value = getattr(_imports.load(home), name)
     globals()[name] = value
     return value
 

@@ -1,12 +1,17 @@
-"""Let a fork wait for the imports that KVQL runs in other threads.
+"""Import modules when they are first needed, so that a program loads only the code for its statements.
 
-KVQL imports most modules when they are first needed. A child that is forked meanwhile would inherit half a module, and
-its import lock, which only a thread of the parent can release. So the child's first statement would hang.
+Imports in a block ``with lazy():`` are postponed. Each name stands for its module, function or class until it is called
+or one of its attributes is read; then the real object replaces it. So such a name may be used only as ``name(…)``, as
+``name.attribute``, and in annotations. For a constant or an exception, import its module.
+
+A child that is forked during an import in another thread would inherit half a module, and its import lock, which only a
+thread of the parent can release. So a fork waits for the imports of KVQL.
 """
 
 from __future__ import annotations
 
 import _imp
+import builtins
 
 # These two modules take a lock before a fork, and release it afterwards. Their handlers must be registered before ours,
 # so that they run after it: the awaited imports need the locks, and must not register only the second half.
@@ -16,12 +21,105 @@ import os
 import sys
 import threading
 import time
-from types import FrameType
-from typing import Final
+from collections.abc import Callable
+from importlib import import_module
+from types import FrameType, ModuleType, SimpleNamespace
+from typing import Any, Final
 
 _PACKAGES: Final = ("kvql", "kvql_server", "kvql_shell")
 _WAIT_S: Final = 30.0
 """How long a fork waits at most, because an import may itself wait for the thread that forks."""
+
+
+def load(name: str) -> ModuleType:
+    """Import a module, but its packages first. Two threads that began at different ends would see half a module."""
+    if package := name.rpartition(".")[0]:
+        load(package)
+    return import_module(name)
+
+
+class _Postponed:
+    """Stands for a module, or a name in a module, in the globals of the module that imports it."""
+
+    __slots__ = ("__exported", "__module", "__name", "__scope")
+
+    def __init__(self, scope: dict[str, Any], module: str, name: str = "", exported: bool = False) -> None:
+        self.__scope, self.__module, self.__name, self.__exported = scope, module, name, exported
+        _postponed.add(self)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._imported(), name)
+
+    def __call__(self, *arguments: Any, **keywords: Any) -> Any:
+        return self._imported()(*arguments, **keywords)
+
+    def _imported(self) -> Any:
+        found, name = load(self.__module), self.__name
+        if name:
+            is_module = hasattr(found, "__path__") and not hasattr(found, name)
+            found = load(f"{self.__module}.{name}") if is_module else getattr(found, name)
+        self.__scope.update({key: found for key, value in self.__scope.copy().items() if value is self})
+        if self.__exported:
+            self.__scope.setdefault(name, found)
+        _postponed.discard(self)
+        return found
+
+
+_postponed: Final[set[_Postponed]] = set()
+
+
+class lazy:
+    """A block at the top of a module whose imports are postponed.
+
+    With ``exported``, the names are for other modules, which always get the real objects. The module itself cannot use
+    them.
+    """
+
+    _lock: Final = threading.RLock()
+
+    def __init__(self, *, exported: bool = False) -> None:
+        self._scope = sys._getframe(1).f_globals
+        self._exported = exported
+
+    def __enter__(self) -> None:
+        self._lock.acquire()
+        self._is_open, self._others = True, builtins.__import__
+        vars(builtins)["__import__"] = self._import
+
+    def _import(self, name: str, *arguments: Any, **keywords: Any) -> Any:
+        if not (self._is_open and arguments and arguments[0] is self._scope):  # another thread, or a finalizer
+            return self._others(name, *arguments, **keywords)
+        if names := arguments[2]:
+            return SimpleNamespace(**{each: _Postponed(self._scope, name, each, self._exported) for each in names})
+        return _Postponed(self._scope, name)
+
+    def __exit__(self, *exc: object) -> None:
+        self._is_open = False
+        if builtins.__import__ == self._import:  # otherwise a debugger has replaced it, and still calls it
+            builtins.__import__ = self._others
+        self._lock.release()
+        if self._exported:
+            self._scope["__getattr__"] = _exports(self._scope)
+
+
+def _exports(scope: dict[str, Any]) -> Callable[[str], Any]:
+    """Take the postponed names out of a module, and return its ``__getattr__``, which imports them."""
+    names = {name: scope.pop(name) for name, value in scope.copy().items() if type(value) is _Postponed}
+    scope["__dir__"] = lambda: sorted({*scope, *names})
+
+    def get(name: str) -> Any:
+        if name not in names:
+            raise AttributeError(f"module {scope['__name__']!r} has no attribute {name!r}")
+        return names[name]._imported()
+
+    return get
+
+
+def load_all() -> None:
+    """Carry out all imports that loaded modules have postponed, and those of the modules that this loads."""
+    while _postponed:
+        for each in list(_postponed):
+            each._imported()
 
 
 def _is_ours(module: object) -> bool:

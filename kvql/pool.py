@@ -14,9 +14,12 @@ from typing import Any, Final
 from kvql import errors
 from kvql.dbapi import Connection, connect
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql.transport import forks
-from kvql.transport.repeats import pause_s
 from kvql.transport.target import parse_target
+
+with lazy():
+    from kvql.transport.repeats import pause_s
 
 IDLE_S: Final = 600.0
 """The number of seconds after which an unused connection is closed, if the pool has more than ``min_size`` connections.

@@ -14,6 +14,7 @@ import pytest
 from hypothesis import settings
 from hypothesis.internal.conjecture import providers
 
+from kvql import imports
 from tests.cluster.members import EtcdCluster
 from tests.hash_tables import killed_store
 from tests.servers import Server, TwoServers
@@ -45,6 +46,11 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
     done = subprocess.run(command, cwd=pyfuncitem.config.rootpath, env=environment, capture_output=True, text=True)
     assert done.returncode == 0 and "1 passed" in done.stdout, done.stdout + done.stderr
     return True
+
+
+def pytest_collection_finish() -> None:
+    """Carry out postponed imports now. One that ran while a test patches its module would keep the patch for ever."""
+    imports.load_all()
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

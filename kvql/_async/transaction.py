@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-import random
 import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable
 from types import TracebackType
@@ -12,7 +10,12 @@ from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from kvql import ast, errors
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql.repeating import IS_REPEAT
+
+with lazy():
+    import asyncio
+    import random
 
 if TYPE_CHECKING:
     from kvql._async.connection import AsyncConnection

@@ -11,9 +11,7 @@ from kvql import ast, errors
 from kvql._sync.cursor import Cursor
 from kvql._sync.transaction import Attempts
 from kvql._sync.watch import Watch
-from kvql.client.frames import parameter_sets
 from kvql.client.lane import TransactionState
-from kvql.client.messages import Tally
 from kvql.client.sync import Client
 from kvql.compiler import Given
 from kvql.errors import (
@@ -29,7 +27,12 @@ from kvql.errors import (
     ProgrammingError,
     Warning,
 )
+from kvql.imports import lazy
 from kvql.result import Result
+
+with lazy():
+    from kvql.client.frames import parameter_sets
+    from kvql.client.messages import Tally
 
 
 class Connection:
@@ -122,10 +125,9 @@ class Connection:
         If the namespace does not exist, also return ``default``. Inside an open transaction, raise error 3F000 instead.
         """
         open_already = self.transaction_state != "none"
-        statement = _GET
+        statement: str | ast.Statement = _GET
         if open_already or not self._autocommit:
-            parsed, source = self._client.read(_GET)
-            self._client.check(parsed, [key], source)
+            self._client.check(_GET, [key], None)
             # use SELECT: if the key is missing, GET would fail, and the error would abort the open transaction
             statement = _FIND
         try:
@@ -295,7 +297,8 @@ class Connection:
             self._client.close()
 
 
-_GET: Final = "GET ?"
+_GET: Final = ast.Get((ast.Param(0),))
+"""As a text, it would load the parser, and would be parsed again for the position of each key that is not found."""
 _FIND: Final = "SELECT value WHERE key = ?"
 _TRY: Final = "DRY RUN UPSERT ? 0"
 _BEGIN: Final = ast.Begin()

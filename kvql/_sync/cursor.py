@@ -8,12 +8,16 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import ast, errors
-from kvql.client import bare_names
 from kvql.client.rows import Row, Rows, as_python
 from kvql.compiler import Given
 from kvql.errors import Error, InterfaceError, ProgrammingError
+from kvql.imports import lazy
 from kvql.result import Notice, Result, ResultColumn
 from kvql.values import Type
+
+with lazy():
+    from kvql.client import bare_names
+    from kvql.parser import parse_script
 
 if TYPE_CHECKING:
     from kvql._sync.connection import Connection
@@ -148,8 +152,6 @@ class Cursor:
         After a syntax error, nothing is executed. Any other error stops the script. The error's ``statement`` is the
         index of the statement that failed. ``timeout`` applies to each statement.
         """
-        from kvql.parser import parse_script  # a new connection does not load the parser
-
         self._begin()
         statements = list(parse_script(script))
         index = 0

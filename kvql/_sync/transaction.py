@@ -4,8 +4,6 @@
 from __future__ import annotations
 
 import contextlib
-import random
-import time
 import warnings
 from collections.abc import Callable, Iterator
 from types import TracebackType
@@ -13,7 +11,12 @@ from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from kvql import ast, errors
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql.repeating import IS_REPEAT
+
+with lazy():
+    import random
+    import time
 
 if TYPE_CHECKING:
     from kvql._sync.connection import Connection

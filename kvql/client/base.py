@@ -10,12 +10,15 @@ from kvql.client.lane import Lane, TransactionState, located
 from kvql.client.texts import Texts
 from kvql.compiler import Given, compile_statement
 from kvql.compiler.parameters import encodable
-from kvql.compiler.single_keys import SingleKeyStatement, single_key_template
 from kvql.compiler.statements import uses_file
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql.transport import OnCommit, Transport, forks
 from kvql.transport.fetching import resume
 from kvql.v1 import kvql_pb2 as pb
+
+with lazy():
+    from kvql.compiler.single_keys import SingleKeyStatement
 
 
 class BaseClient:
@@ -130,7 +133,7 @@ class BaseClient:
 
         Return None if the statement needs a request of its own.
         """
-        shape = self._texts.single_key(statement) if isinstance(statement, str) else single_key_template(statement)
+        shape = self._texts.single_key(statement)
         return None if shape is None else shape.bind(parameters)
 
     def check(self, statement: ast.Statement, parameters: Given, source: str | None) -> None:

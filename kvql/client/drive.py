@@ -7,7 +7,6 @@ switches a call.
 
 from __future__ import annotations
 
-import asyncio
 import errno
 from collections.abc import Coroutine
 from typing import Any, Protocol, TypeVar
@@ -15,7 +14,11 @@ from typing import Any, Protocol, TypeVar
 from kvql import errors
 from kvql.client.shield import Shield
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql.transport import forks
+
+with lazy():
+    import asyncio
 
 T = TypeVar("T")
 

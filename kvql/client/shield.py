@@ -8,12 +8,16 @@ the work has ended. ``asyncio.Runner`` does the same for SIGINT.
 
 from __future__ import annotations
 
-import asyncio
 import signal
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from types import FrameType, TracebackType
 from typing import Any, Final, TypeVar
+
+from kvql.imports import lazy
+
+with lazy():
+    import asyncio
 
 T = TypeVar("T")
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -14,17 +13,22 @@ from kvql.client.base import BaseClient
 from kvql.client.drive import Drive, Loop, step
 from kvql.client.events import AsyncEvents, Events
 from kvql.client.lane import CONTROL, Lane
-from kvql.client.messages import Outcome, Tally
-from kvql.client.pipeline import Pipeline
 from kvql.client.rows import AsyncRows, Row, Rows, computed, whole_if_small
 from kvql.client.shield import Shield
 from kvql.client.texts import Texts
 from kvql.compiler import Given
 from kvql.compiler.statements import uses_file
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql.result import Result
 from kvql.transport import Exchange, Transport, Watched, cancelled
 from kvql.v1 import kvql_pb2 as pb
+
+with lazy():
+    import asyncio
+
+    from kvql.client.messages import Outcome, Tally
+    from kvql.client.pipeline import Pipeline
 
 if TYPE_CHECKING:
     from kvql.parser import Columns

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from typing import Final
 
-import kvql
 from kvql import ast, errors
 from kvql.compiler import Given, compile_statement
-from kvql.compiler.single_keys import SingleKeyTemplate, single_key_template
 from kvql.compiler.templates import Template, template_of
+from kvql.imports import lazy
 from kvql.span import Span
 from kvql.v1 import kvql_pb2 as pb
+
+with lazy():
+    from kvql.compiler.single_keys import SingleKeyTemplate, single_key_template
+    from kvql.parser import parse
 
 _TEXTS_MAX: Final = 512
 _LENGTH_MAX: Final = 4096
@@ -22,13 +25,18 @@ class Texts:
     def __init__(self) -> None:
         self._known: dict[str, ast.Statement] = {}
         self._single_keys: dict[str, SingleKeyTemplate | None] = {}
+        self._last: tuple[ast.Statement, SingleKeyTemplate | None] | None = None
         self._templates: dict[str, Template | None] = {}
 
-    def single_key(self, text: str) -> SingleKeyTemplate | None:
+    def single_key(self, text: str | ast.Statement) -> SingleKeyTemplate | None:
         """Return the prepared form of a statement on one key, such as ``GET $1``. Its parameters are added later.
 
         Return None for any other statement.
         """
+        if not isinstance(text, str):
+            if self._last is None or self._last[0] is not text:
+                self._last = text, single_key_template(text)
+            return self._last[1]
         try:
             return self._single_keys[text]
         except KeyError:
@@ -61,8 +69,7 @@ class Texts:
         known = self._known.get(text)
         if known is not None:
             return known
-        # this loads the parser once; an import statement would fail while Python exits, as in a ``__del__``
-        statements = kvql.parse(text)
+        statements = parse(text)
         if len(statements) != 1:
             raise _not_one(text, len(statements), statements[1].span if len(statements) > 1 else None)
         if len(text) <= _LENGTH_MAX:

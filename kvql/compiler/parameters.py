@@ -10,10 +10,13 @@ from datetime import timedelta
 from typing import Any, Final, TypeAlias, final
 
 from kvql import ast, errors
-from kvql.compiler.nested import Nested
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql.span import Span
 from kvql.values import Type, from_python, type_of
+
+with lazy():
+    from kvql.compiler.nested import Nested
 
 Given: TypeAlias = "Sequence[Any] | Mapping[str, Any] | None"
 """The parameter values that a caller passes with a statement: a list for ``?``, a dictionary for ``:name``, or None."""

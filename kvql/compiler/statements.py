@@ -10,12 +10,15 @@ from collections.abc import Callable
 from typing import Final, NamedTuple, cast, get_args
 
 from kvql import ast, errors
-from kvql.compiler import administration, reads, writes
 from kvql.compiler.expressions import encode_constants
 from kvql.compiler.operands import commented, name_of, pair_value, user_of
 from kvql.compiler.parameters import Given, Parameters, encodable, key_of, ttl_ms_of
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql.v1 import kvql_pb2 as pb
+
+with lazy():
+    from kvql.compiler import administration, reads, writes
 
 
 class Prepared(NamedTuple):

@@ -21,9 +21,12 @@ Positions count characters (code points). ``parse`` counts them from the start o
 from the start of each statement. An error contains the text in which its position counts (``Error.source``).
 """
 
-from kvql.parser.assist import Expected, Token, expected, is_complete, locate, locate_in, open_quote, tokens
-from kvql.parser.columns import Columns
+from kvql.imports import lazy
 from kvql.parser.scripts import Parsed, parse, parse_script, read_columns, read_statements, statements
+
+with lazy(exported=True):
+    from kvql.parser.assist import Expected, Token, expected, is_complete, locate, locate_in, open_quote, tokens
+    from kvql.parser.columns import Columns
 
 __all__ = [
     "Columns",

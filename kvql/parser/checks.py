@@ -7,11 +7,14 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from kvql import ast, errors
+from kvql.imports import lazy
 from kvql.node import Node
 from kvql.parser.loop import Check, paced, too_deep
-from kvql.parser.trace import trace
 from kvql.span import Span
 from kvql.values import NESTING_MAX
+
+with lazy():
+    from kvql.parser.trace import trace
 
 
 def _children(node: Any) -> Iterator[Any]:

@@ -14,14 +14,17 @@ from typing import Any, Final, NamedTuple
 from kvql import errors
 from kvql.ast import Statement
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql.parser import checks, columns, shapes
 from kvql.parser.columns import Columns
-from kvql.parser.explain import explain
 from kvql.parser.loop import Check, Refused
 from kvql.parser.matching import total
 from kvql.parser.tables import BETWEEN, SKIP, STRING
-from kvql.parser.trace import acceptable, trace
 from kvql.span import Span
+
+with lazy():
+    from kvql.parser.explain import explain
+    from kvql.parser.trace import acceptable, trace
 
 STATEMENT_MAX: Final = 4 * 1024 * 1024
 """The maximum length of a statement, in bytes."""

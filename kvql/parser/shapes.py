@@ -14,6 +14,7 @@ import re
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
+from kvql.imports import lazy
 from kvql.parser import loop
 from kvql.parser.loop import BUILD, BUILD_ONE, LIST, MORE, NONE, PASS, RECIPES, TUPLE
 from kvql.parser.tables import (
@@ -29,8 +30,10 @@ from kvql.parser.tables import (
     TERMINALS,
     scans_words,
 )
-from kvql.parser.trace import Seen, trace
 from kvql.span import Span
+
+with lazy():
+    from kvql.parser.trace import Seen, trace
 
 SIGHTS: Final = 16
 """The number of similar statements after which a shape (a regular expression for them) is made. After each new shape,

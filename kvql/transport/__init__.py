@@ -11,15 +11,18 @@ from __future__ import annotations
 
 import os
 import warnings
-from asyncio import Future
 from collections.abc import Callable
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from kvql import errors
-from kvql.compiler.single_keys import SingleKeyStatement
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
+
+if TYPE_CHECKING:
+    from asyncio import Future
+
+    from kvql.compiler.single_keys import SingleKeyStatement
 
 # keep gRPC from writing to standard error; gRPC reads the variable when it is first imported
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")

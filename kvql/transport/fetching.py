@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from collections.abc import Coroutine
 from typing import Any, NamedTuple
 
-import msgspec
-
 from kvql import errors
 from kvql.codec import with_checksum
+from kvql.imports import lazy
 from kvql.v1 import kvql_pb2 as pb
+
+with lazy():
+    import asyncio
+
+    import msgspec
 
 Rows = list[tuple[Any, ...]]
 

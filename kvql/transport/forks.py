@@ -7,11 +7,15 @@ keeps them in memory until it exits.
 
 from __future__ import annotations
 
+import atexit
+import gc
 import os
+import sys
+from types import GeneratorType
 from typing import Final, Protocol
 from weakref import WeakSet
 
-from kvql import errors
+from kvql import errors, imports
 from kvql.errors import Error
 
 
@@ -62,6 +66,19 @@ def _after_fork() -> None:
     for each in inherited:
         keep(each)
         each.after_fork()
+
+
+@atexit.register
+def _before_exit() -> None:
+    """Load the code for all statements if a finalizer of the program may still use an open connection, as a ``__del__``
+    can. Python cannot import any more when it calls these."""
+    if all(getattr(each, "closed", True) for each in list(OPEN)):
+        return
+    for kind in set(map(type, gc.get_objects())):
+        package = str(kind.__module__).partition(".")[0]
+        if kind is GeneratorType or (hasattr(kind, "__del__") and package not in (*sys.stdlib_module_names, "kvql")):
+            imports.load_all()
+            return
 
 
 if hasattr(os, "register_at_fork"):  # Windows cannot fork processes, so Python lacks this function there

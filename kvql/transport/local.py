@@ -8,21 +8,27 @@ from __future__ import annotations
 import os
 import sys
 import threading
-from asyncio import Future
 from collections.abc import Callable, Iterator
 from getpass import getuser
 from importlib import import_module
 from itertools import islice
-from typing import Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kvql import __version__, errors
-from kvql.compiler.single_keys import SingleKeyStatement
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql.result import Result
 from kvql.transport import OnCommit, cancelled, forks, warn_unclosed
-from kvql.transport.failures import skipped
 from kvql.transport.fetching import Fetching, Rows, position_after
 from kvql.v1 import kvql_pb2 as pb
+
+with lazy():
+    from kvql.transport.failures import skipped
+
+if TYPE_CHECKING:
+    from asyncio import Future
+
+    from kvql.compiler.single_keys import SingleKeyStatement
 
 SERVER: Final = "kvql_server"
 NAMESPACE: Final = "main"

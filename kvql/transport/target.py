@@ -19,11 +19,15 @@ import os
 import re
 from dataclasses import dataclass, replace
 from typing import Final, Literal
-from urllib.parse import parse_qsl, quote, unquote, urlsplit
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.redaction import redact
+from kvql.imports import lazy
+
+with lazy():
+    from urllib.parse import parse_qsl, quote, unquote, urlsplit
+
+    from kvql.redaction import redact
 
 PORT: Final = 7443
 MEMORY: Final = ":memory:"

@@ -6,14 +6,13 @@ from __future__ import annotations
 import logging
 import os
 import sys
-from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final
 
 import click
 
-from kvql import __version__
+from kvql import __version__, imports
 from kvql_server.cli.user_commands import keys, users
 from kvql_server.gateway.command import gateway
 from kvql_server.system import audit, config, event_loop, hangup
@@ -86,8 +85,7 @@ def start(file: str | None, print_port: bool, **flags: Any) -> None:
     from kvql_server.engines import opening
     from kvql_server.service import serving
 
-    # statements import the planner when they first need it, which would block all requests of a server
-    import_module("kvql_server.statements.write.other_sources")
+    imports.load_all()  # an import by the first statement of its kind would block all requests
 
     sys.setswitchinterval(SWITCH_S)
     # otherwise numpy starts a busy thread for each core, for nothing

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -31,6 +32,38 @@ def test_the_first_statement_loads_the_code_for_statements() -> None:
     loaded = run("import kvql, sys; connection = kvql.connect(':memory:'); print(*sys.modules)").split()
     assert "kvql_server.local" in loaded
     assert not {"kvql.parser", "kvql_server.executor", "kvql_server.expressions", "importlib.metadata"} & set(loaded)
+
+
+@pytest.mark.parametrize(
+    ("work", "most", "absent"),
+    [
+        ("con.get('a')", 165, {"kvql.parser", "kvql_server.expressions", "kvql_server.statements.write"}),
+        ("con.get('b')", 165, {"kvql.parser", "kvql_server.expressions"}),
+        ("con.execute('UPSERT ? ?', ['a', {'n': 1}])", 190, {"kvql.parser.explain", "kvql_server.expressions"}),
+        ("con.execute('SELECT value WHERE key = ?', ['a'])", 230, {"kvql_server.planning", "kvql_server.operators"}),
+    ],
+)
+def test_a_program_loads_only_the_code_for_its_statement(
+    tmp_path: Path, work: str, most: int, absent: set[str]
+) -> None:
+    with kvql.connect(tmp_path) as con:
+        con.execute("PUT a 1")
+    code = f"import kvql, sys; con = kvql.connect({str(tmp_path)!r}, autocommit=True); {work}; con.close()"
+    loaded = set(run(f"{code}; print(*sys.modules)").split())
+    assert not {"asyncio", "ssl", "grpc", *absent} & loaded
+    assert sum(name.startswith("kvql") for name in loaded) <= most
+
+
+def test_a_timeout_does_not_count_imports() -> None:
+    code = """if True:
+        import sys, time, kvql
+        now_s = time.monotonic
+        time.monotonic = lambda: now_s() + 1000 * ("kvql_server.statements.read.select" in sys.modules)
+        with kvql.connect(":memory:", autocommit=True) as con:
+            con.execute("PUT a 1")
+            print(con.execute("SELECT value", timeout=500).fetchall())
+    """
+    assert run(code) == "[(1,)]"
 
 
 def test_everything_public_is_there() -> None:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import ast
 import json
 import os
 import subprocess
 import sys
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -30,7 +32,7 @@ def stop_once(frame, event, argument):
     if f"{frame.f_globals.get('__name__')}.{frame.f_code.co_name}" == sys.argv[1]:
         sys.setprofile(None)
         reached.set()
-        (forking if sys.argv[1].endswith(">") else forked).wait()
+        (forking if sys.argv[1].endswith((">", "_import")) else forked).wait()
 
 reached, forking, forked = threading.Event(), threading.Event(), threading.Event()
 sys.setswitchinterval(10)  # the thread goes on only if the fork waits for it
@@ -59,6 +61,8 @@ def run(code: str, *arguments: str) -> subprocess.CompletedProcess[str]:
         "kvql.dbapi.<module>",
         "kvql.parser.<module>",
         "kvql_server.executor.<module>",
+        "kvql_server.statements.read.select.<module>",
+        "kvql.imports._import",
         "difflib.<module>",
         "kvql_server.local.executor",
     ],
@@ -95,3 +99,117 @@ def test_a_connection_can_be_closed_while_python_exits(target: dict[str, Any], w
     assert (done.returncode, done.stderr) == (0, "")
     with kvql.connect(**target) as con:
         assert con.execute("SHOW DATA").fetchall() == ([("a", 1), ("b", 2)] if work == "writes" else [])
+
+
+LAST_WORDS = """
+import sys
+import kvql
+
+def report():
+    con.execute("INSERT (key, value) VALUES ('b', 2)")
+    print(con.execute("SELECT upper(key), max(value) GROUP BY 1").fetchall())
+    con.close()
+
+class Owner:
+    def __del__(self):
+        report()
+
+def suspended():
+    try:
+        yield
+    finally:
+        report()
+
+con = kvql.connect(":memory:", autocommit=True)
+con.execute("PUT a 1")
+kept = Owner() if sys.argv[1] == "object" else suspended()
+if sys.argv[1] == "generator":
+    next(kept)
+"""
+
+
+@pytest.mark.parametrize("finalizer", ["object", "generator"])
+def test_a_finalizer_can_run_the_first_statement_of_its_kind(finalizer: str) -> None:
+    done = run(LAST_WORDS, finalizer)
+    assert (done.stdout, done.stderr) == ("[('A', 1), ('B', 2)]\n", "")
+
+
+STATEMENTS = [
+    "INSERT (key, value) VALUES ('b', 2)",
+    "SELECT upper(key) WHERE value > 0",
+    "SELECT value, count(*) GROUP BY 1",
+    "UPDATE main SET value = (SELECT 3)",
+    "EXPLAIN DELETE FROM main WHERE value = 1",
+    "CREATE NAMESPACE other",
+    "SHOW KEYS",
+    "BEGIN",
+]
+THREADS = """
+import builtins, sys, threading
+import kvql
+
+def work(statement):
+    barrier.wait()
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.execute("PUT a 1")
+        con.execute(statement)
+
+before, barrier = builtins.__import__, threading.Barrier(len(sys.argv[1:]))
+sys.setswitchinterval(1e-5)
+threads = [threading.Thread(target=work, args=[statement]) for statement in sys.argv[1:]]
+[thread.start() for thread in threads]
+[thread.join() for thread in threads]
+print(builtins.__import__ is before)
+"""
+
+
+def test_threads_can_run_their_first_statements_at_once() -> None:
+    done = run(THREADS, *STATEMENTS)
+    assert (done.stdout, done.stderr) == ("True\n", "")
+
+
+ALL = """
+import sys
+import kvql
+
+con = kvql.connect(":memory:", autocommit=True)
+kvql.imports.load_all()
+before = set(sys.modules)
+for statement in ["PUT a 1", *sys.argv[1:]]:
+    con.execute(statement)
+con.close()
+print([name for name in set(sys.modules) - before if name.startswith("kvql_server")])
+"""
+
+
+def test_no_statement_imports_after_all_is_loaded() -> None:
+    """A server relies on this."""
+    done = run(ALL, *STATEMENTS)
+    assert (done.stdout, done.stderr) == ("[]\n", "")
+
+
+def _misused(source: str) -> list[str]:
+    """Return the postponed names that a module uses in a way that does not import them."""
+    tree = ast.parse(source)
+    blocks = [
+        one for one in tree.body if isinstance(one, ast.With) and "lazy(" in ast.unparse(one.items[0].context_expr)
+    ]
+    names = {alias.asname or alias.name for block in blocks for line in block.body for alias in line.names}
+    exported = any(block.items[0].context_expr.keywords for block in blocks)
+    found = [name for name in names if "." in name]
+    for parent in ast.walk(tree):
+        vars(parent).update(annotation=None, returns=None)
+    for parent in ast.walk(tree):
+        for field, value in ast.iter_fields(parent):
+            if exported or not (field == "func" or isinstance(parent, ast.Attribute)):
+                children = value if isinstance(value, list) else [value]
+                found += [child.id for child in children if isinstance(child, ast.Name) and child.id in names]
+    return found
+
+
+def test_postponed_names_are_only_called_or_asked_for_attributes() -> None:
+    head = "with lazy():\n    from a import b, c\n"
+    assert _misused(head + "def f(x: b) -> c:\n    return isinstance(x, b), c(), c.d") == ["b"]
+    root = Path(kvql.__file__).parent.parent
+    sources = {path: path.read_text() for top in ("kvql", "server", "shell") for path in (root / top).rglob("*.py")}
+    assert {path: found for path, text in sources.items() if "with lazy(" in text and (found := _misused(text))} == {}

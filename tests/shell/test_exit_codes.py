@@ -16,8 +16,8 @@ from tests.servers import WAIT_S
 
 Kvql = Callable[..., subprocess.CompletedProcess[str]]
 Environ = Callable[..., dict[str, str]]
-MODULES_MAX = 550
-"""Python 3.11 imports about 515 modules. gRPC or prompt_toolkit would add more than a hundred each."""
+MODULES_MAX = 445
+"""Python 3.11 imports about 425 modules. gRPC or prompt_toolkit would add more than a hundred each."""
 
 
 def test_fine(kvql: Kvql) -> None:

@@ -11,11 +11,14 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.ast import Cast, Expression, JsonArray, JsonObject, Literal, Name, Param, TypeName
+from kvql.imports import lazy
 from kvql.node import maker
-from kvql.parser.json_scan import scan_json
 from kvql.parser.matching import known
 from kvql.span import Span
 from kvql.values import INTEGER_MAX, INTEGER_MIN, Json, bare_value, check_decimal, parse_interval, parse_timestamp
+
+with lazy():
+    from kvql.parser.json_scan import scan_json
 
 _literal: Final = maker(Literal)
 _name: Final = maker(Name)

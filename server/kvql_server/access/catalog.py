@@ -13,16 +13,19 @@ name, its pairs need another storage, which has a random name (ADR 24).
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import AsyncIterator, Callable
 from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
+from kvql.imports import lazy
 from kvql.values import Json
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Pause, at_once
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.transaction import Transaction
+
+with lazy():
+    import secrets
 
 NAMESPACE: Final = "namespace/"
 DROPPED: Final = "dropped/"

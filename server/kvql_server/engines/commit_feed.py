@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import threading
 from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 
+from kvql.imports import lazy
 from kvql_server.engines import base
 from kvql_server.engines.interests import Interest, Interests
 from kvql_server.engines.journal import Journal
 from kvql_server.engines.journal_records import Record, changes_of
+
+with lazy():
+    import asyncio
 
 
 class _Waiting:

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Iterable
 from typing import Final
 
+from kvql.imports import lazy
 from kvql_server.engines.journal_records import Puts, Record, Step
+
+with lazy():
+    import asyncio
 
 KEYS_MAX: Final = 1_000
 """A watch of more keys counts as a watch of the range around them."""

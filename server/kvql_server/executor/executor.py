@@ -3,7 +3,6 @@ conflict with another commit."""
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple
@@ -11,87 +10,95 @@ from typing import Final, NamedTuple
 from kvql import errors
 from kvql.commands import COMMANDS
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.access.auth import Access, Principal
 from kvql_server.access.catalog import Catalog
 from kvql_server.engines import base, peers
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict, Engine
-from kvql_server.executor import batches, modes, transactions, write_roads
 from kvql_server.executor.meter import Meter
 from kvql_server.executor.space import Space
 from kvql_server.executor.write_block import LOOK_S, Hold
-from kvql_server.expressions.generated import placed
-from kvql_server.history import as_of, retention
+from kvql_server.history import retention
 from kvql_server.model import rules
-from kvql_server.request import idempotency, time_slices
 from kvql_server.request.context import Call, Lane, Pages, Work
 from kvql_server.request.errors import engine_error
-from kvql_server.request.idempotency import Key, Remembered
 from kvql_server.request.sessions import Sessions
-from kvql_server.statements import keys, lists
-from kvql_server.statements.admin import (
-    access_lists,
-    check_access,
-    dropped,
-    grants,
-    indexes,
-    namespaces,
-    roles,
-    sessions,
-    users,
-)
-from kvql_server.statements.admin.vacuum import vacuum
-from kvql_server.statements.read import assertions, select, watch
+from kvql_server.statements import keys
 from kvql_server.statements.read.plans import Plans
-from kvql_server.statements.write import insert, restore, update_delete, writes
 from kvql_server.system.clock import Clock, SystemClock
 from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.conflicts import conflict_error
 from kvql_server.watching.running_watches import Watches
+
+with lazy():
+    import asyncio
+
+    from kvql_server.executor import batches, modes, transactions, write_roads
+    from kvql_server.expressions.generated import placed
+    from kvql_server.history import as_of
+    from kvql_server.request import idempotency, time_slices
+    from kvql_server.request.idempotency import Key, Remembered
+    from kvql_server.statements import lists
+    from kvql_server.statements.admin import (
+        access_lists,
+        check_access,
+        dropped,
+        grants,
+        indexes,
+        namespaces,
+        roles,
+        sessions,
+        users,
+        vacuum,
+    )
+    from kvql_server.statements.read import assertions, select, watch
+    from kvql_server.statements.write import insert, restore, update_delete
+    from kvql_server.statements.write import writes as pairs
+    from kvql_server.transaction.conflicts import conflict_error
 
 Statement = Callable[[Transaction, Call], Awaitable[Result]]
 
-STATEMENTS: Final[dict[str | None, Statement]] = {
-    "get": keys.get,
-    "has": keys.has,
-    "write": writes.write,
-    "delete": keys.delete,
-    "rename": keys.rename,
-    "expire": keys.expire,
-    "list": lists.show,
-    "select": select.select,
-    "insert": insert.insert,
-    "update_rows": update_delete.update,
-    "delete_rows": update_delete.delete,
-    "truncate": update_delete.truncate,
-    "restore": restore.restore,
-    "assertion": assertions.check,
-    "watch": watch.watch,
-    "use": namespaces.use,
-    "namespaces": lists.show_namespaces,
-    "describe": namespaces.describe,
-    "create_namespace": namespaces.create,
-    "alter_namespace": namespaces.alter,
-    "drop_namespace": dropped.drop,
-    "restore_namespace": dropped.restore,
-    "create_index": indexes.create,
-    "drop_index": indexes.drop,
-    "create_user": users.create,
-    "alter_user": users.alter,
-    "drop_user": users.drop,
-    "create_role": roles.create,
-    "drop_role": roles.drop,
-    "grant": grants.grant,
-    "access_list": access_lists.show,
-    "cancel": sessions.cancel,
-    "check_access": check_access.check,
-    "rotate_key": users.rotate_key,
-    "vacuum": vacuum,
+STATEMENTS: Final[dict[str | None, Callable[[], Statement]]] = {
+    "get": lambda: keys.get,
+    "has": lambda: keys.has,
+    "write": lambda: pairs.write,
+    "delete": lambda: keys.delete,
+    "rename": lambda: keys.rename,
+    "expire": lambda: keys.expire,
+    "list": lambda: lists.show,
+    "select": lambda: select.select,
+    "insert": lambda: insert.insert,
+    "update_rows": lambda: update_delete.update,
+    "delete_rows": lambda: update_delete.delete,
+    "truncate": lambda: update_delete.truncate,
+    "restore": lambda: restore.restore,
+    "assertion": lambda: assertions.check,
+    "watch": lambda: watch.watch,
+    "use": lambda: namespaces.use,
+    "namespaces": lambda: lists.show_namespaces,
+    "describe": lambda: namespaces.describe,
+    "create_namespace": lambda: namespaces.create,
+    "alter_namespace": lambda: namespaces.alter,
+    "drop_namespace": lambda: dropped.drop,
+    "restore_namespace": lambda: dropped.restore,
+    "create_index": lambda: indexes.create,
+    "drop_index": lambda: indexes.drop,
+    "create_user": lambda: users.create,
+    "alter_user": lambda: users.alter,
+    "drop_user": lambda: users.drop,
+    "create_role": lambda: roles.create,
+    "drop_role": lambda: roles.drop,
+    "grant": lambda: grants.grant,
+    "access_list": lambda: access_lists.show,
+    "cancel": lambda: sessions.cancel,
+    "check_access": lambda: check_access.check,
+    "rotate_key": lambda: users.rotate_key,
+    "vacuum": lambda: vacuum.vacuum,
 }
-"""Maps each command to the function that carries it out. BEGIN, COMMIT and ROLLBACK are missing here, because the
-module ``transactions`` handles them."""
+"""Maps each command to the function that carries it out, whose module is imported by the ``lambda``. BEGIN, COMMIT and
+ROLLBACK are missing here, because the module ``transactions`` handles them."""
 
 
 class Steps(NamedTuple):
@@ -154,7 +161,7 @@ class Executor:
     async def tick(self) -> bool:
         """Delete some old data: dropped namespaces that can no longer be restored, and history if the store is too
         large. Returns whether there is more to delete now."""
-        more = await dropped.remove_due(self.engine, self.catalog)
+        more = bool(self.catalog.ends) and await dropped.remove_due(self.engine, self.catalog)
         return more or await self.space.make_room()
 
     def work(self, deadline_ms: int = 0) -> Work:
@@ -202,7 +209,7 @@ class Executor:
             self.meter.ended(kind, begun_s, call, e)
             if e.sqlstate == errors.KEY_EXISTS and request.insert.HasField("on_conflict"):
                 e.hint = "; ".join(filter(None, [e.hint, "ON CONFLICT handles only keys that exist"]))
-            raise placed(e, call.places) from None
+            raise (placed(e, call.places) if call.places else e) from None
         self.meter.succeeded(kind, begun_s, call, result)
         return result
 
@@ -263,19 +270,19 @@ class Executor:
             return await self._inside(transaction, call, command, steps)
         if steps is not None:
             return await (self.autocommit if steps.writes else self._read)(call, steps.function)
-        statement = STATEMENTS.get(command)
-        if command is None or statement is None:
+        if command is None or command not in STATEMENTS:
             raise _unknown(command)
+        statement = STATEMENTS[command]()
         if call.request.mode:
             modes.check(call.request.mode, command)
             return await self._in_mode(call, statement, command)
         if command == "write":
             return await write_roads.write(self, call)
+        if not COMMANDS[command].writes:
+            return await self._read(call, statement)
         if batches.are_asked(call.request, command):
             return await batches.carry_out(self, call, statement, command)
-        if COMMANDS[command].writes:
-            return await self.autocommit(call, statement, Key.of(call))
-        return await self._read(call, statement)
+        return await self.autocommit(call, statement, Key.of(call))
 
     async def _in_mode(self, call: Call, statement: Statement, command: str) -> Result:
         """Carry out a statement with EXPLAIN, EXPLAIN ANALYZE or DRY RUN outside a transaction."""
@@ -303,9 +310,9 @@ class Executor:
         if transaction.failed:
             raise transactions.aborted(transaction)
         try:
-            statement = STATEMENTS.get(command) if steps is None else steps.function
-            if statement is None:
+            if steps is None and command not in STATEMENTS:
                 raise _unknown(command)
+            statement = STATEMENTS[command]() if steps is None else steps.function
             writes = command is not None and COMMANDS[command].writes
             if command is not None and call.request.mode:
                 modes.check(call.request.mode, command)

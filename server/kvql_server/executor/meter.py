@@ -12,11 +12,14 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.expressions.text import text
 from kvql_server.request.context import Call, Pages
 from kvql_server.system.figures import BOUNDS_S, Figures
+
+with lazy():
+    from kvql_server.expressions.text import text
 
 _LOG: Final = logging.getLogger("kvql.slow")
 _NAMES: Final = frozenset({"namespace", "alias", "path"})

@@ -13,10 +13,13 @@ from typing import Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.access.catalog import Catalog
 from kvql_server.engines.base import Engine, Write
-from kvql_server.executor.growth import Growth
+
+with lazy():
+    from kvql_server.executor.growth import Growth
 
 _EXPIRY_STEPS: Final = 4
 """How often the engine is asked to remove expired pairs before a write to a full namespace is refused. Each time takes

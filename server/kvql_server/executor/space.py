@@ -17,12 +17,15 @@ from heapq import heappush, nlargest
 from typing import Final
 
 from kvql import errors
+from kvql.imports import lazy
 from kvql_server.access.catalog import DROPPED, Catalog
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Engine, Pause, Put, PutRun, Write
 from kvql_server.engines.sizes import pair_bytes, run_bytes
-from kvql_server.executor.growth import Growth
 from kvql_server.executor.quotas import Quotas
-from kvql_server.statements.admin import dropped
+
+with lazy():
+    from kvql_server.executor.growth import Growth
+    from kvql_server.statements.admin import dropped
 
 _LOG: Final = logging.getLogger("kvql.server")
 RECORD_BYTES: Final = 1024

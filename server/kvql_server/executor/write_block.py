@@ -7,12 +7,15 @@ namespaces, go on.
 
 from __future__ import annotations
 
-import asyncio
 from typing import Final
 
+from kvql.imports import lazy
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict, Engine
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
+
+with lazy():
+    import asyncio
 
 LOOK_S: Final = 0.1
 """The interval, in seconds, at which a blocked write checks whether it was cancelled."""
@@ -28,7 +31,7 @@ class Hold:
         self._engine = engine
         self.call: Call | None = None
         """The statement that holds the lock, or None."""
-        self._released = asyncio.Event()
+        self._released: asyncio.Event
         self._name = self._storage = ""
         """The locked namespace, and the name under which the engine keeps its pairs."""
 
@@ -38,7 +41,7 @@ class Hold:
         storage = conflict.guard.namespace
         if self.call is None and storage != SYSTEM_NAMESPACE:
             self.call, self._storage, self._name = call, storage, transaction.name(storage)
-            self._released.clear()
+            self._released = asyncio.Event()
             self._engine.hold_expiry(storage)
 
     def release(self, call: Call) -> None:

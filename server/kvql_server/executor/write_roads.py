@@ -7,13 +7,17 @@ from itertools import islice
 from typing import TYPE_CHECKING
 
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql.result import Result
 from kvql_server.request import idempotency
 from kvql_server.request.context import Call
 from kvql_server.request.idempotency import Key, Overtaken, Progress, Step, progress
 from kvql_server.statements import keys
-from kvql_server.statements.write import own_commits, repeated_runs, runs, single, writes
+from kvql_server.statements.write import runs, single, writes
 from kvql_server.transaction import Transaction
+
+with lazy():
+    from kvql_server.statements.write import own_commits, repeated_runs
 
 if TYPE_CHECKING:
     from kvql_server.executor.executor import Executor, Statement

@@ -13,12 +13,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
 from copy import copy
+from datetime import datetime
 from functools import partial
 from typing import Any, Final
 
 from kvql import errors
 from kvql.codec import decode_values
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql.names import ROW_FUNCTIONS
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
@@ -39,11 +41,14 @@ from kvql_server.expressions.items import (
 )
 from kvql_server.expressions.library import operators
 from kvql_server.expressions.library.aggregates import AGGREGATES
-from kvql_server.expressions.library.functions import FUNCTIONS, date_trunc
 from kvql_server.expressions.library.readings import OF_FIELD, OF_VALUE
 from kvql_server.expressions.scope import Columns, Found, Scope, source_of
 from kvql_server.expressions.steps import QUERIES, WINDOW_FUNCTIONS, operands, result_steps
 from kvql_server.expressions.weights import COMPARISONS, is_heavy, long
+
+with lazy():
+    from kvql_server.expressions.generated import execute
+    from kvql_server.expressions.library import functions
 
 Handler = Callable[["Builder", pb.Step, list[Item]], Item]
 
@@ -65,7 +70,6 @@ _PATH_MAX: Final = NESTING_MAX
 """The maximum number of names and indexes in the path to a JSON field. JSON that is nested more deeply cannot be
 stored."""
 
-_MIDNIGHT: Final = partial(date_trunc, "day")
 _SEARCHES: Final = frozenset({pb.OP_LIKE, pb.OP_MATCH, pb.OP_STARTS_WITH})
 _BESIDE_TEXT: Final = COMPARISONS | _SEARCHES | {pb.OP_IN, pb.OP_BETWEEN}
 
@@ -391,8 +395,6 @@ class Builder:
     def run(self, source: str, name: str) -> Any:
         """Execute generated Python code that defines a function called ``name``, and return this function. The code can
         call all functions that were generated before."""
-        from kvql_server.expressions.generated import execute
-
         kept = self.steps <= _KEPT_STEPS
         while self._defined < len(self.functions):
             execute(self.functions[self._defined], self.variables, kept=kept)
@@ -443,7 +445,7 @@ class Builder:
     def _clock(self, found: Found) -> Item:
         """Return the Python code for a name of the current time, such as ``current_date``."""
         now = self.constants.derive(from_micros, self.constants.now)
-        time = self.known(self.constants.derive(_MIDNIGHT, now) if found.clock == "current_date" else now)
+        time = self.known(self.constants.derive(_midnight, now) if found.clock == "current_date" else now)
         if not found.path:
             return time
         self.columns.add(found.column)
@@ -485,7 +487,7 @@ class Builder:
             hint = f"write {name}(…) OVER (ORDER BY …) in the list after SELECT"
             raise errors.error(errors.WINDOWING, f"window function {name} requires an OVER clause", hint=hint)
         if any(child.is_star for child in children) or step.flags & (DISTINCT | FILTER):
-            if name != "now" and name not in FUNCTIONS:
+            if name != "now" and name not in functions.FUNCTIONS:
                 raise values.unknown(name)
             what = f"{name}(*)" if any(c.is_star for c in children) else "FILTER" if step.flags & FILTER else "DISTINCT"
             raise errors.error(errors.SYNTAX, f"{what} specified, but {name} is not an aggregate function")
@@ -503,3 +505,7 @@ def _after(check: Callable[[], None], function: Callable[..., Any], *arguments: 
 
 
 _HANDLERS: Final[dict[int, Handler]] = {**conditions.HANDLERS, **values.HANDLERS, pb.OP_ANY: quantifiers.quantified}
+
+
+def _midnight(time: datetime) -> datetime:
+    return functions.date_trunc("day", time)

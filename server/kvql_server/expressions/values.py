@@ -10,6 +10,7 @@ from itertools import product
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
+from kvql.imports import lazy
 from kvql.names import nearest
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, from_micros
@@ -17,8 +18,10 @@ from kvql_server.access.catalog import Field
 from kvql_server.expressions import meetings
 from kvql_server.expressions.items import HAS_ELSE, HAS_OPERAND, PIECE, WIDE, Item, deepest, malformed, only, types_of
 from kvql_server.expressions.library import arrays, casts
-from kvql_server.expressions.library.functions import FUNCTIONS, date_trunc
 from kvql_server.expressions.library.readings import ANY, NUMBERS, OF_FIELD, AsJson, Types
+
+with lazy():
+    from kvql_server.expressions.library import aggregates, functions, row_functions
 
 if TYPE_CHECKING:
     from kvql_server.expressions.builder import Builder
@@ -135,7 +138,7 @@ def declared(builder: Builder, item: Item, field: Field) -> Item:
 def call(builder: Builder, name: str, operands: list[Item]) -> Item:
     """Translate a function call in an expression to Python code. Raise error 42883 if no such function takes this
     number of arguments."""
-    function = FUNCTIONS.get(name)
+    function = functions.FUNCTIONS.get(name)
     if function is None:
         raise unknown(name)
     if name == "age" and len(operands) == 1:
@@ -175,7 +178,7 @@ def call(builder: Builder, name: str, operands: list[Item]) -> Item:
 
 
 def _today(now: int) -> datetime:
-    return date_trunc("day", from_micros(now))
+    return functions.date_trunc("day", from_micros(now))
 
 
 def _nullif(builder: Builder, value: Item, other: Item) -> Item:
@@ -215,14 +218,16 @@ def _coalesce(builder: Builder, operands: list[Item]) -> Item:
 
 
 def unknown(name: str) -> errors.Error:
-    from kvql_server.expressions.library.aggregates import AGGREGATES
-    from kvql_server.expressions.library.row_functions import ROW_FUNCTIONS
-
-    if name in ROW_FUNCTIONS:
+    if name in row_functions.ROW_FUNCTIONS:
         hint = f"write it as a source: FROM orders, {name}(…) AS item"
         return errors.error(errors.UNKNOWN_FUNCTION, f"function {name} returns rows, not a value", hint=hint)
     shown = name if name.isidentifier() and len(name) <= 64 else "of that name"
-    known = [*filter(str.isidentifier, FUNCTIONS), *AGGREGATES, *ROW_FUNCTIONS, "now"]
+    known = [
+        *filter(str.isidentifier, functions.FUNCTIONS),
+        *aggregates.AGGREGATES,
+        *row_functions.ROW_FUNCTIONS,
+        "now",
+    ]
     near = _OTHER_NAMES.get(name) or nearest(name, known)
     advice = _ELSEWHERE.get(name) or (near and f"did you mean {near}?")
     return errors.error(errors.UNKNOWN_FUNCTION, f"function {shown} does not exist", hint=advice)

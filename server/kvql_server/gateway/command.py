@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from kvql import imports
 from kvql_server.system import audit, config, event_loop, hangup
 from kvql_server.system.exits import FAILED, PORT_IN_USE, USAGE, fail
 
@@ -72,6 +73,7 @@ def gateway(
     from kvql_server.gateway.memcached import Memcached
     from kvql_server.gateway.source import Refused, Source
 
+    imports.load_all()
     try:
         listening = http.listening(*address)
     except OSError as e:

@@ -11,13 +11,16 @@ from collections.abc import Iterable, Sequence
 from heapq import heapify, heappush
 from typing import TYPE_CHECKING, Any, Final
 
+from kvql.imports import lazy
 from kvql_server.access.catalog import DROPPED, NAMESPACE, ROLE, STORAGE, USER, Catalog, Dropped, Namespace, decode
 from kvql_server.engines import base, peers
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Engine, Put, Write
-from kvql_server.expressions.terms import definition
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call, step
 from kvql_server.transaction import Transaction
+
+with lazy():
+    from kvql_server.expressions.terms import definition
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.store import Store

@@ -16,19 +16,21 @@ import threading
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, cast
-from urllib.parse import quote
+from typing import Any, Final, cast
 
 from kvql import errors
+from kvql.imports import lazy
 from kvql_server.engines import base, opening
 from kvql_server.local.lock import StoreLock
 from kvql_server.system.cached import cached
 from kvql_server.system.clock import SystemClock
 
-if TYPE_CHECKING:
-    from kvql_server.executor import Executor
+with lazy():
+    from urllib.parse import quote
+
+    from kvql_server.executor import Executor, Lane, engine_error, step
+    from kvql_server.history import retention
     from kvql_server.local.session import LocalSession
-    from kvql_server.request.context import Lane
     from kvql_server.system.settings import Settings
 
 MEMORY: Final = ":memory:"
@@ -63,9 +65,6 @@ class Shared:
 
     @cached
     def executor(self) -> Executor:
-        from kvql_server.executor import Executor, step
-        from kvql_server.history import retention
-
         executor = Executor(self.engine, self._clock, settings(), start_namespace=START_NAMESPACE)
         step(executor.start())
         if self.sharing is not None:
@@ -88,8 +87,6 @@ class Shared:
                 self.repeating = None
                 self.sharing.release()
         except base.EngineError as e:
-            from kvql_server.executor import engine_error
-
             raise engine_error(e) from e
 
     def tick(self) -> None:
@@ -100,8 +97,6 @@ class Shared:
             self.erase()
 
     def _remove_due(self) -> None:
-        from kvql_server.executor import step
-
         ends = self.executor.catalog.ends
         if self.sharing is not None and not (ends and ends[0][0] <= self._clock.now()):
             return
@@ -129,16 +124,12 @@ class Shared:
         try:
             self.engine.sync(revision)
         except base.EngineError as e:
-            from kvql_server.executor import engine_error
-
             raise engine_error(e) from e
 
 
 def settings() -> Settings:
     """Return the settings for a store without a server. All have their defaults, except that an environment variable
     can set ``keys``."""
-    from kvql_server.system.settings import Settings
-
     given = {name: value for name, value in os.environ.items() if name == KEYS_VARIABLE}
     if not given:
         return Settings()
@@ -270,8 +261,6 @@ class LocalStore:
 
     def session(self) -> LocalSession:
         """Return a new session. Each session has its own current namespace and transaction."""
-        from kvql_server.local.session import LocalSession
-
         return LocalSession(self._shared)
 
     def close(self) -> None:
@@ -291,8 +280,6 @@ class LocalStore:
                     with suppress(StopIteration):
                         self._shared.engine.close().send(None)  # without a server, this coroutine never waits
                 except base.EngineError as e:
-                    from kvql_server.executor import engine_error
-
                     raise engine_error(e) from e
 
     def __enter__(self) -> LocalStore:

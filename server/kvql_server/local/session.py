@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.commands import COMMANDS
+from kvql.imports import lazy, load_all
 from kvql.repeating import IS_REPEAT
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
@@ -21,11 +22,13 @@ from kvql.values.times import without_months
 from kvql_server.access.auth import LOCAL
 from kvql_server.engines import base
 from kvql_server.engines.opening import Sharing
-from kvql_server.executor import Lane, Pages, Watching, Work, engine_error, step
+from kvql_server.executor import Lane, Pages, Work, engine_error, step
 from kvql_server.local import START_NAMESPACE, Shared
-from kvql_server.protocols import text
 from kvql_server.request.context import Changed
-from kvql_server.watching.watcher import Shown, Watcher
+
+with lazy():
+    from kvql_server.protocols import text
+    from kvql_server.watching import watcher
 
 TICK_STATEMENTS: Final = 64
 """The number of statements, of all sessions together, after which the store's maintenance runs, such as the
@@ -60,13 +63,15 @@ class LocalSession:
 
     def work(self, request: pb.Request) -> Work:
         """Return the object with which a request can be cancelled, also before ``execute`` is called."""
+        if request.deadline_ms:
+            load_all()  # the time of imports must not count for the timeout
         return self._executor.work(request.deadline_ms)
 
     def execute(self, request: pb.Request, work: Work | None = None) -> list[Result]:
         """Carry out a request and return a list of results. A request with the text of several statements has one
         result for each; other requests have one. All changes are durable when this returns."""
         shared = self._shared
-        work = self._work = work or self._executor.work(request.deadline_ms)
+        work = self._work = work or self.work(request)
         work.on_commit = self._between
         command = request.WhichOneof("command")
         sharing = shared.sharing
@@ -147,7 +152,7 @@ class LocalSession:
             result = step(self._executor.execute(request, self._lane, self._principal, work))
         finally:
             shared.lock.release()
-        assert isinstance(result.rows, Watching)
+        assert isinstance(result.rows, watcher.Watching)
         return result, LocalWatch(shared, result.rows.watcher, work)
 
     def _between(self, changed: Changed) -> None:
@@ -174,12 +179,12 @@ class LocalSession:
 
     def _settle(self, results: list[Result], work: Work) -> list[Result]:
         for result in results:
-            if isinstance(result.rows, Watching):
-                result.rows.close()
-                raise errors.error(errors.NOT_SUPPORTED, "a watch in process is begun by watch()")
-            if isinstance(result.rows, Pages):
+            if type(result.rows) is Pages:
                 rows: Any = chain.from_iterable(self._pages(result.rows, work))
                 result.rows = rows
+            elif isinstance(result.rows, Pages):
+                result.rows.close()
+                raise errors.error(errors.NOT_SUPPORTED, "a watch in process is begun by watch()")
             elif result.rows and isinstance(result.rows, list):
                 result.rows = without_months(result.rows)
         return results
@@ -235,14 +240,14 @@ def _engine_error(error: base.EngineError) -> errors.Error:
 class LocalWatch:
     """A running WATCH of a store in this process. While it waits for events, other threads can use the store."""
 
-    def __init__(self, shared: Shared, watcher: Watcher, work: Work) -> None:
+    def __init__(self, shared: Shared, running: watcher.Watcher, work: Work) -> None:
         self._shared = shared
-        self._watcher = watcher
+        self._watcher = running
         self._work = work
         self._ticked_s = 0.0
-        self.start = watcher.start
+        self.start = running.start
 
-    async def page(self) -> Shown:
+    async def page(self) -> watcher.Shown:
         """Wait for the next events of the watch, or for the report that there are none. Raises the error that ends the
         watch."""
         shared = self._shared

@@ -8,7 +8,6 @@ values of its columns.
 
 from __future__ import annotations
 
-import random
 import time
 from bisect import bisect_left, bisect_right
 from collections.abc import AsyncIterator, Callable, Hashable, Iterable, Sequence
@@ -18,10 +17,14 @@ from operator import itemgetter
 from typing import Any, Final, TypeAlias
 
 from kvql import errors
+from kvql.imports import lazy
 from kvql_server.expressions.library.ordering import group_key
 from kvql_server.expressions.runtime import weight
 from kvql_server.request.context import Work
 from kvql_server.system.accounts import Held
+
+with lazy():
+    import random
 
 Rows: TypeAlias = list[Any]
 Stream: TypeAlias = AsyncIterator[Rows]

@@ -12,16 +12,19 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 from kvql import errors
 from kvql.codec import encode_rows
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.access.auth import Access, Principal
 from kvql_server.engines.base import Engine, EngineError
 from kvql_server.request.errors import engine_error
-from kvql_server.request.scheduler import Scheduler
 from kvql_server.system.accounts import Account, Held
 from kvql_server.system.clock import Clock
 from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.interfaces import Space
+
+with lazy():
+    from kvql_server.request.scheduler import Scheduler
 
 if TYPE_CHECKING:
     from kvql_server.request.sessions import Sessions

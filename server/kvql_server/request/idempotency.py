@@ -21,7 +21,6 @@ the rest of the result as a ``pb.Response``, if there is any.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from hashlib import blake2b
 from typing import Any, Final, NamedTuple, Protocol
 
 import msgspec
@@ -38,6 +37,7 @@ from kvql.codec import (
     encode_rows,
 )
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Engine, Entry, Put
@@ -48,6 +48,9 @@ from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.request.sessions import Sessions
 from kvql_server.transaction import Transaction
+
+with lazy():
+    from hashlib import blake2b
 
 OUTCOME: Final = "outcome/"
 """The prefix of the keys under which results are stored. After it come the idempotency key, in hexadecimal digits, and

@@ -8,18 +8,21 @@ from typing import Any, Final, TypeVar
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.access.auth import WRITE
 from kvql_server.engines.base import Entry
-from kvql_server.expressions.runtime import time_of
 from kvql_server.model import rules
 from kvql_server.model.rules import KeyRule
-from kvql_server.request import expiry
 from kvql_server.request.context import Call
 from kvql_server.statements.key_rule import check_keys, rule_of
 from kvql_server.transaction import Transaction
+
+with lazy():
+    from kvql_server.expressions.runtime import time_of
+    from kvql_server.request import expiry
 
 T = TypeVar("T")
 

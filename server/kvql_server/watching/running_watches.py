@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections import Counter
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql_server.access.catalog import Namespace
 from kvql_server.history import retention
 from kvql_server.system.settings import Settings
-from kvql_server.watching import events
+
+with lazy():
+    import asyncio
+
+    from kvql_server.watching import events
 
 if TYPE_CHECKING:
     from kvql_server.watching.watcher import Watcher

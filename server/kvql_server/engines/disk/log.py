@@ -7,7 +7,6 @@ second sync may report success for data that is lost (https://wiki.postgresql.or
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import errno
 import logging
@@ -18,9 +17,13 @@ from collections.abc import Callable
 from queue import Empty, SimpleQueue
 from typing import Final, Literal, NamedTuple, TypeAlias
 
+from kvql.imports import lazy
 from kvql_server.engines import base
 from kvql_server.engines.disk.files import File, Lock
 from kvql_server.engines.disk.record import RECORD_EXTRA_BYTES
+
+with lazy():
+    import asyncio
 
 _log: Final = logging.getLogger(__name__)
 

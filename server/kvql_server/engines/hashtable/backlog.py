@@ -7,16 +7,19 @@ applied first. A scan waits until all writes are applied.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterator, Sequence
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
+from kvql.imports import lazy
 from kvql_server.engines import base
 from kvql_server.engines.base import Clear, Put
 from kvql_server.engines.entries import Entry, Meta, Tombstone
 from kvql_server.engines.hashtable.table import Owed, Table
 from kvql_server.engines.journal_records import Pending, Step
+
+with lazy():
+    import asyncio
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.store import Store

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import os
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
@@ -11,6 +10,7 @@ from time import monotonic
 from typing import Any, Final, Self
 from zlib import crc32
 
+from kvql.imports import lazy
 from kvql_server.engines import base
 from kvql_server.engines.base import Clear, CommitOutcome, Conflict, IndexUnchanged, NoDuplicates, RangeUnchanged
 from kvql_server.engines.disk import manifest, record
@@ -32,6 +32,9 @@ from kvql_server.engines.hashtable.snapshots import TRIM_STEP
 from kvql_server.engines.hashtable.store import UPKEEP_STEPS, Store
 from kvql_server.engines.interests import Interest
 from kvql_server.system.clock import Clock, SystemClock
+
+with lazy():
+    import asyncio
 
 _log: Final = logging.getLogger(__name__)
 

@@ -7,6 +7,7 @@ from contextlib import ExitStack
 from typing import Any, Final, NamedTuple
 
 from kvql import errors
+from kvql.imports import lazy
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import display, quote
@@ -20,6 +21,10 @@ from kvql_server.planning.opening import queries_of
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
+
+with lazy():
+    from kvql_server.planning.given import Clause, operands
+    from kvql_server.statements.read.planned import planned
 
 _SHOWN_MAX: Final = 5
 _SHOWN_LENGTH_MAX: Final = 60
@@ -63,9 +68,6 @@ async def _answers(transaction: Transaction, call: Call, condition: pb.Expressio
     """Carry out all subqueries, even those that the condition would not need."""
     if not queries_of(call.request):
         return Answers({}, [])
-    from kvql_server.planning.given import Clause, operands
-    from kvql_server.statements.read.planned import planned
-
     clauses, steps = [Clause(condition, 0)], range(len(condition.steps))
     with ExitStack() as closing:
         planner, plan = await planned(

@@ -15,11 +15,14 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from kvql.codec import decode_values
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.access.catalog import Field
-from kvql_server.expressions.reuse import Reusable, Translated
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
+
+with lazy():
+    from kvql_server.expressions.reuse import Reusable, Translated
 
 STEPS_MAX: Final = 100
 _BYTES_MAX: Final = 8_192

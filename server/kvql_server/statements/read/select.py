@@ -8,6 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
+from kvql.imports import lazy
 from kvql.names import ROW_FUNCTIONS
 from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
@@ -21,17 +22,20 @@ from kvql_server.expressions.library.aggregates import AGGREGATES
 from kvql_server.expressions.reuse import Translated
 from kvql_server.expressions.steps import STARS, listed, steps_of
 from kvql_server.history import as_of
-from kvql_server.query.explain import analyzed, explained
 from kvql_server.query.pipeline import Stage
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call, Pages
 from kvql_server.statements.keys import AT_ONCE_MAX
 from kvql_server.statements.read.planner import Planner, bases
 from kvql_server.statements.read.plans import Shape, shape_of
-from kvql_server.statements.read.sparse_fields import correct_hints
 from kvql_server.statements.read.stages import Plan, Rows, Stages
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.interfaces import SharedSnapshot
+
+with lazy():
+    from kvql_server.query.explain import analyzed, explained
+    from kvql_server.statements.read import planned
+    from kvql_server.statements.read.sparse_fields import correct_hints
 
 if TYPE_CHECKING:
     from kvql_server.operators.base import Operator
@@ -175,8 +179,6 @@ def _needs_planner(command: pb.SelectCommand, fields: Sequence[Field]) -> bool:
 
 
 async def _by_planner(transaction: Transaction, call: Call, stages: list[Stage] | None) -> Result:
-    from kvql_server.statements.read import planned  # most programs never need the planner, so import it only now
-
     command, mode, insert = call.request.select, call.request.mode, call.statement.insert
     later = [one.expression for one in insert.on_conflict.assignments] + [one.expression for one in insert.returning]
     steps = range(steps_of(command) + sum([len(one.steps) for one in (*later, insert.on_conflict.where)]))

@@ -9,6 +9,7 @@ from functools import partial
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from kvql.imports import lazy
 from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server import expressions
@@ -19,8 +20,7 @@ from kvql_server.expressions import text as sql
 from kvql_server.expressions.access_path import FULL
 from kvql_server.expressions.reuse import Translated
 from kvql_server.history import as_of
-from kvql_server.query import index_choice, indexed, pipeline, pushdown
-from kvql_server.query.explain import described
+from kvql_server.query import index_choice, pipeline
 from kvql_server.query.index_choice import Lookup, Recipe
 from kvql_server.query.pipeline import Memory, Stage
 from kvql_server.request import time_slices
@@ -28,6 +28,10 @@ from kvql_server.request.context import Call
 from kvql_server.statements.keys import AT_ONCE_MAX
 from kvql_server.system.cached import cached
 from kvql_server.transaction import Transaction
+
+with lazy():
+    from kvql_server.query import indexed, pushdown
+    from kvql_server.query.explain import described
 
 if TYPE_CHECKING:
     from kvql_server.statements.read.candidates import Candidates

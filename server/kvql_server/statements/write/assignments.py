@@ -223,9 +223,3 @@ def check_value(value: Any, words_only: bool, item: int = 0) -> None:
     error = rules.value_error(value, words_only, item)
     if error is not None:
         raise error
-
-
-def words_only(call: Call, record: Namespace) -> bool:
-    """Return whether the namespace refuses texts with white space. If it has no option for this, the server's setting
-    decides."""
-    return bool(record.options.get("values", call.settings.values) == "word")

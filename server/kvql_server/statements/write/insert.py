@@ -22,8 +22,9 @@ from kvql_server.query.explain import explained
 from kvql_server.query.pipeline import Stage
 from kvql_server.request.context import Call
 from kvql_server.request.time_slices import aside
+from kvql_server.statements.key_rule import words_only
 from kvql_server.statements.keys import exists
-from kvql_server.statements.write.assignments import Assignments, time_of, words_only
+from kvql_server.statements.write.assignments import Assignments, time_of
 from kvql_server.statements.write.insert_rows import Proposed, source_of
 from kvql_server.statements.write.returning import Change, Returning
 from kvql_server.statements.write.runs import DEFAULT_TTL

@@ -26,11 +26,11 @@ from kvql_server.query.explain import counted
 from kvql_server.query.pipeline import Memory, Stage
 from kvql_server.request.context import Call, Pages
 from kvql_server.request.time_slices import aside
-from kvql_server.statements.key_rule import rule_of
+from kvql_server.statements.key_rule import rule_of, words_only
 from kvql_server.statements.keys import many
 from kvql_server.statements.read import select
 from kvql_server.statements.write import declared, defaults
-from kvql_server.statements.write.assignments import check_value, end_of, stored, time_of, words_only
+from kvql_server.statements.write.assignments import check_value, end_of, stored, time_of
 from kvql_server.statements.write.targets import EXPIRES_AT, TTL
 from kvql_server.transaction import Transaction
 

@@ -37,10 +37,10 @@ from kvql_server.query.explain import described, explained
 from kvql_server.query.pipeline import Stage
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call, Work
-from kvql_server.statements.key_rule import check_keys
+from kvql_server.statements.key_rule import check_keys, words_only
 from kvql_server.statements.keys import RESTORE_HINT, many, missing
 from kvql_server.statements.write import declared
-from kvql_server.statements.write.assignments import check_value, words_only
+from kvql_server.statements.write.assignments import check_value
 from kvql_server.statements.write.wrong_names import WrongNames
 from kvql_server.transaction import Transaction
 

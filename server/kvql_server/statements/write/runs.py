@@ -15,23 +15,26 @@ from typing import Any, Final
 from kvql import errors
 from kvql.codec import decode_values, in_parts
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql.names import exact, short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import literal, sum_in
-from kvql_server import expressions
 from kvql_server.access.auth import WRITE
 from kvql_server.access.catalog import Field, Namespace
-from kvql_server.expressions import Builder, Scope
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import Reach, denied
 from kvql_server.model.rules import KeyRule
 from kvql_server.request.context import Call
-from kvql_server.request.time_slices import aside
-from kvql_server.statements.key_rule import allows_text, rule_of
+from kvql_server.statements.key_rule import allows_text, rule_of, words_only
 from kvql_server.statements.keys import AT_ONCE_MAX, PUTS_AT_ONCE_MAX, UPDATE_HINT, exists, many, missing
-from kvql_server.statements.write import declared
-from kvql_server.statements.write.assignments import stored, words_only
 from kvql_server.transaction import Transaction
+
+with lazy():
+    from kvql_server import expressions
+    from kvql_server.expressions import Builder, Scope
+    from kvql_server.request.time_slices import aside
+    from kvql_server.statements.write import declared
+    from kvql_server.statements.write.assignments import stored
 
 DEFAULT_TTL: Final = "default_ttl"
 """The name of the namespace option for pairs that are written without a time to live. Its value is their time to live

@@ -8,6 +8,7 @@ from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
@@ -26,10 +27,11 @@ from kvql_server.query.index_choice import Lookup
 from kvql_server.query.pipeline import Stage
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call, Work
+from kvql_server.statements.key_rule import words_only
 from kvql_server.statements.read.plans import shape_of_change
 from kvql_server.statements.read.sparse_fields import correct_hints
 from kvql_server.statements.write import batches, targets
-from kvql_server.statements.write.assignments import Assignments, time_of, words_only
+from kvql_server.statements.write.assignments import Assignments, time_of
 from kvql_server.statements.write.batches import Batches
 from kvql_server.statements.write.new_fields import NewFields
 from kvql_server.statements.write.returning import Returning
@@ -37,9 +39,11 @@ from kvql_server.statements.write.targets import Target
 from kvql_server.statements.write.wrong_names import WrongNames
 from kvql_server.transaction import Transaction
 
+with lazy():
+    from kvql_server.statements.write.other_sources import OtherSources
+
 if TYPE_CHECKING:
     from kvql_server.statements.read.candidates import Candidates
-    from kvql_server.statements.write.other_sources import OtherSources
 
 _LONG_JSON: Final = 65_536
 _STRANGERS: Final = frozenset(("old", "new", "excluded"))
@@ -221,7 +225,6 @@ async def _searching(
     namespace, record = await _target(transaction, call, command.namespace)
     if not call.request.queries and not command.sources:
         return await write(_Search(transaction, call, namespace, record, command, some, None))
-    from kvql_server.statements.write.other_sources import OtherSources
 
     with ExitStack() as closing:
         others = await OtherSources.of(transaction, call, namespace, command, closing)

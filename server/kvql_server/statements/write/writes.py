@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from kvql.errors import Error
+from kvql.imports import lazy
 from kvql.result import Notice, Result
 from kvql_server.access.catalog import NAMESPACE, Namespace, encode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
 from kvql_server.statements.keys import AT_ONCE_MAX, UPDATE_HINT, exists, many, missing
-from kvql_server.statements.write import old_values
 from kvql_server.statements.write.runs import PUT, UPDATE, UPSERT, Run, access, check, compute, read
 from kvql_server.transaction import Transaction
+
+with lazy():
+    from kvql_server.statements.write import old_values
 
 
 async def write(transaction: Transaction, call: Call) -> Result:
