@@ -66,8 +66,9 @@ edge: $(STAMP) ## a server, gateways, memcached and nginx, on this machine
 edge-down: $(STAMP) ## stop them
 	@$(RUN) tools/edge.py down
 
+# tests/scheduling.py shares the tests among the workers
 # if a worker is lost, end the run: pytest-xdist 3.8 would wait forever for the tests of a new one
-TESTS = $(RUN) -m pytest -q -n $(WORKERS) --dist loadgroup --max-worker-restart 0
+TESTS = $(RUN) -m pytest -q -n $(WORKERS) --max-worker-restart 0
 
 test: $(STAMP) ## the quick tests of every part: about five minutes, without root and without other servers
 	@$(TESTS) -m 'not long' $(PYTEST)

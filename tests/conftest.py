@@ -3,10 +3,13 @@ transcripts."""
 
 from __future__ import annotations
 
+import gc
 import os
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -34,6 +37,19 @@ def pytest_configure(config: pytest.Config) -> None:
     settings.load_profile("kvql")
     # Hypothesis also takes examples from the constants of loaded modules, and these depend on the tests before
     providers._get_local_constants = providers.Constants
+    if config.pluginmanager.has_plugin("xdist"):
+        config.pluginmanager.import_plugin("tests.scheduling")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Iterator[None]:
+    """Hide the collected tests from the garbage collector. Otherwise each full collection takes half a second."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -59,8 +75,6 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     on_redis = item.path.parent.name == "foreign" and {"redis_process", "start"} & {*getattr(item, "fixturenames", ())}
     if on_redis or parameters.get("engine") in ("etcd", "mongodb"):
         item.add_marker(pytest.mark.long)
-    if parameters.get("engine") == "mongodb" or "mongodb" in getattr(item, "fixturenames", ()):
-        item.add_marker(pytest.mark.xdist_group("mongodb"))  # so that only one worker starts it
 
 
 @pytest.fixture(autouse=True)
@@ -71,42 +85,38 @@ def _clean_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("KVQL_CONFIG", "/dev/null")
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def mongodb(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
-    """Start a replica set of MongoDB with one member. All tests share it; each uses a database of its own."""
+    """Start a replica set of MongoDB with one member. The tests of a module share it; each has its own database."""
     from tests.shards.mongodb import running
 
     with running(tmp_path_factory.mktemp("mongodb"), routers=0) as started:
         yield started
 
 
-@pytest.fixture(scope="session")
-def server_of(
-    tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest
-) -> Iterator[Callable[[str], Server]]:
-    """Return a function that starts a server on the named engine. All tests share it; they drop their namespaces."""
-    running: dict[str, Server] = {}
-    members: list[EtcdCluster] = []
+@pytest.fixture(scope="module")
+def server_of(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], Server]]:
+    """Return a function that starts a server on the named engine. The tests of a module share it; they drop their
+    namespaces."""
 
+    @cache
     def get(engine: str) -> Server:
-        if engine not in running:
-            folder = tmp_path_factory.mktemp(f"server-{engine}")
-            if engine == "etcd":
-                members.append(EtcdCluster(folder))
-                running[engine] = Server(folder, arguments=("--engine", members[0].url("store"))).start()
-            elif engine == "mongodb":
-                running[engine] = TwoServers(
-                    folder, arguments=("--engine", request.getfixturevalue("mongodb").url("store"))
-                ).start()
-            else:
-                running[engine] = Server(folder, engine).start()
-        return running[engine]
+        folder = tmp_path_factory.mktemp(f"server-{engine}")
+        if engine == "etcd":
+            stack.callback((etcd := EtcdCluster(folder)).stop)
+            made = Server(folder, arguments=("--engine", etcd.url("store")))
+        elif engine == "mongodb":
+            from tests.shards.mongodb import running
 
-    yield get
-    for server in running.values():
-        server.stop()
-    for each in members:
-        each.stop()
+            url = stack.enter_context(running(folder / "mongodb", routers=0)).url("store")
+            made = TwoServers(folder, arguments=("--engine", url))
+        else:
+            made = Server(folder, engine)
+        stack.callback(made.start().stop)
+        return made
+
+    with ExitStack() as stack:
+        yield get
 
 
 @pytest.fixture

@@ -8,9 +8,9 @@ import subprocess
 import urllib.request
 from pathlib import Path
 
-import pytest
 from kvql_server.system import certs
 
+from tests import needs
 from tests.cluster.network import Loopback
 from tests.servers import wait_until
 from tools.processes import free_ports
@@ -24,7 +24,7 @@ class EtcdCluster:
     def __init__(self, folder: Path, count: int = 1, *options: str, network: Loopback | None = None) -> None:
         """``options`` are those of etcd. With a ``network``, each member has a host of its own."""
         if shutil.which("etcd") is None:
-            pytest.skip(MISSING)
+            needs.missing(MISSING)
         self.folder = folder
         self.options = options
         self.network = network or Loopback()

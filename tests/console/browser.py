@@ -14,6 +14,9 @@ from tests.servers import WAIT_S
 
 QUIET = ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-quic"]
 """Keep Chromium from calling its maker."""
+UNUSED = "WebUIOmniboxPopup,WebUIOmniboxAimPopup,NetworkTimeServiceQuerying,OptimizationHints,MediaRouter,AimEnabled"
+"""The first two draw the address bar, for two seconds in each window. The others would call out: this list replaces
+that of Playwright."""
 
 
 @contextmanager
@@ -21,7 +24,9 @@ def chromium() -> Iterator[Browser]:
     path = shutil.which("chromium-browser") or needs.program("chromium", "apt install chromium")
     expect.set_options(timeout=WAIT_S * 750)
     with sync_playwright() as playwright:
-        yield playwright.chromium.launch(executable_path=path, args=[*QUIET, "--disable-gpu"])
+        yield playwright.chromium.launch(
+            executable_path=path, args=[*QUIET, "--disable-gpu", f"--disable-features={UNUSED}"]
+        )
 
 
 class Console:

@@ -13,7 +13,7 @@ from tests.http.client import Http
 from tests.http.ui import Ui
 from tests.servers import BIN, WAIT_S, wait_until
 
-pytestmark = [pytest.mark.long, pytest.mark.xdist_group("console command")]
+pytestmark = pytest.mark.long
 
 
 @pytest.mark.timeout(170)

@@ -6,7 +6,7 @@ from decimal import Decimal
 import pytest
 from playwright.sync_api import expect
 
-pytestmark = [pytest.mark.long, pytest.mark.xdist_group("console parts")]
+pytestmark = pytest.mark.long
 
 
 def test_the_editor_colours_completes_and_shows_errors_in_place(console):

@@ -12,7 +12,7 @@ from tests.docs.test_documents import ROOT
 from tests.http.client import HTTP, Http, basic
 from tests.servers import ADMIN, PASSWORD, Server
 
-pytestmark = [pytest.mark.long, pytest.mark.xdist_group("console safety")]
+pytestmark = pytest.mark.long
 AXE = ROOT / "tools" / "console" / "node_modules" / "axe-core" / "axe.min.js"
 MARKUP = "<img src=x onerror=alert(1)></script>"
 TURNED = "abc\u202egnp.exe"

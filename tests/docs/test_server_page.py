@@ -53,7 +53,6 @@ def _type(terminal: pexpect.spawn, command: str) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.xdist_group("installs")
 @pytest.mark.timeout(600)
 def test_the_page_works_as_printed(open_terminal: Callable[[], pexpect.spawn]) -> None:
     faulthandler.cancel_dump_traceback_later()  # this test may take longer than others
