@@ -9,9 +9,11 @@ import subprocess
 import sys
 import time
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 from typing import Any
 
+from kvql_server.access.passwords import hash_password
 from kvql_server.system import certs
 
 import kvql
@@ -27,6 +29,8 @@ USERS = [
     {"username": "other", "password": "battery-staple-3", "perms": []},
 ]
 PASSWORDS = {str(u["username"]): str(u["password"]) for u in USERS}
+hashed = cache(hash_password)
+"""Argon2id is slow on purpose, so tests hash each password only once."""
 
 
 @dataclass
@@ -72,7 +76,8 @@ class Server:
         """Create certificates and users, once for each folder."""
         certs.make(self.ca.parent, ["localhost"])
         self.data.mkdir(exist_ok=True)
-        (self.data / "users.json").write_text(json.dumps(USERS))
+        users = [user | {"password": hashed(user["password"])} for user in USERS]
+        (self.data / "users.json").write_text(json.dumps(users))
 
     def start(self) -> Server:
         if not self.ca.exists():

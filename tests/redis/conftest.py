@@ -4,12 +4,12 @@ from collections.abc import AsyncIterator
 
 import pytest
 from kvql_server.access import users
-from kvql_server.access.passwords import hash_password
 from kvql_server.redis.listener import listen
 from kvql_server.redis.server import RedisServer
 
 from tests.redis.wire import Door
 from tests.server.here import serving
+from tests.servers import hashed
 
 
 @pytest.fixture
@@ -17,7 +17,7 @@ async def door() -> AsyncIterator[Door]:
     """Serve Redis clients in the test's own event loop, without TLS. There are the users ann and bob, and the
     administrator root. Their password is "word"."""
     async with serving("ann", "bob") as here:
-        await users.apply(here.engine, [users.Listed("root", hash_password("word"), ("ADMIN",))])
+        await users.apply(here.engine, [users.Listed("root", hashed("word"), ("ADMIN",))])
         server = RedisServer(here.service, listen("127.0.0.1", 0), None, 1_000)
         made = Door(here, server)
         yield made

@@ -8,7 +8,6 @@ from typing import Any, NamedTuple
 
 import grpc
 from kvql_server.access import users
-from kvql_server.access.passwords import hash_password
 from kvql_server.access.tokens import Tokens
 from kvql_server.executor import Executor
 from kvql_server.service import Service
@@ -18,6 +17,7 @@ from kvql_server.system.settings import Settings
 from kvql.v1 import kvql_pb2 as pb
 from kvql.v1 import kvql_pb2_grpc
 from tests.engine.oracle import Oracle
+from tests.servers import hashed
 
 
 class Here(NamedTuple):
@@ -37,7 +37,7 @@ async def serving(*names: str, engine: Any = None) -> AsyncIterator[Here]:
     executor = Executor(engine, settings=settings)
     if executor.peers is not None:
         await executor.start()
-    listed = [users.Listed(name, hash_password("word"), ("ADMIN",) if name == "admin" else ()) for name in names]
+    listed = [users.Listed(name, hashed("word"), ("ADMIN",) if name == "admin" else ()) for name in names]
     await users.apply(engine, listed)
     tokens = Tokens(engine, executor.catalog, settings.token_lifetime_s, settings.refresh_lifetime_s)
     await tokens.load()

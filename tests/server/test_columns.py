@@ -40,7 +40,7 @@ MANY = 12_000
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(3))  # more: make soak ONLY=columns
 def test_random_statements_answer_as_without_columns(seed: int) -> None:
     compared, answered = columns.run(seed, 250)
     assert compared > 125, "most statements fail"

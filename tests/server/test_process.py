@@ -18,7 +18,7 @@ from kvql_server.system import exits, private_file
 from kvql.v1 import kvql_pb2 as pb
 from tests import needs
 from tests.server.support import BEGIN, Wire, act, get, put, refused
-from tests.servers import BIN, PASSWORDS, WAIT_S, Server
+from tests.servers import BIN, PASSWORDS, USERS, WAIT_S, Server
 
 
 @pytest.fixture(scope="module")
@@ -188,7 +188,10 @@ def test_wrong_settings(stopped: Server, monkeypatch: pytest.MonkeyPatch, name: 
 
 
 def test_passwords_become_hashes_in_place(tmp_path: Path) -> None:
-    server = Server(tmp_path / "s", engine="memory").start()
+    server = Server(tmp_path / "s", engine="memory")
+    server.prepare()
+    (server.data / "users.json").write_text(json.dumps(USERS))
+    server.start()
     try:
         users = json.loads((server.data / "users.json").read_text())
         assert [u["username"] for u in users] == ["admin", "user", "other"]

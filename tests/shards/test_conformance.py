@@ -66,3 +66,11 @@ class TestMongoDB(Cases):
     if ALL not in os.environ:  # these need 10 s each, or more on a busy machine
         test_two_truncations_in_one_commit = test_a_slow_watcher_never_gets_half_a_commit = None
         test_keys_that_stayed_absent_are_unchanged = None
+
+        # the fake runs all seeds
+        @pytest.mark.parametrize("seed", range(2))
+        async def test_every_revision_can_be_read(self, engine, clock, seed):
+            await super().test_every_revision_can_be_read(engine, clock, seed)
+
+        async def test_applying_watched_changes_gives_every_state(self, engine, clock):
+            await super().test_applying_watched_changes_gives_every_state(engine, clock, 0)
