@@ -11,8 +11,10 @@ RUN_LOCK := requirements/run.txt
 STAMP := $(VENV)/.installed-dev
 LOCK := requirements/dev.txt
 
-# how many pytest workers: for two cores, and one more because tests often wait
-WORKERS ?= 3
+# how many pytest workers: for two cores, and more because tests often wait, the long ones most
+WORKERS ?= $(if $(filter test,$@),3,4)
+# the Python that runs the tests
+TESTED = $(RUN)
 ROW ?= all
 N ?= 20000
 ROUNDS ?= 500
@@ -68,9 +70,9 @@ edge-down: $(STAMP) ## stop them
 
 # tests/scheduling.py shares the tests among the workers
 # if a worker is lost, end the run: pytest-xdist 3.8 would wait forever for the tests of a new one
-TESTS = $(RUN) -m pytest -q -n $(WORKERS) --max-worker-restart 0
+TESTS = $(TESTED) -m pytest -q -n $(WORKERS) --max-worker-restart 0
 
-test: $(STAMP) ## the quick tests of every part: about five minutes, without root and without other servers
+test: $(STAMP) ## the quick tests of every part: about ten minutes on two cores, without root and without other servers
 	@$(TESTS) -m 'not long' $(PYTEST)
 
 test-long: $(STAMP) ## the other tests: slow ones, and those that need root, etcd, Redis, nginx or another program
