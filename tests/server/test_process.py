@@ -187,11 +187,14 @@ def test_wrong_settings(stopped: Server, monkeypatch: pytest.MonkeyPatch, name: 
     assert start(stopped)[0] == exits.USAGE
 
 
-def test_passwords_become_hashes_in_place(tmp_path: Path) -> None:
-    server = Server(tmp_path / "s", engine="memory")
+def with_plain_passwords(server: Server) -> Server:
     server.prepare()
     (server.data / "users.json").write_text(json.dumps(USERS))
-    server.start()
+    return server
+
+
+def test_passwords_become_hashes_in_place(tmp_path: Path) -> None:
+    server = with_plain_passwords(Server(tmp_path / "s", engine="memory")).start()
     try:
         users = json.loads((server.data / "users.json").read_text())
         assert [u["username"] for u in users] == ["admin", "user", "other"]
@@ -315,7 +318,7 @@ def test_garbage_on_the_port(tmp_path: Path) -> None:
 
 
 def test_no_secret_is_logged(tmp_path: Path) -> None:
-    server = Server(tmp_path / "s", engine="memory", arguments=("--log-format", "json")).start()
+    server = with_plain_passwords(Server(tmp_path / "s", engine="memory", arguments=("--log-format", "json"))).start()
     wire = Wire(server)
     refused(lambda: wire.stub.Login(pb.LoginRequest(user="nobody", password="hunter-2")))
     wire.execute(put([("a", "secret-value")], "ns"))
