@@ -11,6 +11,7 @@ from kvql._async.cursor import AsyncCursor
 from kvql._async.transaction import AsyncAttempts
 from kvql._async.watch import AsyncWatch
 from kvql.client.lane import TransactionState
+from kvql.client.rows import AsyncRows
 from kvql.client.tasks import AsyncClient
 from kvql.compiler import Given
 from kvql.errors import (
@@ -28,6 +29,7 @@ from kvql.errors import (
 )
 from kvql.imports import lazy
 from kvql.result import Result
+from kvql.values import Json
 
 with lazy():
     from kvql.client.frames import parameter_sets
@@ -130,7 +132,11 @@ class AsyncConnection:
             # use SELECT: if the key is missing, GET would fail, and the error would abort the open transaction
             statement = _FIND
         try:
-            rows = await (await self.execute(statement, [key], timeout=timeout)).fetchall()
+            rows = (await self._run(statement, [key], timeout)).rows
+            if isinstance(rows, AsyncRows):  # a large value
+                stream, rows = rows, []
+                while more := await stream.more():
+                    rows += more
         except KeyNotFound:
             return default
         except ProgrammingError as e:
@@ -141,7 +147,9 @@ class AsyncConnection:
             # DRY RUN, which changes nothing: without the right to read, it fails with 42501.
             await self.execute(_TRY, [key], timeout=timeout)
             return default
-        return rows[0][-1] if rows else default
+        for row in rows:
+            return row[-1].to_python() if type(row[-1]) is Json else row[-1]
+        return default
 
     async def executemany(
         self, statement: str | ast.Statement, rows: Iterable[Given], *, timeout: float | None = None

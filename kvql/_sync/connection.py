@@ -12,6 +12,7 @@ from kvql._sync.cursor import Cursor
 from kvql._sync.transaction import Attempts
 from kvql._sync.watch import Watch
 from kvql.client.lane import TransactionState
+from kvql.client.rows import Rows
 from kvql.client.sync import Client
 from kvql.compiler import Given
 from kvql.errors import (
@@ -29,6 +30,7 @@ from kvql.errors import (
 )
 from kvql.imports import lazy
 from kvql.result import Result
+from kvql.values import Json
 
 with lazy():
     from kvql.client.frames import parameter_sets
@@ -131,7 +133,11 @@ class Connection:
             # use SELECT: if the key is missing, GET would fail, and the error would abort the open transaction
             statement = _FIND
         try:
-            rows = (self.execute(statement, [key], timeout=timeout)).fetchall()
+            rows = (self._run(statement, [key], timeout)).rows
+            if isinstance(rows, Rows):  # a large value
+                stream, rows = rows, []
+                while more := stream.more():
+                    rows += more
         except KeyNotFound:
             return default
         except ProgrammingError as e:
@@ -142,7 +148,9 @@ class Connection:
             # DRY RUN, which changes nothing: without the right to read, it fails with 42501.
             self.execute(_TRY, [key], timeout=timeout)
             return default
-        return rows[0][-1] if rows else default
+        for row in rows:
+            return row[-1].to_python() if type(row[-1]) is Json else row[-1]
+        return default
 
     def executemany(
         self, statement: str | ast.Statement, rows: Iterable[Given], *, timeout: float | None = None

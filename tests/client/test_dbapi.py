@@ -460,3 +460,11 @@ def test_a_namespace_may_be_given(target: dict[str, Any]) -> None:
     with kvql.connect(**target, namespace="other", autocommit=True) as con:
         con.execute("PUT a 1")
         assert con.namespace == "other" and con.execute("COUNT FROM other").fetchone() == (1,)
+
+
+@pytest.mark.parametrize("autocommit", [True, False])
+def test_get_returns_a_large_document_whole(target: dict[str, Any], autocommit: bool) -> None:
+    document = {"text": "x" * 900_000}
+    with dbapi.connect(**target, autocommit=autocommit) as con:
+        con.execute("PUT large ?", [document])
+        assert (con.get("large"), con.get("other", 7)) == (document, 7)

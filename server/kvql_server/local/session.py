@@ -63,9 +63,9 @@ class LocalSession:
 
     def work(self, request: pb.Request) -> Work:
         """Return the object with which a request can be cancelled, also before ``execute`` is called."""
-        if request.deadline_ms:
+        if deadline_ms := request.deadline_ms:
             load_all()  # the time of imports must not count for the timeout
-        return self._executor.work(request.deadline_ms)
+        return Work(self._executor.settings.statement_timeout_s, deadline_ms)
 
     def execute(self, request: pb.Request, work: Work | None = None) -> list[Result]:
         """Carry out a request and return a list of results. A request with the text of several statements has one
