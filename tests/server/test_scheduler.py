@@ -20,6 +20,8 @@ from kvql_server.engines.hashtable.snapshots import KEYED_PAGE_PAIRS
 from kvql_server.engines.hashtable.store import EXPIRE_STEP
 from kvql_server.engines.undo import PAGE_CHANGES as PAGE_UNDONE
 from kvql_server.executor import Executor, Lane, Pages, Watching, Work, step
+from kvql_server.operators.base import Context
+from kvql_server.planning.selects import Select
 from kvql_server.protocols.text import in_turns
 from kvql_server.request import scheduler
 from kvql_server.request.scheduler import FREE_ROUNDS, Scheduler
@@ -371,3 +373,16 @@ def test_reading_many_own_writes_has_turns(store: Store) -> None:
         rounds.turns.clear()
         rounds.run(store.carry_out(rounds, 0, text, lane))
         assert len(rounds.turns) >= PAIRS // 4096
+
+
+def test_others_run_between_the_phases_of_planning(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
+    rounds, seen = Rounds(), []
+
+    def note(owner: type, name: str) -> None:
+        phase = getattr(owner, name)
+        monkeypatch.setattr(owner, name, lambda *given, **named: (seen.append(rounds.count), phase(*given, **named))[1])
+
+    for owner, name in ((Select, "__init__"), (Select, "plan"), (Context, "prepare")):
+        note(owner, name)
+    rounds.run(store.carry_out(rounds, 0, "SELECT value, count(*) FROM t WHERE key = 'k0-7' GROUP BY 1"))
+    assert 0 < seen[0] < seen[1] < seen[2]

@@ -57,6 +57,7 @@ class Planner:
         self.pairs: list[Pairs] = []
         """The namespaces among the sources of all queries."""
         self._definitions: dict[int, _Definition] = {}
+        self._bound: Select | None = None
         self._planned: set[int] = set()
         self._shapes: dict[int, int] = {}
         self._texts: dict[bytes, int] = {}
@@ -64,13 +65,21 @@ class Planner:
         self._repeats = 0
         """The number of subqueries around the query that is being planned."""
 
+    def bind_statement(self) -> None:
+        """Do the first half of the work of ``statement``, so that other requests can run in between."""
+        self._bound = self._bind(STATEMENT, self.top, None)
+
     def statement(self) -> Plan:
-        return self.plan(STATEMENT, self.top, None)
+        select, self._bound = self._bound or self._bind(STATEMENT, self.top, None), None
+        return self._finish(select, STATEMENT, self.top)
 
     def nest_in(self, parent: Nest) -> Nest:
         return Nest(self.context, parent)
 
     def plan(self, index: int, nest: Nest, outer: Names | None) -> Plan:
+        return self._finish(self._bind(index, nest, outer), index, nest)
+
+    def _bind(self, index: int, nest: Nest, outer: Names | None) -> Select:
         query = self.queries.get(index)
         if query is None:
             raise malformed("a subquery is missing")
@@ -81,7 +90,10 @@ class Planner:
         self.binder.count(1 + len(query.command.named))
         for named in query.command.named:
             self._definitions[named] = _Definition(outer)
-        plan = Select(self, index, query, nest, outer).plan(asks_engine=self.asks_engine, is_ordered=not nest.imports)
+        return Select(self, index, query, nest, outer)
+
+    def _finish(self, select: Select, index: int, nest: Nest) -> Plan:
+        plan = select.plan(asks_engine=self.asks_engine, is_ordered=not nest.imports)
         self._depth -= 1
         self._planned.add(index)
         return plan

@@ -43,6 +43,7 @@ class Terms:
             self._terms = await time_slices.aside(
                 self._work, self._size, lambda: [self._program.term(node, is_test=is_test) for node in self._nodes]
             )
+            await self._work.turn()
         if self._is_too_long:
             return None
         self._spent.batch = 0

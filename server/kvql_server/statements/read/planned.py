@@ -38,7 +38,11 @@ async def planned(
     weight = _STEP_COST * (max(steps.stop, last.base + steps_of(last.command)) + 10 * len(queries))
     weight += _STEP_COST * 10 * len(queries[STATEMENT].sources)
     planner = Planner(transaction, call, queries, asks_engine=not time_slices.goes_aside(call.work, weight))
+    if plan is of_select and planner.asks_engine:
+        planner.bind_statement()
+        await call.work.turn()
     made = await time_slices.aside(call.work, weight, lambda: plan(planner))
+    await call.work.turn()
     planner.context.prepare()
     return planner, made
 

@@ -118,6 +118,7 @@ async def _from(
                 return result
             plan = made.again(*known)
     if plan is None:
+        await call.work.turn()  # a turn begins with the first such call, and planning must count for it
         if _needs_planner(call.request.select, record.fields):
             return await _by_planner(transaction, call, stages)
         planner = Planner(reader, transaction, call, namespace, record)
