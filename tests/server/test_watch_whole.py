@@ -9,11 +9,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from kvql_server.system.clock import SystemClock
 from kvql_server.system.settings import Settings
 from kvql_server.watching.running_watches import Watches
+from kvql_server.watching.watcher import Watcher
 
 from kvql.v1 import kvql_pb2 as pb
 from tests.server.copying import FIELDS, Copy, pairs_of, whole_rows
+from tests.server.here import Here, metadata_of
 from tests.server.support import Wire, put
 from tests.server.test_watch_wire import Watch, watch
 from tests.servers import Server
@@ -79,6 +82,22 @@ def test_a_copy_of_the_keys_that_a_user_may_read(server: Server) -> None:
             and len(copy.pairs) > 2_000
         )
         copy.close()
+
+
+async def test_the_time_of_the_reports_never_goes_back(here: Here, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A commit gets its time before it is acknowledged, so a report without events can have a later one."""
+    later = SystemClock().now() + 3_600_000_000
+    monkeypatch.setattr(Watcher, "_known_until", later)
+    login = await metadata_of(here.stub, "ann")
+    await here.stub.Execute(put([("a", 1)], "shop"), metadata=login)
+    call = here.stub.Watch(pb.Request(namespace="shop", watch=pb.WatchCommand(progress_ms=100)), metadata=login)
+    while (await call.read()).progress.time != later:
+        pass
+    await here.stub.Execute(put([("b", 1)], "shop"), metadata=login)
+    while not (response := await call.read()).HasField("rows"):
+        pass
+    call.cancel()
+    assert response.progress.time == later
 
 
 def test_the_fields_of_each_event(admin: Wire) -> None:

@@ -94,6 +94,7 @@ class Watcher:
         """The index of the next change in ``_batch`` that the watch turns into an event."""
         self._seen = position.revision
         self._reported_at = 0.0
+        self._until = 0
         self._rests_until = 0.0
         """The time before which the watch reads no further commits, on the clock of ``time.monotonic``. This short
         pause lets it send the events of several commits together."""
@@ -155,7 +156,8 @@ class Watcher:
         """Return a progress report. ``until`` is the time up to which the client then has all changes, in microseconds
         since 1970; 0 if it is not known."""
         self._reported_at = time.monotonic()
-        return self._reached(revision, key, until)
+        self._until = max(self._until, until)  # a commit that was under way can be older than the last report
+        return self._reached(revision, key, self._until)
 
     def _reached(self, revision: int, key: str, until: int = 0) -> Progress:
         store, initial = self._call.engine.store_id, self._snapshot is not None
