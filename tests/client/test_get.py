@@ -102,7 +102,8 @@ def test_a_timeout_is_a_different_error(target: dict[str, Any]) -> None:
 
 
 @pytest.mark.long
-def test_a_server_that_is_down_is_a_different_error(server: Server) -> None:
+def test_a_server_that_is_down_is_a_different_error(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kvql.transport.repeats.RETURN_S", 0.3)
     con = server.connect("main")
     server.kill()
     with pytest.raises(kvql.OperationalError):

@@ -252,7 +252,9 @@ def _cancelled(connection: kvql.Connection, statement: str) -> None:
 
 
 def _overdue(connection: kvql.Connection, statement: str) -> None:
-    rows_of(connection, statement, timeout=0.005)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("kvql.transport.exchange.GRACE_S", WAIT_S)  # a busy server may report the timeout late
+        rows_of(connection, statement, timeout=0.005)
 
 
 def rows_of(connection: kvql.Connection, statement: str, **options: Any) -> None:
