@@ -101,7 +101,10 @@ def test_the_metrics_contain_what_status_returns(tmp_path: Path, tls: bool) -> N
     try:
         found = address.read(etcd.url("shop"))
         member = EtcdMember(etcd.place, found)
-        status, read = member.call("Status", pb.StatusRequest(), WAIT_S), read_status(etcd.place, found, WAIT_S)
+        status, later = None, member.call("Status", pb.StatusRequest(), WAIT_S)
+        while status != later:  # a new etcd is still writing its file
+            status, read = later, read_status(etcd.place, found, WAIT_S)
+            later = member.call("Status", pb.StatusRequest(), WAIT_S)
         member.close()
         assert (read.version, read.db_size, read.db_size_in_use) == (
             status.version, status.db_size, status.db_size_in_use,
