@@ -80,8 +80,8 @@ class Conversation:
         self._discards: list[int] = []
         self._seen: list[int] = []
         self._transactions: set[int] = set()
-        self._ending: set[int] = set()
-        """Lanes whose transaction ends with a ROLLBACK that is not answered yet. New requests come after it."""
+        self._ending: dict[int, int] = {}
+        """Lanes whose transaction ends with a ROLLBACK that is not answered yet, and its id. New requests follow it."""
         self._dead_lanes: set[int] = set()
         self._stopped_lanes: set[int] = set()
         self._resume_later: set[int] = set()
@@ -205,7 +205,7 @@ class Conversation:
         request = pb.Request(lane=lane)
         request.transaction.action = pb.TransactionCommand.ROLLBACK
         self.add(request)
-        self._ending.add(lane)
+        self._ending[lane] = request.id
         self.wake_writer()
 
     def cancel_all(self) -> None:
@@ -295,10 +295,12 @@ class Conversation:
                 exchange.receive(response)
             except Error as e:  # the answer is invalid: fail only the request that it belongs to
                 exchange.fail(e)
-            if response.error.sqlstate == errors.SHUTTING_DOWN and exchange.request.lane in self._transactions:
+            lane = exchange.request.lane
+            if response.error.sqlstate == errors.SHUTTING_DOWN and lane in self._transactions:
                 exchange.fail(transaction_lost(decode_error(response.error)))
-                if exchange.request.transaction.action not in ENDS:
-                    self.end_lane(exchange.request.lane)  # so that the next server carries out later requests
+                if exchange.request.transaction.action not in ENDS and lane not in self._ending:
+                    self.end_lane(lane)  # so that the next server carries out later requests
+                    self._dead_lanes.add(lane)  # but only those that the caller makes after it has seen the loss
             if response.last:
                 self._remove(exchange)
                 self.repeats.take_back(exchange)
@@ -332,7 +334,7 @@ class Conversation:
             self._transactions.add(request.lane)
         else:
             self._transactions.discard(request.lane)
-            self._ending.discard(request.lane)
+            self._ending.pop(request.lane, None)
 
     # ── when it breaks ────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -341,6 +343,7 @@ class Conversation:
 
         ``untouched`` means that the server refused the gRPC stream, so it has executed none of the requests.
         """
+        self._lose_ending(cause)
         flight = list(self._flight.values())
         changing = {e.request.lane for e in flight if not (e.key or changes_nothing(e.request))}
         again: list[SessionExchange | SharedCommand] = []
@@ -379,6 +382,21 @@ class Conversation:
         self._outbox.extend(self._held)
         self._held.clear()
         self._drop_behind_failures()
+
+    def _lose_ending(self, cause: Error) -> None:
+        """End the transactions that were given up already. Requests after their ROLLBACK are not lost with them."""
+        for lane in self._ending.keys() & self._transactions:
+            self._transactions.remove(lane)
+            for exchange in [*self._flight.values(), *self._outbox, *self._held]:
+                if exchange.request.lane == lane and exchange.request.id <= self._ending[lane]:
+                    unknown = commit_unknown(exchange.request, cause) if exchange.sent else None
+                    exchange.fail(unknown or transaction_lost(cause))
+                    if not exchange.abandoned:
+                        self._stop(exchange)
+                    if exchange.sent:
+                        self._remove(exchange)
+                    else:
+                        (self._outbox if exchange in self._outbox else self._held).remove(exchange)
 
     def _stop(self, exchange: SessionExchange | SharedCommand) -> None:
         if exchange.request.on_error == pb.ON_ERROR_STOP:

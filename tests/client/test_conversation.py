@@ -32,6 +32,18 @@ def sent(conversation: Conversation) -> list[str]:
     return [] if batch is None else [request.write.keys[0] for request in batch.requests]
 
 
+def begin() -> pb.Request:
+    return pb.Request(lane=1, transaction=pb.TransactionCommand(action=pb.TransactionCommand.BEGIN))
+
+
+def in_transaction() -> Conversation:
+    conversation = Conversation()
+    request = conversation.add(begin()).request
+    conversation.batch()
+    conversation.receive(pb.ServerBatch(responses=[pb.Response(id=request.id, last=True, done=pb.Done())]))
+    return conversation
+
+
 def test_statements_after_a_cancelled_unsent_one_are_not_executed() -> None:
     conversation = Conversation()
     first, second = conversation.add(put("a")), conversation.add(put("b"))
@@ -64,11 +76,7 @@ def test_clients_that_continue_after_errors_are_not_stopped() -> None:
 
 def test_nothing_is_executed_without_its_lost_transaction() -> None:
     """A script that goes on after errors may send more before it sees that the connection broke."""
-    conversation = Conversation()
-    begin = pb.Request(lane=1, transaction=pb.TransactionCommand(action=pb.TransactionCommand.BEGIN))
-    conversation.add(begin)
-    conversation.batch()
-    conversation.receive(pb.ServerBatch(responses=[pb.Response(id=begin.id, last=True, done=pb.Done())]))
+    conversation = in_transaction()
     first = conversation.add(put("a", stop=False))
     assert sent(conversation) == ["a"]
     waiting = conversation.add(put("b", stop=False))
@@ -78,3 +86,28 @@ def test_nothing_is_executed_without_its_lost_transaction() -> None:
     assert [failure(e).sqlstate for e in (first, waiting, later)] == [errors.CONNECTION_LOST] * 3
     conversation.add(put("d", stop=False))
     assert sent(conversation) == ["d"], "the caller knows now that the transaction was lost"
+
+
+@pytest.mark.parametrize("is_sent", [False, True])
+def test_the_next_transaction_is_not_lost_with_one_that_is_being_rolled_back(is_sent: bool) -> None:
+    """The client has given a transaction up, and the connection breaks before its ROLLBACK is answered."""
+    conversation = in_transaction()
+    inside = conversation.add(put("a", stop=False))
+    conversation.end_lane(1)
+    following = conversation.add(begin())
+    if is_sent:
+        conversation.batch()
+    conversation.broken(errors.error(errors.SHUTTING_DOWN, "the server is shutting down"))
+    assert not following.ended and [*conversation.batch().requests] == [following.request]
+    assert failure(inside).sqlstate == errors.CONNECTION_LOST
+
+
+def test_the_next_server_executes_nothing_of_a_transaction_that_a_shutdown_has_ended() -> None:
+    conversation = in_transaction()
+    first = conversation.add(put("a", stop=False))
+    conversation.batch()
+    refusal = pb.Response(id=first.request.id, last=True, error=pb.Error(sqlstate=errors.SHUTTING_DOWN))
+    conversation.receive(pb.ServerBatch(responses=[refusal]))
+    later = conversation.add(put("b", stop=False))
+    assert later.ended and [failure(e).sqlstate for e in (first, later)] == [errors.CONNECTION_LOST] * 2
+    assert not conversation.add(begin()).ended, "the caller knows now that the transaction was lost"
