@@ -60,6 +60,7 @@ _FORMS = {
                "trunc({number}, 3)",
                "{number}::numeric(8, 1)", "{number}::float", "{integer}::numeric", "(- {number})", "abs({number})",
                "sqrt(abs({number}))", "ln(abs({number})::float + 1)", "{integer}", "extract({field} FROM {time})",
+               "power({number}, 2)", "power({number}, 3)", "ln(abs({number}) + 0.01)", "log(abs({number}) + 1)",
                "date_part('{field}', {time})", "extract(epoch FROM {interval})", "extract(day FROM {interval})",
                "greatest({number}, {number})", "least(c, 2.5e0)",
                "least({number}, {integer}, {number})", "nullif({number}, {number})"],

@@ -96,16 +96,23 @@ class Batch:
         each = [list(map(length_of, self.columns[slot])) for slot in slots]
         return each[0] if len(each) == 1 else list(map(sum, zip(*each, strict=True))) if each else [0] * self.size
 
+    async def for_lists(self, slots: Iterable[Slot], work: Work) -> Batch:
+        """Return the same rows. Fields in these slots come from their columns then, and not from the documents."""
+        if not self.is_columnar:
+            return self
+        vectors = {slot: one for slot in slots if isinstance(one := self.columns[slot], Vector)}
+        return self.beside({slot: await one.for_lists(work) for slot, one in vectors.items()})
+
     async def listed(self, slots: Collection[Slot], work: Work) -> AsyncIterator[Batch]:
         """Yield the rows with lists in these slots. A columnar batch is split, and has no other slots then."""
         if not self.is_columnar:
             yield self
             return
-        step = PIECE_ROWS if work.yields else BATCH_ROWS
+        step, whole = PIECE_ROWS if work.yields else BATCH_ROWS, await self.for_lists(slots, work)
         for start in range(0, self.size, step):
             await work.turn()
             columns: dict[Slot, Sequence[Any]] = {
-                slot: list(self.columns[slot][start : start + step]) for slot in slots
+                slot: list(whole.columns[slot][start : start + step]) for slot in slots
             }
             yield Batch(columns, min(step, self.size - start))
 
@@ -114,13 +121,14 @@ class Batch:
         each piece, in which they are lists. Other requests can run between two pieces."""
         await work.turn()
         slots = list(slots)
+        whole = await self.for_lists(slots, work)
         if not work.yields:
             for start in range(0, self.size, 2 * BATCH_ROWS):
                 await work.turn()
-                yield self.part(start, start + 2 * BATCH_ROWS).as_lists(slots)
+                yield whole.part(start, start + 2 * BATCH_ROWS).as_lists(slots)
             return
         for start in range(0, self.size, PIECE_ROWS):
-            waiting = [self.part(start, start + PIECE_ROWS).as_lists(slots)]
+            waiting = [whole.part(start, start + PIECE_ROWS).as_lists(slots)]
             while waiting:
                 await work.turn()
                 piece = waiting.pop()

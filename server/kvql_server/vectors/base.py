@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from collections.abc import Iterator, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from kvql_server.request.context import Work
 
 
 class Vector(Sequence[Any]):
@@ -23,6 +26,10 @@ class Vector(Sequence[Any]):
     @abstractmethod
     def nbytes(self) -> int:
         """The estimated memory that is needed to keep the vector."""
+
+    async def for_lists(self, work: Work) -> Vector:
+        """Return the same values in the form from which ``tolist`` makes them fastest."""
+        return self
 
     def __getitem__(self, at: Any) -> Any:
         return self.take(at) if type(at) is slice else self.take(slice(at, at + 1 or None)).tolist()[0]

@@ -91,9 +91,14 @@ def inside(pieces: Sequence[Any], paths: Sequence[tuple[str | int, ...]]) -> lis
     return [out[path] for path in paths]
 
 
+_UNUSUAL: Final = re.compile(r"\\|[0-9][eE]|-0|\.0{6}")
+
+
 def field_of(piece: Any) -> Any:
     """Return the value of a field as the code for single rows does."""
-    return kvql(json_python(Json(bytes(piece).decode())))
+    whole = Json(bytes(piece).decode())
+    # a part of a stored text has the stored form, too, but escapes and unusual numbers may be written differently
+    return whole if whole.text[0] in "[{" and not _UNUSUAL.search(whole.text) else kvql(json_python(whole))
 
 
 def parsed(pieces: Sequence[Any], dictionary: Dictionary, value_of: Callable[[Any], Any]) -> tuple[Plain, Array]:

@@ -299,6 +299,12 @@ class Documents(Vector):
         pieces = self.source.pieces(self.path, self.rows)
         return [None if piece is NO_PIECE else decoding.field_of(piece) for piece in pieces]
 
+    async def for_lists(self, work: Work) -> Vector:
+        if len(self.path) == 1 or len(self) < RARE:
+            return self
+        values, states = await self.read(work)
+        return values if states is None or states.max() <= ABSENT else self
+
     @property
     def nbytes(self) -> int:
         return 8 * len(self.rows)
@@ -390,6 +396,9 @@ async def gathered(parts: Sequence[Sequence[Any]], work: Work) -> Plain | Docume
     """Return the values of several columns in one vector."""
     if len(parts) == 1 and isinstance(parts[0], Documents):
         return parts[0]
+    constants = [one.value for one in parts if isinstance(one, Constant)]
+    if len(constants) == len(parts) and len(set(map(id, constants))) == 1:
+        return Constant(constants[0], sum(map(len, parts)))
     valued = [one for one in parts if not (isinstance(one, Constant) and one.value is None)]
     first = valued[0] if valued else None
     if isinstance(first, Documents) and all(

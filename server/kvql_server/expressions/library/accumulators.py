@@ -179,9 +179,10 @@ class Joined(Accumulator):
             elif separator:
                 pieces.append(separator)
             pieces.append(value)
-        self._length += sum(map(text_length, pieces))
-        check_length(self._length)
+        check_length(self._length + sum(map(len, pieces)))
         if text := "".join(pieces):
+            self._length += text_length(text)
+            check_length(self._length)
             self._texts.append(text)
 
     @property

@@ -128,6 +128,9 @@ define("trunc", Type.DECIMAL, _AS_DECIMAL, INTEGER)(lambda number, places: _roun
 
 _DIGITS: Final = 16
 _ROUGH: Final = Context(prec=20, Emax=MAX_EMAX, Emin=MIN_EMIN, traps=[])
+_USUAL: Final = Context(prec=36, Emax=MAX_EMAX, Emin=MIN_EMIN, traps=[])
+_USUAL_SCALE: Final = 24
+"""Results with at most this scale are first computed in ``_USUAL``. Most then have ten digits to spare already."""
 
 
 def _of_floats(compute: Callable[..., float]) -> Callable[..., float]:
@@ -150,11 +153,12 @@ def _of_floats(compute: Callable[..., float]) -> Callable[..., float]:
 def _computed(compute: Callable[[Context], Decimal], scale: int, *operands: Decimal) -> Decimal:
     """Compute a decimal with ``scale`` digits after the point, or with as many as one of the operands has."""
     scale = min(max(scale, 0, *map(scale_of, operands)), DECIMAL_DIGITS_MAX)
-    rough = compute(_ROUGH)
+    context = _USUAL if scale <= _USUAL_SCALE else _ROUGH
+    rough = compute(context)
     digits = max(rough.adjusted() + 1, 0) + scale
     if not rough.is_finite() or digits > DECIMAL_DIGITS_MAX + 1:
         raise too_many_digits()
-    return _rounded(compute(Context(prec=digits + 10, traps=[])), scale)
+    return _rounded(rough if digits + 10 <= context.prec else compute(Context(prec=digits + 10, traps=[])), scale)
 
 
 def _exponent(natural: Decimal) -> int:
@@ -166,7 +170,7 @@ def _log_exponent(number: Decimal) -> int:
     """Return the approximate power of ten of a number's natural logarithm."""
     if Decimal("0.9") <= number <= Decimal("1.1"):
         return 0 if number == 1 else EXACT.subtract(number, 1).adjusted()
-    return int(math.log10(abs(_ROUGH.ln(number))))
+    return int(math.log10(abs(math.log(number) if -300 < number.adjusted() < 300 else _ROUGH.ln(number))))
 
 
 def _loggable(number: Any) -> Any:

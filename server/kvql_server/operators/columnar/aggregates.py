@@ -261,6 +261,7 @@ class Collected(Totals):
         call, work, batch = self.call, self.work, await self._rows.whole()
         keys = [Key(Typed(NUMBER, self._groups.array)), *[Key(batch[key.slot], *key[1:]) for key in call.order]]
         order = await order_of(keys, batch.size, work)
+        batch = await batch.for_lists(call.arguments, work)
         batch = await heavy(work, batch.size, batch.take, order, call.arguments)
         ends = np.bincount(self._groups.array, minlength=count).cumsum().tolist()
         out: list[Any] = []

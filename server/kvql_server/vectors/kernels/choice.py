@@ -21,7 +21,7 @@ from kvql_server.vectors.base import Constant
 from kvql_server.vectors.by_rows import Found, Results, for_dictionary
 from kvql_server.vectors.dictionary import NULL, STEP, TRUE, Dictionary
 from kvql_server.vectors.documents import Documents
-from kvql_server.vectors.kernels import Answer, Kernel, arrays, comparisons, numbers, searches, times
+from kvql_server.vectors.kernels import Answer, Kernel, arrays, comparisons, numbers, powers, searches, times
 from kvql_server.vectors.kernels.comparisons import Among, compared, negated
 from kvql_server.vectors.kinds import DOMAINS, FLOAT, INTERVAL, NUMBER, TIME, Coded, Mask, Typed, either, nulls_of
 from kvql_server.vectors.numbering import different, heavy
@@ -255,10 +255,11 @@ _FUNCTIONS: Final[dict[str, Kernel]] = {
     **_ROUNDINGS,
     "abs": _pure(partial(numbers.signed, np.abs)),
     "mod": _OPERATORS[pb.OP_MODULO],
-    "sqrt": _pure(numbers.square_root, is_slow=True),
-    "ln": _pure(partial(numbers.of_floats, math.log, 0, math.inf), is_slow=True),
-    "log10": _pure(partial(numbers.of_floats, math.log10, 0, math.inf), is_slow=True),
-    "exp": _pure(partial(numbers.of_floats, math.exp, -700, 700), is_slow=True),
+    "sqrt": _pure(powers.square_root, is_slow=True),
+    **dict.fromkeys(("power", "pow", "^"), _pure(powers.power, is_slow=True)),
+    "ln": _pure(partial(powers.logarithm, math.log), is_slow=True),
+    **dict.fromkeys(("log", "log10"), _pure(partial(powers.logarithm, math.log10), is_slow=True)),
+    "exp": _pure(partial(powers.of_floats, math.exp, -700, 700), is_slow=True),
     "date": _timed(lambda time: times.floored(time, times.DAY), 0),
     "date_trunc": _timed(times.truncated, 1),
     "date_bin": _timed(times.binned, 1),

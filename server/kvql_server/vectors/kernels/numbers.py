@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable
 from typing import Any, Final, cast
 
@@ -32,7 +31,8 @@ from kvql_server.vectors.kinds import (
 _EXACT_FLOAT: Final = 2**53
 _SAFE: Final = 10**11
 """Below this, a quotient of integers is so far from any rounding border that its sixteenth digit does not matter."""
-_QUOTIENT_DIGITS: Final = 16
+DIGITS: Final = 16
+"""The usual number of digits of a quotient, a root and a logarithm."""
 
 
 def operand(vector: Plain) -> Typed | None:
@@ -41,7 +41,7 @@ def operand(vector: Plain) -> Typed | None:
     return one if isinstance(one, Typed) else None
 
 
-def _numbers(*vectors: Plain) -> list[Typed]:
+def operands(*vectors: Plain) -> list[Typed]:
     """Return operands that are numbers, or an empty list."""
     found = [one for one in map(operand, vectors) if one is not None and one.domain <= FLOAT]
     return found if len(found) == len(vectors) else []
@@ -51,7 +51,7 @@ def _marks(marks: Any) -> Any:
     return int(marks) if np.ndim(marks) == 0 else int(marks[0]) if len(marks) == 1 else marks.astype(np.uint8)
 
 
-def _scales(vector: Typed) -> Any:
+def scales_of(vector: Typed) -> Any:
     """Return the digits after the point with which each number is written."""
     return vector.marks - (vector.marks > 0) if type(vector.marks) is not int else max(vector.marks - 1, 0)
 
@@ -74,7 +74,7 @@ def _fitting(estimate: Callable[..., Any], *vectors: Typed) -> tuple[list[Array]
     return [one.astype(object, copy=False) for one in data], None
 
 
-def _number(data: Array, scale: int, marks: Any, empty: Mask, aside: Mask, top: int = -1) -> Answer:
+def number_of(data: Array, scale: int, marks: Any, empty: Mask, aside: Mask, top: int = -1) -> Answer:
     out = Typed(NUMBER, data, scale, _marks(marks), empty, None, top if aside is None and top < LIMIT else -1)
     if not out.is_wide:
         return out, aside
@@ -114,14 +114,14 @@ def aligned(a: Typed, b: Typed) -> tuple[Array, Array, int, Mask]:
 
 
 def add(left: Plain, right: Plain, combine: Any = np.add) -> Answer:
-    if not (both := _numbers(left, right)):
+    if not (both := operands(left, right)):
         return None
     a, b = both
     if FLOAT in (a.domain, b.domain):
         return _float(combine, a, b)
     x, y, scale, aside = aligned(a, b)
     top = a.top * 10 ** (scale - a.scale) + b.top * 10 ** (scale - b.scale)
-    return _number(combine(x, y), scale, np.maximum(a.marks, b.marks), either(a.empty, b.empty), aside, top)
+    return number_of(combine(x, y), scale, np.maximum(a.marks, b.marks), either(a.empty, b.empty), aside, top)
 
 
 def subtract(left: Plain, right: Plain) -> Answer:
@@ -129,7 +129,7 @@ def subtract(left: Plain, right: Plain) -> Answer:
 
 
 def multiply(left: Plain, right: Plain) -> Answer:
-    if not (both := _numbers(left, right)):
+    if not (both := operands(left, right)):
         return None
     a, b = both
     if FLOAT in (a.domain, b.domain):
@@ -138,7 +138,7 @@ def multiply(left: Plain, right: Plain) -> Answer:
         return None
     (x, y), aside = _fitting(lambda x, y: x * y, a, b)
     marks = a.marks + b.marks - ((a.marks > 0) & (b.marks > 0))
-    return _number(x * y, a.scale + b.scale, marks, either(a.empty, b.empty), aside, a.top * b.top)
+    return number_of(x * y, a.scale + b.scale, marks, either(a.empty, b.empty), aside, a.top * b.top)
 
 
 def _truncated(x: Array, y: Array) -> Array:
@@ -158,14 +158,14 @@ def _divisible(a: Typed, b: Typed) -> tuple[Array, Array, int, Mask]:
 
 
 def modulo(left: Plain, right: Plain) -> Answer:
-    if not (both := _numbers(left, right)) or FLOAT in (both[0].domain, both[1].domain):
+    if not (both := operands(left, right)) or FLOAT in (both[0].domain, both[1].domain):
         return None
     a, b = both
     x, y, scale, aside = _divisible(a, b)
-    return _number(x - _truncated(x, y) * y, scale, np.maximum(a.marks, b.marks), either(a.empty, b.empty), aside)
+    return number_of(x - _truncated(x, y) * y, scale, np.maximum(a.marks, b.marks), either(a.empty, b.empty), aside)
 
 
-def _weights(vector: Typed) -> tuple[Array, Array]:
+def weights_of(vector: Typed) -> tuple[Array, Array]:
     """Return the position and the value of the first digit of each number in base 10,000."""
     size, scale = np.abs(vector.data), vector.scale
     tens = WIDE_TENS if vector.is_wide else TENS
@@ -175,7 +175,7 @@ def _weights(vector: Typed) -> tuple[Array, Array]:
 
 
 def divide(left: Plain, right: Plain) -> Answer:
-    if not (both := _numbers(left, right)):
+    if not (both := operands(left, right)):
         return None
     a, b = both
     if FLOAT in (a.domain, b.domain):
@@ -183,10 +183,10 @@ def divide(left: Plain, right: Plain) -> Answer:
     x, y, _, aside = _divisible(a, b)
     empty, is_whole = either(a.empty, b.empty), (a.marks | b.marks) == 0
     if np.all(is_whole):
-        return _number(_truncated(x, y), 0, 0, empty, aside)
-    (weight_a, first_a), (weight_b, first_b) = _weights(a), _weights(b)
-    scales = _QUOTIENT_DIGITS - 4 * (weight_a - weight_b - (first_a <= first_b))
-    scales = np.maximum(np.maximum(scales, _scales(a)), _scales(b)) * np.logical_not(is_whole)
+        return number_of(_truncated(x, y), 0, 0, empty, aside)
+    (weight_a, first_a), (weight_b, first_b) = weights_of(a), weights_of(b)
+    scales = DIGITS - 4 * (weight_a - weight_b - (first_a <= first_b))
+    scales = np.maximum(np.maximum(scales, scales_of(a)), scales_of(b)) * np.logical_not(is_whole)
     scale = int(scales.max() if empty is None else (scales := scales * ~empty).max())
     if scale > SCALE_MAX:
         return None
@@ -197,9 +197,9 @@ def divide(left: Plain, right: Plain) -> Answer:
     if exact is not None and np.all((scales >= exact) | is_whole | (False if empty is None else empty)):
         factor = 10**exact // int(y[0])  # the further digits are zeros
         [x], large = _fitting(lambda x: x * abs(factor), Typed(NUMBER, x))
-        return _number(x * factor, exact, marks, empty, either(aside, large))
+        return number_of(x * factor, exact, marks, empty, either(aside, large))
     data = _half_up(x.astype(object) * WIDE_TENS[scales] * np.sign(y), np.abs(y).astype(object))
-    return _number(data * WIDE_TENS[scale - scales] if scales.min() < scale else data, scale, marks, empty, aside)
+    return number_of(data * WIDE_TENS[scale - scales] if scales.min() < scale else data, scale, marks, empty, aside)
 
 
 def _half_up(x: Array, y: Any) -> Array:
@@ -226,22 +226,22 @@ def _places(name: str, more: tuple[Plain, ...]) -> int | None:
 
 def rounded(name: str, given: Plain, *more: Plain) -> Answer:
     places = _places(name, more)
-    if not (found := _numbers(given)) or places is None:
+    if not (found := operands(given)) or places is None:
         return None
     [a] = found
     if a.domain == FLOAT:
         return None if more else _float(_ROUNDINGS[name][1], a)
     marks = 1 + places if more else np.minimum(a.marks, 1)
     if places >= a.scale:
-        return _number(a.data, a.scale, marks, a.empty, None, a.top)
+        return number_of(a.data, a.scale, marks, a.empty, None, a.top)
     divisor = 10 ** (a.scale - places)
     data = _ROUNDINGS[name][0](a.data if divisor < LIMIT else a.data.astype(object), divisor)
-    return _number(data, places, marks, a.empty, None)
+    return number_of(data, places, marks, a.empty, None)
 
 
 def rounded_quotient(name: str, left: Plain, right: Plain, *more: Plain) -> Answer:
     """Round a quotient without computing all its digits."""
-    places, both = _places(name, more), _numbers(left, right)
+    places, both = _places(name, more), operands(left, right)
     if places is not None and both and both[0].domain == both[1].domain == NUMBER:
         a, b = both
         x, y, _, aside = _divisible(a, b)
@@ -252,7 +252,7 @@ def rounded_quotient(name: str, left: Plain, right: Plain, *more: Plain) -> Answ
             x, y = (x, y) if y.min() > 0 else (x * np.sign(y), np.abs(y))
             data = _ROUNDINGS[name][0](_times(x, 10**places), y if len(y) > 1 else y[0])
             marks = 1 + places if more else np.logical_not(is_whole)
-            return _number(data, places, marks, either(a.empty, b.empty), aside)
+            return number_of(data, places, marks, either(a.empty, b.empty), aside)
     quotient = divide(left, right)
     answer = quotient and rounded(name, quotient[0], *more)
     return quotient and answer and (answer[0], either(answer[1], quotient[1]))
@@ -260,50 +260,24 @@ def rounded_quotient(name: str, left: Plain, right: Plain, *more: Plain) -> Answ
 
 def signed(compute: Callable[[Array], Array], given: Plain) -> Answer:
     """Change the sign of numbers."""
-    if not (found := _numbers(given)):
+    if not (found := operands(given)):
         return None
     [a] = found
-    return _float(compute, a) if a.domain == FLOAT else _number(compute(a.data), a.scale, a.marks, a.empty, None, a.top)
-
-
-def of_floats(function: Callable[[float], float], least: float, most: float, given: Plain) -> Answer:
-    """Call a function of ``math`` for the FLOAT and INTEGER values above ``least`` and below ``most``. Numpy's own
-    functions differ in the last digit."""
-    if not (found := _numbers(given)) or np.all(found[0].marks):
-        return None
-    [a] = found
-    data = floats(a)
-    aside = (data <= least) | (data >= most) | (a.marks != 0)
-    data = np.where(aside, 1.0, data)
-    data = np.sqrt(data) if function is math.sqrt else np.fromiter(map(function, data.tolist()), np.float64, len(data))
-    return Typed(FLOAT, data, empty=a.empty), aside if a.empty is None else aside & ~a.empty
-
-
-def square_root(given: Plain) -> Answer:
-    if not (found := _numbers(given)) or not np.any(found[0].marks):
-        return of_floats(math.sqrt, 0, math.inf, given)
-    [a] = found
-    aside = (a.data < 0) | (a.marks == 0)
-    scales = np.maximum(_QUOTIENT_DIGITS - 1 - 2 * _weights(a)[0], _scales(a))
-    if (scale := int(scales.max())) > SCALE_MAX:
-        return None
-    # one more digit decides about the rounding
-    squares = np.abs(a.data).astype(object) * WIDE_TENS[2 * scales + 2] // 10**a.scale
-    roots = (np.fromiter(map(math.isqrt, squares.tolist()), object, len(squares)) + 5) // 10
-    aside = aside if a.empty is None else aside & ~a.empty
-    return _number(roots * WIDE_TENS[scale - scales], scale, scales + 1, a.empty, aside)
+    return (
+        _float(compute, a) if a.domain == FLOAT else number_of(compute(a.data), a.scale, a.marks, a.empty, None, a.top)
+    )
 
 
 def to_float(given: Plain) -> Answer:
-    return _float(np.positive, *found) if (found := _numbers(given)) else None
+    return _float(np.positive, *found) if (found := operands(given)) else None
 
 
 def to_decimal(given: Plain, *more: Plain) -> Answer:
-    if not (found := _numbers(given)) or found[0].domain == FLOAT:
+    if not (found := operands(given)) or found[0].domain == FLOAT:
         return None
     [a] = found
     if not more:
-        return _number(a.data, a.scale, np.maximum(a.marks, 1), a.empty, None, a.top)
+        return number_of(a.data, a.scale, np.maximum(a.marks, 1), a.empty, None, a.top)
     precision, places, *_ = [*[one.value for one in more if isinstance(one, Constant)], 0]
     answer = rounded("round", a, Constant(places, 1)) if places < precision <= 100 else None
     if answer is None or not isinstance(out := answer[0], Typed):
@@ -318,6 +292,6 @@ def to_integer(given: Plain, *more: Plain) -> Answer:
     if answer is None or not isinstance(out := answer[0], Typed):
         return None
     if out.domain == NUMBER:
-        return _number(out.data, out.scale, 0, out.empty, answer[1])
+        return number_of(out.data, out.scale, 0, out.empty, answer[1])
     large = np.abs(out.data) >= LIMIT
     return Typed(NUMBER, np.where(large, 0, out.data).astype(np.int64), empty=out.empty), large
