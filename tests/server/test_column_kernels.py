@@ -26,8 +26,11 @@ def connection() -> Iterator[Any]:
         return Decimal(rng.randrange(1, 10 ** rng.randint(1, digits))).scaleb(-rng.randint(1, scale))
 
     inner = ['{"b": 1, "a": [0.10, 1e2, -0]}', '["\\u00e9\\n", 0.00000001]', '{"a": {"b": null}, "c": "é"}', "[-0.0]"]
+    times = ["null"] * 9 + [f'"2024-01-{day:02}T0{hour}:00:00Z"' for day in range(1, 29) for hour in range(3)]
     documents = [
         f'{{"g": {n % 40}, "price": {decimal(7, 2):f}, "long": {decimal(12, 6):f}, "tiny": {decimal(4, 14):f}, '
+        f'"gaps": {rng.choice(["null", rng.randrange(-50, 50)])}, "odd": {0.1 + 0.2 if n == 77 else n / 4}, '
+        f'"at": {rng.choice(times)}, '
         f'"mixed": {rng.choice([n + 1, decimal(3, 1)])}, "name": "n{n % 70}", "inner": {inner[n % 4]}}}'
         for n in range(ROWS)
     ]
@@ -78,3 +81,53 @@ def test_no_document_is_decoded_again(connection: Any, text: str, monkeypatch: p
 def test_constant_arguments_of_windows_have_kernels(connection: Any) -> None:
     text = "SELECT ntile(7) OVER w, lag(price, 3) OVER w, nth_value(name, 2) OVER w WINDOW w AS (ORDER BY price, key)"
     assert same_without_columns(connection, text) < FEW
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        "sum(price) OVER (PARTITION BY g % 3 ORDER BY gaps RANGE BETWEEN 3 PRECEDING AND 2 FOLLOWING)",
+        "count(*) OVER (PARTITION BY g ORDER BY gaps DESC RANGE BETWEEN 9 FOLLOWING AND 30 FOLLOWING)",
+        "min(key) OVER (ORDER BY gaps NULLS LAST RANGE BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING)",
+        "max(g) OVER (ORDER BY price RANGE BETWEEN CURRENT ROW AND 0.25 FOLLOWING)",
+        "count(*) OVER (PARTITION BY g % 2 ORDER BY at RANGE BETWEEN INTERVAL '1 day' PRECEDING AND CURRENT ROW)",
+        "count(*) OVER (ORDER BY at::timestamp DESC RANGE BETWEEN 25h PRECEDING AND 1h FOLLOWING)",
+        "sum(odd) OVER (ORDER BY key)",
+        "avg(odd) OVER (ORDER BY key ROWS 2 PRECEDING)",
+        "sum(long::float / (gaps + 0.5)) OVER (PARTITION BY g % 2 ORDER BY key ROWS 5 PRECEDING)",
+        "avg(price::float) FILTER (WHERE g > 20) OVER (ORDER BY key ROWS 1 PRECEDING)",
+        "stddev(price) OVER (PARTITION BY g)",
+        "median(gaps) FILTER (WHERE price > 10) OVER (PARTITION BY name)",
+        "bool_or(gaps > 40) OVER (PARTITION BY g)",
+        "width_bucket(price, 900, 0.5, 12)",
+        "width_bucket(gaps, -20, 20, 7)",
+        "sign(gaps * price) + sign(gaps::float)",
+        "cos(radians(long))",
+        "to_timestamp(gaps * 86400)",
+        "value #>> '{at}'",
+    ],
+)
+def test_calls_with_kernels(connection: Any, call: str) -> None:
+    assert same_without_columns(connection, f"SELECT key, {call} WHERE g < 39") < FEW
+
+
+@pytest.mark.parametrize("call", ["percentile_cont(0.9)", "percentile_disc(0.25)", "percentile_disc(0)"])
+def test_percentiles_of_many_groups(connection: Any, call: str) -> None:
+    for order in ("gaps", "price DESC", "long::float"):
+        text = f"SELECT g, name, {call} WITHIN GROUP (ORDER BY {order}) GROUP BY g, name"
+        assert same_without_columns(connection, text) < FEW
+
+
+def test_a_name_in_a_path_can_be_a_position(connection: Any) -> None:
+    connection.execute("CREATE NAMESPACE paths")
+    rows = [(f"k{n:02}", {"a": {"0": "name"} if n == 50 else [f"n{n % 3}", n]}) for n in range(99)]
+    connection.executemany("INSERT INTO paths VALUES (?, ?)", rows)
+    text = "SELECT value #>> '{a,0}', value #> '{a,-1}' FROM paths WHERE key <> 'k07'"
+    assert same_without_columns(connection, text) < FEW
+
+
+def test_the_median_of_a_window(connection: Any) -> None:
+    text = (
+        "SELECT median(n) OVER (ORDER BY i ROWS 2 PRECEDING) FROM (VALUES (1, 9), (2, 1), (3, 4), (4, 2)) AS v (i, n)"
+    )
+    assert connection.execute(text).fetchall() == [(9,), (5,), (4,), (2,)]

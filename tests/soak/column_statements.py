@@ -61,12 +61,15 @@ _FORMS = {
                "{number}::numeric(8, 1)", "{number}::float", "{integer}::numeric", "(- {number})", "abs({number})",
                "sqrt(abs({number}))", "ln(abs({number})::float + 1)", "{integer}", "extract({field} FROM {time})",
                "power({number}, 2)", "power({number}, 3)", "ln(abs({number}) + 0.01)", "log(abs({number}) + 1)",
+               "sign({number})", "width_bucket({number}, -2, 9.5, 7)", "sin({number})", "(value #> '{{items,0,q}}')",
                "date_part('{field}', {time})", "extract(epoch FROM {interval})", "extract(day FROM {interval})",
                "greatest({number}, {number})", "least(c, 2.5e0)",
                "least({number}, {integer}, {number})", "nullif({number}, {number})"],
     "text": ["({text} || {any})", "lower({text})", "substr({text}, 2, 3)", "{any}::text", "nullif({text}, {text})",
-             "to_char({time}::timestamp, '{template}')", "jsonb_typeof({name})", "typeof({any})"],
+             "to_char({time}::timestamp, '{template}')", "jsonb_typeof({name})", "typeof({any})",
+             "({json} #>> '{{d,city}}')", "({json} #>> '{{-1}}')", "jsonb_extract_path_text(value, 'tags', '0')"],
     "time": ["date_trunc('{unit}', {time})", "({time} + {interval})", "({time} - {interval})", "date({time})",
+             "to_timestamp({integer})",
              "date_bin(15m, {time}, TIMESTAMP '2024-01-01 00:07')", "({time}::timestamp + '2 hours')"],
     "interval": ["({time} - {time})", "({interval} + {interval})", "({interval} * {integer})"],
     "json": ["({json} || {json})", "jsonb_build_object('k', {any})"],
@@ -95,13 +98,15 @@ _WORDS = {
 _FRAMES = [
     "", "", "ROWS BETWEEN 2 PRECEDING AND CURRENT ROW", "ROWS BETWEEN 1 FOLLOWING AND UNBOUNDED FOLLOWING",
     "GROUPS BETWEEN 1 PRECEDING AND 2 FOLLOWING", "ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING",
-    "RANGE BETWEEN CURRENT ROW AND UNBOUNDED FOLLOWING",
+    "RANGE BETWEEN CURRENT ROW AND UNBOUNDED FOLLOWING", "ROWS BETWEEN UNBOUNDED PRECEDING AND UNBOUNDED FOLLOWING",
+    "RANGE BETWEEN 2 PRECEDING AND 1 FOLLOWING",
 ]  # fmt: skip
 _WINDOWS = [
     "row_number()", "rank()", "dense_rank()", "percent_rank()", "cume_dist()", "ntile(3)", "lag({any})", "count(*)",
     "lead({any}, 2, {any})", "first_value({any})", "last_value({any})", "nth_value({any}, 2)", "sum({number})",
     "avg({number})",
     "min({number})", "max({text})", "count({any})", "sum(b) FILTER (WHERE {truth})", "stddev({integer})",
+    "median({number})", "bool_or({truth})", "sum({number}::float)", "string_agg({text}, ',')",
 ]  # fmt: skip
 _JOINED = ["x.a = y.a", "x.b = y.c", "x.n = y.n AND x.a = y.a", "x.ref = y.key", "x.u = y.u",
            "x.at::timestamp = y.until",

@@ -116,7 +116,7 @@ class Window(Operator):
         layout = await package.windows.Layout.of(batch, self._partition, [key.slot for key in self._order], work)
         self.memory.take(50 * batch.size)
         for call, frame in [both for both in self._calls if both[0].result in self.wanted]:
-            column = await package.windows.column_of(call, frame, batch, layout, work)
+            column = await package.windows.column_of(call, frame, batch, self._order, layout, self)
             if column is None:
                 self.slow[call.name] += batch.size
                 slots = [*call.reads, *[key.slot for key in self._order[:1]]]

@@ -138,7 +138,7 @@ def _parts(flow: Flow, node: Node) -> tuple[list[Node], Node | None, list[Node]]
     is_within, is_distinct = bool(step.flags & WITHIN_GROUP), bool(step.flags & DISTINCT)
     sorts_items = is_distinct and node.name in ("array_agg", "json_agg", "jsonb_agg") and not node.kind & WINDOW
     if (node.name == "median" or sorts_items) and len(arguments) == 1 and not order:
-        order = [nodes.operator(pb.OP_SORT, arguments)]
+        order = [] if node.kind & WINDOW else [nodes.operator(pb.OP_SORT, arguments)]
     elif is_within is not (node.name in SORTED) or (is_within and len(order) != 1):
         what = "needs WITHIN GROUP (ORDER BY x)" if node.name in SORTED else "cannot have WITHIN GROUP"
         raise errors.error(errors.UNKNOWN_FUNCTION, f"function {node.name} {what}")

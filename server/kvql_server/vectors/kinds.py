@@ -230,6 +230,26 @@ def without(vector: Typed, mask: Array) -> Typed:
     return with_odd(out, rows, vector.take(rows).tolist())
 
 
+def with_odd_numbers(vector: Typed) -> Typed | None:
+    """Return the same numbers as a wide vector in which none is odd, or None if there is no such vector."""
+    if vector.odd is None or vector.domain != NUMBER:
+        return None
+    rows = np.flatnonzero(is_odd := vector.odd.codes != NULL)
+    values = vector.odd.take(rows).tolist()
+    if not set(map(type, values)) <= {int, Decimal}:
+        return None
+    aside: list[int] = []
+    digits, own = _digits_of(values, aside)
+    if aside:
+        return None
+    scale = max(vector.scale, max(own, default=0) - 1)
+    data = vector.data.astype(object) * 10 ** (scale - vector.scale)
+    data[rows] = [one * 10 ** (scale - max(mark - 1, 0)) for one, mark in zip(digits, own, strict=True)]
+    marks = np.broadcast_to(vector.marks, len(data)).astype(np.uint8)
+    marks[rows] = np.frombuffer(own, np.uint8)
+    return Typed(NUMBER, data, scale, marks, None if vector.empty is None else some(vector.empty & ~is_odd))
+
+
 def numbers(digits: Array, marks: Array, empty: Mask) -> Typed:
     """Return a vector of numbers, each of which has a scale of its own. ``digits`` must be 0 in empty rows."""
     low, high = int(marks.min()), int(marks.max())
@@ -328,20 +348,24 @@ def typed(domain: int, values: Sequence[Any], kinds: set[type] | None = None) ->
     return with_odd(out, np.array(aside), [values[at] for at in aside]) if aside else out
 
 
+def _digits_of(numbers: Sequence[Any], aside: list[int]) -> tuple[list[Any], bytearray]:
+    """Return the digits and the mark of each number. Add to ``aside`` the rows of those that a vector cannot hold."""
+    values, marks = list(numbers), bytearray(len(numbers))
+    for at, value in enumerate(values):
+        if type(value) is Decimal:
+            text = str(value)
+            whole, _, fraction = (format(value, "f") if "E-" in text else text).partition(".")
+            if len(whole) > 50 or len(fraction) > SCALE_MAX or "E+" in text or (not value and text[0] == "-"):
+                values[at] = 0
+                aside.append(at)
+            else:
+                values[at], marks[at] = int(whole + fraction), 1 + len(fraction)
+    return values, marks
+
+
 def _of_numbers(values: Sequence[Any], aside: list[int], *, has_decimals: bool) -> Typed:
     """Return a vector of numbers. Add to ``aside`` the rows of those that it cannot hold."""
-    marks = bytearray(len(values))
-    if has_decimals:
-        values = list(values)
-        for at, value in enumerate(values):
-            if type(value) is Decimal:
-                text = str(value)
-                whole, _, fraction = (format(value, "f") if "E-" in text else text).partition(".")
-                if len(whole) > 50 or len(fraction) > SCALE_MAX or "E+" in text or (not value and text[0] == "-"):
-                    values[at] = 0
-                    aside.append(at)
-                else:
-                    values[at], marks[at] = int(whole + fraction), 1 + len(fraction)
+    values, marks = _digits_of(values, aside) if has_decimals else (values, bytearray(len(values)))
     is_narrow = max(values) < LIMIT and min(values) > -LIMIT
     return numbers(np.array(values, np.int64 if is_narrow else object), np.frombuffer(marks, np.uint8), None)
 

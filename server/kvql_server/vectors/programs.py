@@ -12,12 +12,13 @@ import numpy as np
 
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Type, from_micros, to_micros
+from kvql.values import Type, from_micros, to_micros, type_of
 from kvql_server.expressions import Builder, Item, meetings, values
 from kvql_server.expressions.items import HAS_ELSE, HAS_OPERAND, NEGATED
 from kvql_server.expressions.library import arrays
 from kvql_server.expressions.library.functions import date_trunc
 from kvql_server.expressions.library.readings import OF_FIELD
+from kvql_server.expressions.library.signatures import ARRAY
 from kvql_server.expressions.runtime import ttl_of
 from kvql_server.expressions.trees import VOLATILE, Node, Reference, applied
 from kvql_server.request.context import Work
@@ -25,7 +26,20 @@ from kvql_server.vectors.by_rows import ByRows, Make, Spent, operands, scratch
 from kvql_server.vectors.dictionary import exact
 from kvql_server.vectors.kernels import Kernel, choice, numbers
 from kvql_server.vectors.kernels.searches import SEARCHES
-from kvql_server.vectors.terms import Call, Choice, Clock, Field, Fixed, IsNull, JsonType, Logic, OfSlot, Opaque, Term
+from kvql_server.vectors.terms import (
+    Along,
+    Call,
+    Choice,
+    Clock,
+    Field,
+    Fixed,
+    IsNull,
+    JsonType,
+    Logic,
+    OfSlot,
+    Opaque,
+    Term,
+)
 
 DEPTH_MAX: Final = 50
 """The depth from which a part of an expression is left to the code for single rows. Terms call each other."""
@@ -36,6 +50,7 @@ _NAMES: Final = {
     pb.OP_SUBTRACT: "-", pb.OP_MULTIPLY: "*", pb.OP_DIVIDE: "/", pb.OP_MODULO: "%",
     pb.OP_CONCAT: "||", pb.OP_MATCH: "~",
 }  # fmt: skip
+_PATHS: Final = {"#>", "#>>", *[f"json{b}_extract_path{text}" for b in ("", "b") for text in ("", "_text")]}
 Operand = tuple[Term, Item]
 
 
@@ -61,6 +76,9 @@ class Program:
             return Logic([below(child, is_test=is_test) for child in children], combine, is_test=is_test)
         if (field := self._field(node, below)) is not None:
             return field if op != pb.OP_CALL else self._shown(field)
+        if op == pb.OP_CALL and node.name in _PATHS and (names := self._path(node)):
+            along = Along(below(children[0]), names)
+            return self._shown(along) if node.name.endswith((">>", "_text")) else along
         if op == pb.OP_CASE or (op == pb.OP_CALL and node.name == "coalesce"):
             return self._choice(node, below) if len(children) <= _BRANCHES_MAX else Opaque()
         if (fused := self._fused(node, below)) is not None:
@@ -140,7 +158,18 @@ class Program:
             return Field(below(node), ("", *steps), is_reported=True)
         return Field(slot, (found.column, *found.path, *steps), is_reported=True)
 
-    def _shown(self, field: Field) -> Term:
+    def _path(self, node: Node) -> Sequence[str]:
+        """Return the names in a constant path, or none."""
+        steps: Sequence[Any] = [self._items[child].value for child in node.children[1:]]
+        if node.name.startswith("#"):
+            try:
+                steps = arrays.items_of(ARRAY[type_of(steps[0])](steps[0])) or ()
+            except (Error, KeyError):
+                return ()
+        is_plain = all(isinstance(one, str) or type(one) is int for one in steps)
+        return list(map(str, steps)) if is_plain and len(steps) < DEPTH_MAX else ()
+
+    def _shown(self, field: Term) -> Term:
         operand = field, Item("", may_be=OF_FIELD)
         return self._call(
             "->>", "->>", [operand], lambda builder, given: _text(builder, given[0]), choice.of_cast("text")

@@ -19,6 +19,7 @@ import numpy as np
 
 from kvql_server.engines.columns.growing import Array
 from kvql_server.expressions.fields import LOOKS_MAX
+from kvql_server.expressions.library.documents import POSITION
 from kvql_server.expressions.subquery_results import Failure
 from kvql_server.expressions.trees import Slot
 from kvql_server.request.context import Work
@@ -160,6 +161,24 @@ class Field(Term):
         await self.value(run, active)
         _, states = await (await self.documents(run, active)).read(run.work)
         return ~run.everything if states is None else states == ABSENT
+
+
+class Along(Term):
+    """The value that ``#>`` finds. A name such as "0" is a position, except in the rare objects that have it."""
+
+    def __init__(self, owner: Term, names: Sequence[str]) -> None:
+        steps = [int(name) if POSITION.fullmatch(name) else name for name in names]
+        self._field = Field(owner, ("", *steps), is_reported=False)
+        self._named = [
+            Field(owner, ("", *steps[:at], name), is_reported=False)
+            for at, name in enumerate(names)
+            if name is not steps[at]
+        ]
+
+    async def value(self, run: Run, active: Mask) -> Value:
+        for field in self._named:
+            run.doubt(~await field.absent(run, active), active)
+        return await self._field.value(run, active)
 
 
 class Clock(Term):

@@ -55,7 +55,7 @@ def member_text(value: Any, step: str | int) -> str | None:
     return text_of(fields.present(fields.index(value, step)))
 
 
-_POSITION: Final = re.compile(r"\s*[+-]?[0-9]{1,18}")
+POSITION: Final = re.compile(r"\s*[+-]?[0-9]{1,18}")
 
 
 def _at(value: Any, path: Sequence[Any]) -> Any:
@@ -65,7 +65,7 @@ def _at(value: Any, path: Sequence[Any]) -> Any:
     for name in map(text_of, path):
         if name is None:
             return None
-        at = fields.reach(at, int(name) if type(at) is list and _POSITION.fullmatch(name) else name)
+        at = fields.reach(at, int(name) if type(at) is list and POSITION.fullmatch(name) else name)
     return fields.kvql(fields.present(at))
 
 
@@ -215,7 +215,7 @@ def _changed(value: Any, path: Json, edit: _Edit) -> Json:
         if arrays.is_object(json):
             pieces = member_pieces(json)
             exists = name in pieces
-        elif _POSITION.fullmatch(name):
+        elif POSITION.fullmatch(name):
             pieces = item_pieces(json)
             step = int(name) + (len(pieces) if int(name) < 0 else 0)
             exists = 0 <= step < len(pieces)

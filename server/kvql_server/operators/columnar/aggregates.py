@@ -23,6 +23,7 @@ from kvql_server.query.pipeline import Memory
 from kvql_server.request.context import Work
 from kvql_server.vectors import documents
 from kvql_server.vectors.base import Constant
+from kvql_server.vectors.dictionary import TRUE
 from kvql_server.vectors.kernels import numbers
 from kvql_server.vectors.kernels.comparisons import truth_of
 from kvql_server.vectors.kinds import FLOAT, INTERVAL, NUMBER, TIME, Mask, Plain, Typed, either, nulls_of, some, spread
@@ -35,6 +36,8 @@ _MOMENTS: Final = frozenset(
 )
 _BEST: Final = {"min": False, "max": True, "bool_and": False, "every": False, "bool_or": True, "any_value": None}
 """The aggregates that choose one value, and whether it is the largest."""
+_PERCENTILES: Final = frozenset({"median", "percentile_cont", "percentile_disc"})
+_HALF: Final = Constant(0.5, 1)
 _ACCUMULATOR_BYTES: Final = 300
 
 
@@ -50,6 +53,14 @@ class Totals(ABC):
 
     @abstractmethod
     async def result(self, count: int) -> Sequence[Any]: ...
+
+    async def add_passing(self, grouped: Grouped, batch: Batch) -> None:
+        """Add the rows that FILTER accepts."""
+        call = self.call
+        if call.condition is None:
+            await self.add(grouped, batch)
+        elif len(rows := np.flatnonzero(truth_of(await documents.plain(batch[call.condition], self.work))[0] == TRUE)):
+            await self.add(grouped.take(rows), batch.take(rows, call.reads))
 
     def accumulator(self, group: int) -> Accumulator:
         if group not in self.accumulators:
@@ -244,6 +255,33 @@ class Best(Totals):
         return cast("Sequence[Any]", vector.take(best))
 
 
+def _percentiles(name: str, sizes: Array, values: Plain, given: Plain = _HALF) -> Plain | None:
+    """Return a percentile of each group, or None unless it is one of numbers. ``values`` are sorted in each group."""
+    fraction = given.value if isinstance(given, Constant) else None
+    if not isinstance(values, Typed) or values.domain > FLOAT or values.odd is not None:
+        return None
+    if not isinstance(fraction, int | Decimal | float) or type(fraction) is bool or not 0 <= fraction <= 1:
+        return None
+    rows = np.flatnonzero(_valued(values))
+    if not len(rows):
+        return None
+    ends = rows.searchsorted(sizes.cumsum())
+    counts = np.diff(ends, prepend=0)
+
+    def at(places: Array) -> Any:
+        return values.take(rows.take(ends - counts + places.astype(np.intp), mode="clip"))
+
+    if name == "percentile_disc":
+        out = at(np.maximum(np.ceil(float(fraction) * counts) - 1, 0))
+    else:
+        places = float(fraction) * (counts - 1)
+        low, high = numbers.floats(at(np.floor(places))), numbers.floats(at(np.ceil(places)))
+        if max(np.abs(low).max(), np.abs(high).max()) > 1e300:
+            return None
+        out = Typed(FLOAT, np.where(places % 1 == 0, low, low + (high - low) * (places % 1)))
+    return Typed(out.domain, out.data, out.scale, out.marks, some(counts == 0))
+
+
 class Collected(Totals):
     """Keeps all rows, sorts them, and gives those of each group to an accumulator."""
 
@@ -263,7 +301,12 @@ class Collected(Totals):
         order = await order_of(keys, batch.size, work)
         batch = await batch.for_lists(call.arguments, work)
         batch = await heavy(work, batch.size, batch.take, order, call.arguments)
-        ends = np.bincount(self._groups.array, minlength=count).cumsum().tolist()
+        sizes = np.bincount(self._groups.array, minlength=count)
+        if call.name in _PERCENTILES and not call.is_distinct and batch.size:
+            columns = [await documents.plain(batch[slot], work) for slot in call.arguments]
+            if (found := await heavy(work, batch.size, _percentiles, call.name, sizes, *columns)) is not None:
+                return found
+        ends = sizes.cumsum().tolist()
         out: list[Any] = []
         if batch.size > 64 * count:
             for start, end in zip([0, *ends], ends, strict=False):

@@ -15,9 +15,6 @@ from kvql_server.operators.batches import Batch
 from kvql_server.operators.columnar.aggregates import totals_of
 from kvql_server.operators.columnar.batches import Gathering, in_chunks
 from kvql_server.operators.columnar.totals import Grouped
-from kvql_server.vectors.dictionary import TRUE
-from kvql_server.vectors.documents import plain
-from kvql_server.vectors.kernels.comparisons import truth_of
 from kvql_server.vectors.numbering import Keys
 
 _KEY_BYTES: Final = 40
@@ -56,12 +53,9 @@ async def aggregated(owner: Aggregate, stream: Batches) -> Batches:
         await groups_of(batch)
     async for batch in stream:
         grouped = await groups_of(batch)
-        for call, state in zip(calls, states, strict=True):
+        for state in states:
             await work.turn()
-            if call.condition is None:
-                await state.add(grouped, batch)
-            elif len(passing := np.flatnonzero(truth_of(await plain(batch[call.condition], work))[0] == TRUE)):
-                await state.add(grouped.take(passing), batch.take(passing, call.reads))
+            await state.add_passing(grouped, batch)
     out = await carried.whole()
     if out.size:
         out = out.beside({call.result: await state.result(out.size) for call, state in zip(calls, states, strict=True)})

@@ -254,6 +254,15 @@ _OPERATORS: Final[dict[int, Kernel]] = {
 _FUNCTIONS: Final[dict[str, Kernel]] = {
     **_ROUNDINGS,
     "abs": _pure(partial(numbers.signed, np.abs)),
+    "sign": _pure(numbers.sign),
+    "width_bucket": _pure(numbers.width_bucket),
+    **{
+        name: _pure(
+            partial(powers.of_angles, getattr(math, name), 1 if name in ("asin", "acos") else 1e300), is_slow=True
+        )
+        for name in ("cbrt", "degrees", "radians", "sin", "cos", "tan", "asin", "acos", "atan")
+    },
+    "to_timestamp": _pure(times.of_seconds),
     "mod": _OPERATORS[pb.OP_MODULO],
     "sqrt": _pure(powers.square_root, is_slow=True),
     **dict.fromkeys(("power", "pow", "^"), _pure(powers.power, is_slow=True)),

@@ -268,6 +268,33 @@ def signed(compute: Callable[[Array], Array], given: Plain) -> Answer:
     )
 
 
+def sign(given: Plain) -> Answer:
+    if not (found := operands(given)):
+        return None
+    [a] = found
+    if a.domain == FLOAT:
+        return _float(lambda data: np.sign(data) + 0.0, a)
+    return number_of(np.sign(a.data), 0, np.minimum(a.marks, 1), a.empty, None, 1)
+
+
+def width_bucket(*given: Plain) -> Answer:
+    """Number the buckets between constant bounds."""
+    found, count = operands(*given), given[3].value if isinstance(given[3], Constant) else None
+    if not found or type(count) is not int or not 0 < count < LIMIT or any(one.domain == FLOAT for one in found):
+        return None
+    a, low, high, _ = found
+    if len(low) > 1 or len(high) > 1 or low.empty is not None or high.empty is not None:
+        return None
+    scale = max(a.scale, low.scale, high.scale)
+    start, end = (int(one.data[0]) * 10 ** (scale - one.scale) for one in (low, high))
+    if start == end:
+        return None
+    factor = 10 ** (scale - a.scale)
+    [x], aside = _fitting(lambda x: (x * factor + abs(start) + abs(end)) * count, a)
+    buckets = np.clip((x * factor - start) * count // (end - start) + 1, 0, count + 1)
+    return Typed(NUMBER, buckets.astype(np.int64), empty=a.empty), aside
+
+
 def to_float(given: Plain) -> Answer:
     return _float(np.positive, *found) if (found := operands(given)) else None
 

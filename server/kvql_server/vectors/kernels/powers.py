@@ -1,4 +1,4 @@
-"""Kernels for powers, roots and logarithms. Their results have exactly the digits of the code for single rows."""
+"""Kernels for powers, roots, logarithms and angles. They give the same digits as the code for single rows."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ from kvql_server.vectors.kernels.numbers import (
     operands,
     rounded,
     scales_of,
+    to_float,
     weights_of,
 )
 from kvql_server.vectors.kinds import FLOAT, NUMBER, SCALE_MAX, WIDE_TENS, Mask, Plain, Typed, either
@@ -43,6 +44,13 @@ def of_floats(function: Callable[[float], float], least: float, most: float, giv
     data = np.where(aside, 1.0, data)
     data = np.sqrt(data) if function is math.sqrt else np.fromiter(map(function, data.tolist()), np.float64, len(data))
     return Typed(FLOAT, data, empty=a.empty), aside if a.empty is None else aside & ~a.empty
+
+
+def of_angles(function: Callable[[float], float], most: float, given: Plain) -> Answer:
+    """Call a function that converts any number to FLOAT first."""
+    converted = to_float(given)
+    answer = converted and of_floats(function, -most, most, converted[0])
+    return converted and answer and (answer[0], either(answer[1], converted[1]))
 
 
 def square_root(given: Plain) -> Answer:

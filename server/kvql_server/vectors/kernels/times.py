@@ -35,7 +35,7 @@ from kvql_server.vectors.kinds import (
 SECOND: Final = 1_000_000
 HOUR: Final = 3600 * SECOND
 DAY: Final = 24 * HOUR
-_FIRST, _LAST = ((one - EPOCH.replace(tzinfo=None)) // MICROSECOND for one in (datetime.min, datetime.max))
+FIRST_TIME, LAST_TIME = ((one - EPOCH.replace(tzinfo=None)) // MICROSECOND for one in (datetime.min, datetime.max))
 _LENGTHS: Final = {"millisecond": 1000, "second": SECOND, "minute": 60 * SECOND, "hour": HOUR, "day": DAY}
 _LONGER: Final = frozenset(
     {"day", "dow", "isodow", "doy", "week", "month", "quarter", "year", "isoyear", "decade", "century", "millennium"}
@@ -54,7 +54,7 @@ def read(values: Sequence[Any]) -> tuple[Plain, Mask]:
         with suppress(TypeError, ValueError):
             spans = map(sub, map(datetime.fromisoformat, values), repeat(epoch))
             data = np.fromiter(map(floordiv, spans, repeat(MICROSECOND)), np.int64, len(values))
-            if data.min() >= _FIRST and data.max() <= _LAST and max(map(len, values)) <= 40:
+            if data.min() >= FIRST_TIME and data.max() <= LAST_TIME and max(map(len, values)) <= 40:
                 return Typed(TIME, data), None
     times = [time_in(one) if type(one) is str else one if type(one) is datetime else None for one in values]
     wrong = np.array([time is None and one is not None for time, one in zip(times, values, strict=True)])
@@ -77,7 +77,7 @@ def shifted(sign: int, left: Plain, right: Plain) -> Answer:
     if a is None or b is None or (domain := _RESULTS.get((a.domain, b.domain, sign))) is None:
         return None
     data = a.data + b.data if sign > 0 else a.data - b.data
-    low, high = (_FIRST, _LAST) if domain == TIME else (1 - LIMIT, LIMIT - 1)
+    low, high = (FIRST_TIME, LAST_TIME) if domain == TIME else (1 - LIMIT, LIMIT - 1)
     aside = None if low <= data.min() and data.max() <= high else (data < low) | (data > high)
     return Typed(domain, data if aside is None else data * ~aside, empty=either(a.empty, b.empty)), aside
 
@@ -118,6 +118,15 @@ def extracted(unit: Plain, time: Plain) -> Answer:
         count, period = data // _LENGTHS[name], 24 if name == "hour" else 60
         return Typed(NUMBER, count - count // period * period, 0, 1, time.empty, None, period), None
     return (Typed(NUMBER, data % (60 * SECOND), 6, 7, time.empty), None) if name == "second" else None
+
+
+def of_seconds(given: Plain, *template: Plain) -> Answer:
+    """Compute ``to_timestamp`` for whole seconds."""
+    if template or not isinstance(given, Typed) or given.domain != NUMBER or given.is_wide or np.all(given.marks):
+        return None
+    seconds = given.data // 10 ** min(given.scale, 18)
+    aside = (np.abs(seconds) > -FIRST_TIME // SECOND) | (given.marks != 0) | (given.scale > 18)
+    return Typed(TIME, seconds * ~aside * SECOND, empty=given.empty), aside
 
 
 def part(unit: Plain, time: Plain) -> Answer:
