@@ -162,9 +162,10 @@ class Program:
         """Return the names in a constant path, or none."""
         steps: Sequence[Any] = [self._items[child].value for child in node.children[1:]]
         if node.name.startswith("#"):
+            convert = ARRAY.get(type_of(steps[0]))
             try:
-                steps = arrays.items_of(ARRAY[type_of(steps[0])](steps[0])) or ()
-            except (Error, KeyError):
+                steps = (convert and arrays.items_of(convert(steps[0]))) or ()
+            except Error:
                 return ()
         is_plain = all(isinstance(one, str) or type(one) is int for one in steps)
         return list(map(str, steps)) if is_plain and len(steps) < DEPTH_MAX else ()

@@ -170,7 +170,7 @@ def _log_exponent(number: Decimal) -> int:
     """Return the approximate power of ten of a number's natural logarithm."""
     if Decimal("0.9") <= number <= Decimal("1.1"):
         return 0 if number == 1 else EXACT.subtract(number, 1).adjusted()
-    return int(math.log10(abs(math.log(number) if -300 < number.adjusted() < 300 else _ROUGH.ln(number))))
+    return int(math.log10(abs(math.log(number) if -300 < number.adjusted() < 300 else float(_ROUGH.ln(number)))))
 
 
 def _loggable(number: Any) -> Any:
