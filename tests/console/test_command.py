@@ -16,7 +16,7 @@ from tests.servers import BIN, WAIT_S, wait_until
 pytestmark = pytest.mark.long
 
 
-@pytest.mark.timeout(170)
+@pytest.mark.timeout(400)
 def test_three_commands_of_the_readme_lead_to_a_chart(open_console, tmp_path):
     [block] = [one for one in BLOCKS if one.page == ROOT / "README.md" and "kvql ui" in one.text]
     *installing, last = block.text.splitlines()

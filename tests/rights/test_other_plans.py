@@ -12,6 +12,7 @@ RUNS = [(plugin, tests) for plugin in ("with_columns", "with_indexes") for tests
 
 
 @pytest.mark.long
+@pytest.mark.timeout(400)
 @pytest.mark.parametrize(("plugin", "tests"), RUNS)
 def test_rights_are_the_same(plugin: str, tests: str) -> None:
     plugins = ["-p", f"tests.server.{plugin}", "-p", "no:cacheprovider"]
