@@ -45,7 +45,7 @@ def test_concurrent_clients(engine: str, server_of: Callable[[str], Server]) -> 
     server = server_of(engine)
     server.drop_namespaces()
     clients = Clients(server, SEED, clients=6)
-    with_kills(server, clients, kills=0, operations=2_000, rng=random.Random(SEED))
+    with_kills(server, clients, kills=0, operations=1_000, rng=random.Random(SEED))  # more: make soak ONLY=linear
     faults = clients.faults()
     assert not faults, "\n".join(faults)
 
