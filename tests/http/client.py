@@ -15,7 +15,7 @@ import kvql_server.http
 from kvql_server.http.listener import HttpListener
 from kvql_server.http.routes import Site
 from kvql_server.http.served import Served
-from kvql_server.redis.listener import listen
+from kvql_server.protocols.listener import listen
 
 from tests.servers import ADMIN, PASSWORDS, WAIT_S
 

@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 from kvql_server.access import users
-from kvql_server.redis.listener import listen
+from kvql_server.protocols.listener import listen
 from kvql_server.redis.server import RedisServer
 
 from tests.redis.wire import Door

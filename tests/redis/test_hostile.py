@@ -9,8 +9,8 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from kvql_server.protocols.listener import STRANGERS_MAX, listen
 from kvql_server.redis.connection import REFUSED_MAX
-from kvql_server.redis.listener import STRANGERS_MAX, listen
 from kvql_server.redis.requests import TOO_LARGE, Malformed, Requests
 from kvql_server.redis.server import RedisServer
 

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 import grpc
 import pytest
-from kvql_server.redis.listener import STRANGERS_MAX, listen
+from kvql_server.protocols.listener import STRANGERS_MAX, listen
 from kvql_server.redis.server import RedisServer
 from kvql_server.service.forwarding import ORIGIN, Forwarder, Leader, signed
 from kvql_server.service.redis_clients import METHOD, NOBODY_LEADS, RedisForwarder, RedisReception

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any, Final
 
 import pytest
+from kvql_server.protocols.listener import listen
 from kvql_server.redis.commands import COMMANDS
-from kvql_server.redis.listener import listen
 from kvql_server.redis.server import RedisServer
 
 from tests.redis.wire import Door, Wire

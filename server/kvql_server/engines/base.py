@@ -541,6 +541,10 @@ class Engine(Protocol):
         """Return for each namespace its name, the bytes of its pairs, and the bytes of its history. Read the whole
         result before you call another method, because the figures may be computed only while you read them."""
 
+    def status(self) -> dict[str, Any]:
+        """Return figures for operators. An engine that writes checkpoints has ``last_checkpoint`` and
+        ``checkpoint_error`` among them."""
+
     def trim_history(self, namespace: str) -> None:
         """Free memory: forget some hundred of the oldest changes, even if ``keep_history`` asked to keep them."""
 

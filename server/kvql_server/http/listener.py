@@ -18,7 +18,7 @@ from starlette.types import ASGIApp
 from uvicorn.server import ServerState
 
 from kvql_server.gateway import http
-from kvql_server.redis.listener import Client, Listener
+from kvql_server.protocols.listener import Client, Listener
 from kvql_server.system.settings import Settings
 
 _PIPELINED_MAX: Final = 16

@@ -12,7 +12,7 @@ from kvql import errors
 from kvql_server.http.connected import Connected
 from kvql_server.http.listener import HttpListener
 from kvql_server.http.routes import Site
-from kvql_server.redis.listener import listen
+from kvql_server.protocols.listener import listen
 
 if TYPE_CHECKING:
     from kvql.client import Client

@@ -1,1 +1,1 @@
-"""The code that gRPC, the Redis port and stores in process share: logins, statements as text, and answers."""
+"""The code that gRPC, HTTP, the Redis port and stores in process share: connections, logins, texts and answers."""

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvql.errors import Error
 from kvql_server.protocols.backend import unforeseen
+from kvql_server.protocols.listener import Client
 from kvql_server.redis import multi, unsupported
 from kvql_server.redis.channels import Channels
 from kvql_server.redis.commands import COMMANDS, SUBSCRIBED, WITHOUT_LOGIN, Command
 from kvql_server.redis.eager import begin
-from kvql_server.redis.listener import Client
 from kvql_server.redis.replies import NESTED, Refusal, encode, encode_in_pieces
 from kvql_server.redis.requests import TOO_LARGE, Malformed, Requests
 from kvql_server.redis.session import RUN_MAX, Session

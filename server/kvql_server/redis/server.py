@@ -11,9 +11,9 @@ from collections import defaultdict
 from typing import Final
 
 from kvql_server.protocols.backend import Backend
+from kvql_server.protocols.listener import Listener
 from kvql_server.redis.connection import Connection
 from kvql_server.redis.info import Usage
-from kvql_server.redis.listener import Listener
 from kvql_server.redis.messages import Hub
 from kvql_server.redis.scan import CursorsOfUsers
 from kvql_server.redis.scripts.pool import Pool
@@ -25,6 +25,8 @@ _BUFFER_BYTES: Final = 256 * 1024
 
 class RedisServer(Listener[Connection]):
     """All connections in the Redis protocol."""
+
+    needs_tls = b"-ERR only clients on the same machine can connect without TLS; use redis-cli --tls, or rediss://\r\n"
 
     def __init__(
         self, backend: Backend, sockets: list[socket.socket], context: ssl.SSLContext | None, connections_max: int

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
 from kvql_server.http import INSTALL
-from kvql_server.redis.listener import listen
+from kvql_server.protocols.listener import listen
 from kvql_server.service import listening
 from kvql_server.service.certificate_reload import Certificates
 from kvql_server.service.urls import local_url

@@ -14,7 +14,7 @@ from typing import Final
 
 import grpc
 
-from kvql_server.redis.listener import listen
+from kvql_server.protocols.listener import listen
 from kvql_server.service.certificate_reload import Certificates
 from kvql_server.system import certs, exits, hangup
 from kvql_server.system.config import address
@@ -69,7 +69,7 @@ def for_redis(
     settings: Settings, certificates: Certificates | None, sockets: list[socket.socket] | None = None
 ) -> tuple[list[socket.socket], ssl.SSLContext | None, int]:
     """Open the port for Redis clients, if the settings name one and there are no ``sockets`` yet. Returns the last
-    arguments of a ``redis.listener.Listener``."""
+    arguments of a ``protocols.listener.Listener``."""
     host, port = address(settings.redis, "redis") if settings.redis else address(settings.listen)
     if settings.redis and not sockets:
         try:

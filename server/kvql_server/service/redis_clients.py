@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import grpc
 
-from kvql_server.redis.listener import Client, Listener
+from kvql_server.protocols.listener import Client, Listener
 from kvql_server.redis.server import RedisServer
 from kvql_server.request.sessions import FORCE_S
 from kvql_server.service.forwarding import Forwarder, with_origin
@@ -67,6 +67,8 @@ async def _receive(context: Any, here: socket.socket) -> None:
 
 class RedisForwarder(Listener["_Forwarded"]):
     """On a server that stands by, accepts Redis clients and connects them to the leader."""
+
+    needs_tls = RedisServer.needs_tls
 
     def __init__(
         self,

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.redis.listener import listen
+from kvql_server.protocols.listener import listen
 from kvql_server.redis.scripts import pool
 from kvql_server.redis.server import RedisServer
 

@@ -10,7 +10,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, suppress
 from contextvars import ContextVar
-from typing import Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn, TypeVar
 
 from kvql import errors
 from kvql_server.engines import base
@@ -344,6 +344,9 @@ class MongoEngine:
 
     def usage(self) -> Iterable[tuple[str, int, int]]:
         return [(storage, self.size(storage)[1], 0) for storage in self.window.sizes if HIDDEN not in storage]
+
+    def status(self) -> dict[str, Any]:
+        return {"engine": "mongodb"}
 
     # ── upkeep ────────────────────────────────────────────────────────────────────────────────────────────────
 

@@ -57,7 +57,7 @@ def gauges(engine: Engine, sessions: Sessions, watches: Sized) -> Iterator[Gauge
     with suppress(OSError):
         yield "resident_bytes", int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
     yield from {"sessions": len(open_ones), "watches": len(watches)}.items()
-    status: dict[str, Any] = getattr(engine, "status", dict)()
+    status = engine.status()
     if "last_checkpoint" in status:
         last = status["last_checkpoint"]
         yield "checkpoint_age_seconds", uptime_s if last is None else max(0, round((now - last) / 1_000_000, 3))

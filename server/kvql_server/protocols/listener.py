@@ -1,4 +1,4 @@
-"""Accept the connections of Redis clients, on the server that leads and on those that stand by.
+"""Accept the connections of Redis and HTTP clients, on the server that leads and on those that stand by.
 
 Connections use TLS with the server's certificate. Clients on the same machine can also connect without TLS: the first
 byte of a connection shows what the client wants.
@@ -30,9 +30,6 @@ ALL_STRANGERS_MAX: Final = 1_024
 _BACKLOG: Final = 256
 _TLS: Final = b"\x16"
 """The first byte that a client sends if it uses TLS."""
-_NEEDS_TLS: Final = (
-    b"-ERR only clients on the same machine can connect without TLS; use redis-cli --tls, or rediss://\r\n"
-)
 
 
 def listen(host: str, port: int) -> list[socket.socket]:
@@ -70,7 +67,8 @@ C = TypeVar("C", bound=Client)
 class Listener(Generic[C]):
     """Accepts connections, and closes those on which nobody logs in."""
 
-    needs_tls = _NEEDS_TLS
+    needs_tls: bytes
+    """The answer to a client on another machine that does not use TLS."""
 
     def __init__(
         self, settings: Settings, sockets: list[socket.socket], context: ssl.SSLContext | None, connections_max: int
