@@ -131,3 +131,10 @@ def test_the_median_of_a_window(connection: Any) -> None:
         "SELECT median(n) OVER (ORDER BY i ROWS 2 PRECEDING) FROM (VALUES (1, 9), (2, 1), (3, 4), (4, 2)) AS v (i, n)"
     )
     assert connection.execute(text).fetchall() == [(9,), (5,), (4,), (2,)]
+
+
+def test_a_limit_for_each_outer_row(connection: Any) -> None:
+    inner = "SELECT key, price FROM main AS b WHERE b.g = a.g ORDER BY price DESC, key LIMIT 3 OFFSET 2"
+    text = f"SELECT a.key, t.key, t.price FROM main AS a, LATERAL ({inner}) AS t WHERE a.gaps > 30 ORDER BY 1, 2"
+    with columns.forced(columns.SMALL):
+        assert same_without_columns(connection, text) < ROWS

@@ -93,7 +93,12 @@ class Limit(Operator):
         start, end, seen, counts = self._start, self._end, 0, Counter[int]()
         if start == end:
             return
-        async for batch in self.inputs[0].batches():
+        is_columnar, stream = await peeked(self.inputs[0].batches())
+        if is_columnar and self._each is not None:
+            async for batch in columnar().grouping.limited(self, stream, self._each, start, end):
+                yield batch
+            return
+        async for batch in stream:
             if self._each is None:
                 if seen + batch.size > start:
                     yield batch.part(max(0, start - seen), int(min(batch.size, end - seen)))

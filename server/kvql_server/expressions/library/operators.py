@@ -408,9 +408,10 @@ def joined(values: Iterable[Any]) -> str:
     for value in values:
         if type(value) is bytes:
             check_length(length + 2 * len(value))
-        pieces.append(display(value))
-        length += text_length(pieces[-1])
-        check_length(length)
+        pieces.append(piece := value if type(value) is str else display(value))
+        length += len(piece) if piece.isascii() else text_length(piece)
+        if length > TEXT_BYTES_MAX:
+            check_length(length)
     return "".join(pieces)
 
 

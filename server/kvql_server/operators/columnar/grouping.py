@@ -1,4 +1,4 @@
-"""Find equal rows: for GROUP BY, DISTINCT, INTERSECT and EXCEPT."""
+"""Find equal rows: for GROUP BY, DISTINCT, INTERSECT, EXCEPT, and LIMIT in a subquery."""
 
 from __future__ import annotations
 
@@ -7,15 +7,18 @@ from typing import Final
 
 import numpy as np
 
-from kvql_server.engines.columns.growing import Array
+from kvql_server.engines.columns.growing import Array, Growing
 from kvql_server.expressions.trees import Slot
 from kvql_server.operators.aggregation import Aggregate
 from kvql_server.operators.base import Batches, Operator
 from kvql_server.operators.batches import Batch
 from kvql_server.operators.columnar.aggregates import totals_of
 from kvql_server.operators.columnar.batches import Gathering, in_chunks
+from kvql_server.operators.columnar.joining import integers
 from kvql_server.operators.columnar.totals import Grouped
+from kvql_server.vectors.kinds import NUMBER, Typed
 from kvql_server.vectors.numbering import Keys
+from kvql_server.vectors.ordering import Key, order_of
 
 _KEY_BYTES: Final = 40
 """The estimated memory of each column of a different row, and of each aggregate of a group."""
@@ -69,6 +72,20 @@ async def distinct(owner: Operator, stream: Batches, slots: Sequence[Slot]) -> B
         _, firsts = await rows.number(batch, slots)
         if len(firsts):
             yield batch.take(firsts, owner.wanted)
+
+
+async def limited(owner: Operator, stream: Batches, each: Slot, start: int, end: float) -> Batches:
+    """Yield the rows from ``start`` up to ``end`` among those that have the same number in ``each``."""
+    seen = Growing(np.int64)
+    async for batch in stream:
+        groups = await integers(batch[each], owner.work)
+        order = await order_of([Key(Typed(NUMBER, groups))], batch.size, owner.work)
+        ordered, counts = groups.take(order), seen.pad(max(seen.size, int(groups.max(initial=0)) + 1))
+        places = np.empty(batch.size, np.int64)
+        places[order] = np.arange(batch.size) - ordered.searchsorted(ordered) + counts.take(ordered)
+        np.add.at(counts, groups, 1)
+        if len(rows := np.flatnonzero((places >= start) & (places < end))):
+            yield batch.take(rows, owner.wanted)
 
 
 async def subtracted(
