@@ -99,14 +99,12 @@ def _opening(title: str, large: Path, small: Path, code: str = OPEN) -> list[Fig
 
 def measure() -> list[Figure]:
     with tempfile.TemporaryDirectory() as name:
-        large, small, tiny, capped = (Path(name, each) for each in ("large", "small", "tiny", "capped"))
-        for folder, count in ((large, DOCUMENTS), (small, 10_000), (tiny, 10)):
+        large, small, capped = (Path(name, each) for each in ("large", "small", "capped"))
+        for folder, count in ((large, DOCUMENTS), (small, 10_000)):
             _run(FILL, folder, count)
         figures = _opening(f"open, GET and close, {DOCUMENTS:,} documents", large, small)
         _run(SHORT_PROGRAMS, large, DOCUMENTS)
         figures += _opening("the same after 20,000 writes by 200 programs", large, small)
-        starts = [(_run(OPEN, tiny, 10)["cpu"], _run("import sqlite3", tiny, 10)["cpu"]) for _ in range(7)]
-        figures.append(_figure("open, GET and close, 10 documents", "s", "`import sqlite3`", starts))
         gets = [_run(GETS, large, DOCUMENTS) for _ in range(3)]
         figures.append(
             _figure("GET from the layers", "µs", "from memory", [(one["cold"], one["warm"]) for one in gets])

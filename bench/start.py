@@ -1,19 +1,28 @@
-"""ROW=start: measure the whole time of the command ``kvql -c 'GET k'``, over TLS with a login."""
+"""ROW=start: measure the whole time of the command ``kvql -c 'GET k'``, over TLS with a login, and that of a
+program that reads one key from a folder."""
 
 from __future__ import annotations
 
 import os
+import resource
 import subprocess
+import sys
 import tempfile
 from collections.abc import Mapping
 from pathlib import Path
 
+import kvql
 from bench import peers
 from bench.measure import Figure, compare, seconds
 from tests.golden.harness import KVQL
 from tests.servers import Server
 
 ROUNDS = 15
+_PROGRAMS = {
+    "connect, `get` and close": "with kvql.connect(folder, autocommit=True) as con: con.get('k')",
+    "connect, `UPSERT` and close": "with kvql.connect(folder, autocommit=True) as con: con.execute('UPSERT k 2')",
+    "`kvql.open`, read and close": "with kvql.open(folder) as store: store['k']",
+}
 
 
 def measure() -> list[Figure]:
@@ -36,7 +45,26 @@ def measure() -> list[Figure]:
                 )
         finally:
             server.stop()
-    return [compare("`kvql -c 'GET k'`, start to end", "ms", rounds, more_is_better=False)]
+    return [compare("`kvql -c 'GET k'`, start to end", "ms", rounds, more_is_better=False), *_programs()]
+
+
+def _programs() -> list[Figure]:
+    figures = []
+    with tempfile.TemporaryDirectory() as folder:
+        with kvql.open(folder) as store:
+            store["k"] = 1
+        for title, code in _PROGRAMS.items():
+            program = f"import kvql\nfolder = {folder!r}\n{code}"
+            rounds = [{"kvql": _cpu_ms(program), "`import sqlite3`": _cpu_ms("import sqlite3")} for _ in range(ROUNDS)]
+            figures.append(compare(f"a tiny folder: {title}, CPU time", "ms", rounds, more_is_better=False))
+    return figures
+
+
+def _cpu_ms(program: str) -> float:
+    before = resource.getrusage(resource.RUSAGE_CHILDREN)
+    _run([sys.executable, "-c", program], os.environ)
+    after = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return (after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime) * 1000
 
 
 def _run(command: list[str], environment: Mapping[str, str]) -> float:
