@@ -100,6 +100,7 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
     "start": (start.measure, "median of 15; ratio below 1 means that the peer starts faster."),
 }
 GOALS = {
+    "start": "at most 7 times the CPU time of `import sqlite3` for `get` (0.14×).",
     "http": "counting costs at most 2 % of a GET.",
     "load200k": "0.75× against `redis-cli --pipe`, and 1.5× against sqlite3.",
     "load1m": "1× against `redis-cli --pipe`, and 3× against sqlite3.",
