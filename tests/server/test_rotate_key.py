@@ -155,6 +155,6 @@ def test_an_open_shell_goes_on(stored: Server, tmp_path: Path) -> None:
     wait_until(lambda: ended(admin))
     shell.keys("UPDATE a 2\r")
     shell.wait_for("1 pair updated")
-    shell.keys("\x04")
+    shell.control_d()
     assert shell.leave() == 0
     admin.close()

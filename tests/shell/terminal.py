@@ -6,13 +6,14 @@ import contextlib
 import shlex
 import signal
 import sys
+import termios
 import time
 from pathlib import Path
 
 import pexpect
 import pyte
 
-from tests.servers import WAIT_S
+from tests.servers import WAIT_S, wait_until
 
 COLUMNS, LINES = 100, 40
 
@@ -46,6 +47,11 @@ class Terminal:
 
     def keys(self, text: str) -> None:
         self.child.send(text)
+
+    def control_d(self) -> None:
+        """Press Ctrl-D at the next prompt. Before it, the terminal edits lines itself, and would swallow the key."""
+        wait_until(lambda: not termios.tcgetattr(self.child.child_fd)[3] & termios.ICANON)
+        self.keys("\x04")
 
     def wait_for(self, text: str, times: int = 1) -> str:
         """Wait until the screen shows ``text`` at least ``times`` times, and return its content."""

@@ -56,7 +56,7 @@ def test_a_watch_survives_the_first_shell(first: Terminal, store: Path) -> None:
         with watcher.watch("WATCH main") as events:
             writer.execute("PUT a 1")
             assert next(events).key == "a"
-            first.keys("\x04")
+            first.control_d()
             assert first.leave() == 0
             writer.execute("PUT b 2")
             assert next(events).key == "b", "the watch goes on where it was"
@@ -107,7 +107,7 @@ def test_control_z_suspends_the_shell(terminal: Callable[..., Terminal], store: 
         first.keys(" 2;\r")
         first.wait_for("1 pair put")
         assert other.execute("COUNT").fetchone() == (2,)
-    first.keys("\x04")
+    first.control_d()
     first.wait_for("bash$", times=3)
 
 
@@ -122,5 +122,5 @@ def test_two_shells_start_at_once(terminal: Callable[..., Terminal], store: Path
     while len(shells) > 1:
         shells[-1].keys(pasted("COUNT;"))
         shells[-1].wait_for("     3\n(1 row)")
-        shells[0].keys("\x04")
+        shells[0].control_d()
         shells.pop(0).leave()

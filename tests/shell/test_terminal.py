@@ -37,7 +37,7 @@ def test_a_typed_session(terminal: Callable[..., Terminal], tmp_path: Path) -> N
     t.wait_for("@shop* >")
     t.keys("ROLLBACK\r")
     t.wait_for("transaction rolled back")
-    t.keys("\x04")
+    t.control_d()
     assert t.leave() == 0
     history = tmp_path / ".local" / "state" / "kvql" / "history"
     assert "SHOW DATA" in history.read_text()
@@ -138,7 +138,7 @@ def test_control_c_clears_the_line_and_cancels_the_statement(terminal: Callable[
     t.wait_for("\nERROR 57014")  # ^C is on a line of its own
     t.keys("COUNT\r")
     t.wait_for("60000")
-    t.keys("\x04")
+    t.control_d()
     assert t.leave() == 0
 
 
@@ -191,7 +191,7 @@ def test_no_colour(terminal: Callable[..., Terminal]) -> None:
     t.wait_for("ERROR 02000")
     assert b"\x1b[31m" not in t.raw
     assert b"\x1b[2mNULL" not in t.raw
-    t.keys("\x04")
+    t.control_d()
     assert t.leave() == 0
 
 
