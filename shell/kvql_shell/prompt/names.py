@@ -20,6 +20,8 @@ from kvql.names import VALUE, part
 from kvql_shell.prompt.fields import Field, fields, inner_fields
 
 WAIT_S: Final = 0.05
+_FIRST_WAIT_S: Final = 2.0
+"""The first statement of each kind takes longer: it may have to connect, and to import its code."""
 _FRESH_S: Final = 5.0
 _FIELDS_FRESH_S: Final = 60.0
 """Fields are kept longer than names, because to find them the server reads a sample of the pairs."""
@@ -40,7 +42,7 @@ class ServerNames:
     """Caches the names of namespaces and keys for some seconds.
 
     ``open_client`` opens a connection when the first name is needed. ``namespace`` returns the namespace that the user
-    works in. The methods wait at most ``WAIT_S`` seconds for the server. Then they return the names in the cache,
+    works in. The methods usually wait ``WAIT_S`` seconds for the server. Then they return the names in the cache,
     which may be old or missing.
     """
 
@@ -52,6 +54,7 @@ class ServerNames:
         self._lock = threading.Lock()
         self._known: dict[tuple[str, str], tuple[float, list[Any]]] = {}
         self._asked: dict[tuple[str, str], Future[list[Any]]] = {}
+        self._kinds: set[type] = set()
         self._thread: ThreadPoolExecutor | None = None
 
     def namespaces(self) -> list[str]:
@@ -113,8 +116,10 @@ class ServerNames:
                 if self._thread is None:
                     self._thread = ThreadPoolExecutor(1, "kvql-names")
                 asked = self._asked[what] = self._thread.submit(self._ask, what, statement, read)
+            wait_s = WAIT_S if type(statement) in self._kinds else _FIRST_WAIT_S
+            self._kinds.add(type(statement))
         try:
-            return asked.result(WAIT_S)
+            return asked.result(wait_s)
         except NotYet:
             return known
 
