@@ -28,6 +28,7 @@ from prompt_toolkit.key_binding import KeyPress
 from prompt_toolkit.layout.processors import ConditionalProcessor
 from prompt_toolkit.output.color_depth import ColorDepth
 
+from kvql.imports import load_all
 from kvql_shell import exits
 from kvql_shell.commands.dispatch import Shell
 from kvql_shell.display.output import Output, colored
@@ -62,6 +63,7 @@ def loop(shell: Shell) -> int:
                 continue
             except EOFError:
                 break
+            load_all()  # completion waits only briefly for its statements, so they must not import
             shell.run(text)
             names.forget()
     finally:
