@@ -226,8 +226,8 @@ def test_a_standby_of_an_older_release_goes_on_until_it_should_lead(
             errors.append(str(e))
 
     with monkeypatch.context() as newer:
-        newer.setattr(manifest, "WITHOUT_LAYERS", 8)
-        newer.setattr(manifest, "COMPRESSED", 8)
+        newer.setattr(manifest, "WITHOUT_LAYERS", manifest.FORMAT + 1)
+        newer.setattr(manifest, "COMPRESSED", manifest.FORMAT + 1)
         commit(engine, Put("a", "k", 1))
         engine.checkpoint()
     standby = threading.Thread(target=stand_by, daemon=True)
@@ -237,5 +237,6 @@ def test_a_standby_of_an_older_release_goes_on_until_it_should_lead(
     assert not errors
     engine.close_now()
     standby.join(WAIT_S)
-    assert len(errors) == 1 and "MANIFEST has format 8, this release reads up to 7; use a newer release" in errors[0]
+    refusal = f"has format {manifest.FORMAT + 1}, this release reads up to {manifest.FORMAT}; use a newer release"
+    assert len(errors) == 1 and f"MANIFEST {refusal}" in errors[0]
     assert caplog.text.count("this server cannot take over") == 1

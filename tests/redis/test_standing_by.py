@@ -116,7 +116,15 @@ async def test_a_leader_that_is_lost_while_a_client_connects(standby: Standby, m
 
     def lose(leader: Leader, method: str, peer: str) -> Any:
         lost.append(asyncio.create_task(standby.forwarder.follow("", "")))
-        return call(leader, method, peer)
+        made = call(leader, method, peer)
+        connected = made.wait_for_connection
+
+        async def too_late() -> None:  # otherwise the connection can win the race, and the request may have arrived
+            await lost[0]
+            await connected()
+
+        made.wait_for_connection = too_late
+        return made
 
     monkeypatch.setattr(Leader, "call", lose)
     wire = await standby.door.connect()
