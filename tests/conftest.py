@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import gc
 import os
+import random
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -28,6 +29,7 @@ os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--golden-rewrite", action="store_true", help="write the golden transcripts anew")
+    parser.addoption("--sample", metavar="SEED", help="run only a share of the cases of tests with the mark `sampled`")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -62,6 +64,22 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
     done = subprocess.run(command, cwd=pyfuncitem.config.rootpath, env=environment, capture_output=True, text=True)
     assert done.returncode == 0 and "1 passed" in done.stdout, done.stdout + done.stderr
     return True
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """With ``--sample``, keep one in so many cases of a test as its mark says. The same seed keeps the same cases."""
+    if (seed := config.getoption("--sample")) is None:
+        return
+    cases: dict[tuple[str, int], list[pytest.Item]] = {}
+    for item in items:
+        if (mark := item.get_closest_marker("sampled")) is not None:
+            cases.setdefault((item.nodeid.partition("[")[0], mark.args[0]), []).append(item)
+    dropped: set[pytest.Item] = set()
+    for (_, share), some in cases.items():
+        random.Random(seed).shuffle(some)
+        dropped.update(some[-(-len(some) // share) :])
+    config.hook.pytest_deselected(items=[item for item in items if item in dropped])
+    items[:] = [item for item in items if item not in dropped]
 
 
 def pytest_collection_finish() -> None:

@@ -114,6 +114,7 @@ def lives(seed: int, count: int) -> Iterator[tuple[Disk, dict[int, State], int]]
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(150))
+@pytest.mark.sampled(3)
 def test_power_loss(seed: int) -> None:
     assert len(list(lives(seed, 6))) == 6
 

@@ -19,6 +19,7 @@ DURABLE = {"sync", "sync_folder", "rename"}
 
 @pytest.mark.long
 @pytest.mark.parametrize("mutant", [m for m in MUTANTS if not m.equivalent], ids=lambda mutant: mutant.what)
+@pytest.mark.sampled(3)
 def test_the_fault_is_caught(mutant: Mutant) -> None:
     seen = mutants.caught(mutant, seeds=1)
     assert seen is not None, f"nobody notices that {mutant.what}"

@@ -96,6 +96,7 @@ def fail_the_checkpoint(disk: Disk, engine: HashTableEngine) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(120))
+@pytest.mark.sampled(3)
 def test_after_a_crash_a_store_is_sound_or_torn(seed: int) -> None:
     for disk, states, confirmed in lives(seed, 5):
         if "MANIFEST" not in disk.names(FOLDER):

@@ -106,6 +106,7 @@ def sharing() -> Iterator[subprocess.Popen[str]]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("path", LOCAL + SESSIONS, ids=name)
+@pytest.mark.sampled(4)
 def test_beside_another_program(path: Path, sharing: subprocess.Popen[str], tmp_path: Path) -> None:
     """Another process has opened the folder, too."""
     assert sharing.stdin is not None and sharing.stdout is not None
@@ -123,6 +124,7 @@ def test_beside_another_program(path: Path, sharing: subprocess.Popen[str], tmp_
 @pytest.mark.parametrize(
     ("path", "engine"), [*zip(LOCAL, cycle(ENGINES), strict=False), *in_etcd(LOCAL), *in_mongodb(LOCAL)], ids=name
 )
+@pytest.mark.sampled(4)
 def test_the_same_over_tls(path: Path, engine: str, server_of: Callable[[str], Server]) -> None:
     """Scripts that run in process must give exactly the same output on a server. Half of them run on each engine,
     because ``test_in_process`` compares the engines."""

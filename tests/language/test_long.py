@@ -46,6 +46,7 @@ WORK: dict[str, Callable[[str], object]] = {
 
 @pytest.mark.long
 @pytest.mark.parametrize("form", FORMS)
+@pytest.mark.sampled(3)
 def test_work_grows_with_the_length(form: str) -> None:
     first, short, long = (text_of(form, length) for length in (LENGTH // 2, LENGTH, 4 * LENGTH))
     for name, work in WORK.items():

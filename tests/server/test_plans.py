@@ -46,6 +46,7 @@ def still(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: f"{path.parent.name}/{path.stem}")
+@pytest.mark.sampled(4)
 def test_golden_statements_with_other_constants(path: Path, tmp_path: Path, still: None) -> None:
     script, chance = harness.read(path), random.Random(path.stem)
     given = script.values()
