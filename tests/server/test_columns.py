@@ -11,6 +11,7 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 from kvql_server.access.auth import LOCAL
@@ -497,11 +498,21 @@ def test_a_server_waits_for_numpy_instead_of_reading_all_pairs(
     for name, value in {"in_thread": True, "has_begun": False, "has_ended": False, "made": None}.items():
         monkeypatch.setattr(frame_cache._Import, name, value)
 
+    asked = mock.Mock(wraps=frame_cache._frame_class)
+    monkeypatch.setattr(frame_cache, "_frame_class", asked)
+
+    async def begins_again(waiting: asyncio.Task[Any]) -> None:
+        enough = asked.call_count + 3  # the first may come from an attempt that has begun earlier
+        while asked.call_count < enough:
+            assert not waiting.done()
+            await asyncio.sleep(0.001)
+
     async def count() -> Any:
         waiting = asyncio.create_task(_begin(store, COUNT))
-        await asyncio.sleep(0)
+        await begins_again(waiting)
         assert len(await _all(await _begin(store, "SELECT key FROM main WHERE key ^= 'k1'"))) > 1_000
         store("UPDATE main SET n = 3 WHERE n = 4")
+        await begins_again(waiting)
         may_end.set()
         return await _all(await waiting)
 
