@@ -6,17 +6,18 @@ long as to copy the finished request and insert the key.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from operator import attrgetter
 from typing import Any, Final, TypeAlias
 
 from kvql import ast
 from kvql.compiler.expressions import encode_constants, operands_of
-from kvql.compiler.parameters import Given, Parameters, number_of
+from kvql.compiler.parameters import Given, Parameters, key_of, number_of, ttl_ms_of
 from kvql.node import Node
 from kvql.v1 import kvql_pb2 as pb
 
+_Templated: TypeAlias = ast.Select | ast.Update | ast.Delete | ast.Put | ast.Upsert | ast.UpdateKey
 _Part: TypeAlias = Callable[[pb.Request], Any]
 """A function that returns one part of a request, such as the expression after WHERE."""
 _WHERE: Final[dict[type[ast.Statement], _Part]] = {
@@ -51,14 +52,22 @@ class Template:
 
 
 def template_of(statement: ast.Statement, request: pb.Request) -> Template | None:
-    """Return a template for a SELECT, UPDATE or DELETE, and None for other statements. Also return None if there are
-    parameters outside of expressions and LIMIT. ``request`` is the statement, compiled with any parameters."""
-    if not isinstance(statement, ast.Select | ast.Update | ast.Delete) or getattr(statement, "windows", None):
+    """Return a template for a SELECT, UPDATE, DELETE, PUT or UPSERT, and None for other statements. Also return None if
+    there are parameters outside of expressions, keys, TTL and LIMIT. ``request`` is the statement, compiled with any
+    parameters."""
+    if not isinstance(statement, _Templated) or getattr(statement, "windows", None):
         return None
+    if request.HasField("write") and not request.write.values.expressions:
+        return None  # it is compiled as fast as it is copied
     left = _count(statement)
     kept = pb.Request()
     kept.CopyFrom(request)
     inserts: list[Callable[[pb.Request, Parameters], None]] = []
+    for at, pair in enumerate(_pairs(statement)):
+        if isinstance(pair.key, ast.Param):
+            left -= 1
+            kept.write.keys[at] = ""
+            inserts.append(partial(_insert_key, at, pair.key))
     for node, part in _expressions(statement):
         operands = operands_of(node)
         count = len({id(operand) for operand in operands if type(operand) is ast.Param})  # rows repeat their operands
@@ -71,6 +80,9 @@ def template_of(statement: ast.Statement, request: pb.Request) -> Template | Non
             if isinstance(limit, ast.Param):
                 left -= 1
                 inserts.append(partial(_insert_limit, name, limit))
+    elif isinstance(statement, ast.Put | ast.Upsert) and isinstance(statement.ttl, ast.Param):
+        left -= 1
+        inserts.append(partial(_insert_ttl, statement.ttl))
     return None if left else Template(statement, kept, inserts)
 
 
@@ -88,8 +100,17 @@ def _count(statement: ast.Statement) -> int:
     return count
 
 
-def _expressions(statement: ast.Select | ast.Update | ast.Delete) -> Iterator[tuple[ast.Expression, _Part]]:
+def _pairs(statement: _Templated) -> Sequence[ast.Pair]:
+    return (statement.pair,) if isinstance(statement, ast.UpdateKey) else getattr(statement, "pairs", ())
+
+
+def _expressions(statement: _Templated) -> Iterator[tuple[ast.Expression, _Part]]:
     """Yield the expressions of a statement, each with the function that finds it in the request."""
+    if isinstance(statement, ast.Put | ast.Upsert | ast.UpdateKey):
+        computed = [pair.value for pair in _pairs(statement) if not isinstance(pair.value, ast.Literal | ast.Param)]
+        for at, value in enumerate(computed):
+            yield value, partial(_value, at)
+        return
     if isinstance(statement, ast.Select):
         for at, item in enumerate(statement.items):
             yield item.expression, partial(_listed, "select.projections", at)
@@ -124,6 +145,18 @@ def _target(at: int, request: pb.Request) -> pb.Expression:
 
 def _group(at: int, request: pb.Request) -> pb.Expression:
     return request.select.group_by[at]
+
+
+def _value(at: int, request: pb.Request) -> pb.Expression:
+    return request.write.values.expressions[at]
+
+
+def _insert_key(at: int, operand: ast.Param, request: pb.Request, bound: Parameters) -> None:
+    request.write.keys[at] = key_of(operand, bound)
+
+
+def _insert_ttl(operand: ast.Param, request: pb.Request, bound: Parameters) -> None:
+    request.write.ttl_ms = ttl_ms_of(operand, bound)
 
 
 def _insert_constants(part: _Part, operands: list[Any], request: pb.Request, bound: Parameters) -> None:

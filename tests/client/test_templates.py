@@ -1,6 +1,7 @@
 """A statement that is sent again with other parameters gives the same request as one that is compiled anew."""
 
 import re
+from datetime import timedelta
 from decimal import Decimal
 from pathlib import Path
 
@@ -15,6 +16,7 @@ from kvql.values import Json
 
 SCRIPTS = Path(__file__).parent.parent / "golden"
 VALUES = ("k7", 5, None, True, Decimal("1.50"), 2.5, b"\x00", Json('{"a":1}'), "ß", ("a", "list"), "\ud800")
+TEMPLATED = (ast.Select, ast.Update, ast.Delete, ast.Put, ast.Upsert, ast.UpdateKey)
 _LITERAL = re.compile(r"'[^']*'|(?<![\w.'])[0-9]+(?![\w.'])")
 
 
@@ -26,14 +28,14 @@ def _compiled(compile_with: object, parameters: object) -> pb.Request | str:
 
 
 def _statements() -> list[ast.Statement]:
-    """Return the SELECT, UPDATE and DELETE statements of the golden scripts, with parameters instead of constants."""
+    """Return the statements of the golden scripts that can have a template, with parameters instead of constants."""
     found: list[ast.Statement] = []
     for script in sorted(SCRIPTS.glob("**/*.kvql")):
         for text in script.read_text().split(";"):
             text = "\n".join(line for line in text.split("\n") if not line.startswith("--"))
             for changed in (text, _LITERAL.sub("?", text)):
                 try:
-                    found += [one for one in parse(changed) if isinstance(one, ast.Select | ast.Update | ast.Delete)]
+                    found += [one for one in parse(changed) if isinstance(one, TEMPLATED)]
                 except Error:
                     continue
     return list(dict.fromkeys(found))
@@ -81,9 +83,25 @@ def _places(node: object) -> list[int]:
     [
         "SELECT value FROM n AS OF REVISION ?",
         "DELETE FROM n WHERE key = ? COMMENT ?",
+        "UPSERT a (value + ?), b ?",
         "SELECT 1 FROM a JOIN b ON a.x = b.key AND a.y = ?",
     ],
 )
 def test_other_statements_are_compiled_each_time(text: str) -> None:
     (statement,) = parse(text)
     assert template_of(statement, compiler.compile_statement(statement, [1, "x"][: text.count("?")])) is None
+
+
+@pytest.mark.parametrize(
+    "text", ["UPSERT ? (value + ?) TTL ?", "PUT a 1, ? (? + 1), c (now()) TTL ?", "UPDATE ? (coalesce(value, ?) || ?)"]
+)
+def test_a_template_of_a_write_gives_the_same_request(text: str) -> None:
+    (statement,) = parse(text)
+    good = ["first", 1, timedelta(seconds=5)]
+    template = template_of(statement, compiler.compile_statement(statement, good))
+    assert template is not None
+    for at in range(len(good)):
+        for value in (*VALUES, timedelta(0), timedelta(days=1)):
+            given = [*good[:at], value, *good[at + 1 :]]
+            expected = _compiled(lambda others: compiler.compile_statement(statement, others), given)
+            assert _compiled(template.bind, given) == expected
