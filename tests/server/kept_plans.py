@@ -61,7 +61,7 @@ class Comparison:
         self.compared += 1
 
     def check_change(self, request: pb.Request, namespace: str) -> None:
-        """Do the same for an UPDATE or DELETE, and compare the pairs after it. Then undo it."""
+        """Do the same for a write, and compare the pairs after it. Then undo it."""
         found, expected = [self._changed(request, namespace, plans) for plans in (self.plans, Plans())]
         assert found == expected, f"{request}\nwith a kept plan: {found}\nplanned anew:     {expected}"
         self.compared += 1
@@ -99,6 +99,8 @@ def _expressions(request: pb.Request) -> list[pb.Expression]:
             assignments = request.update_rows.assignments
             targets = [one.target for one in assignments if one.HasField("target")]
             return [*[one.expression for one in assignments], *targets, request.update_rows.where]
+        case "write":
+            return list(request.write.values.expressions)
         case "delete_rows":
             return [request.delete_rows.where]
     return [request.select.where]

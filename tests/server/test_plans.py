@@ -33,7 +33,7 @@ from tests.golden import harness
 from tests.server.kept_plans import Comparison, Counted, changed
 
 SCRIPTS = [path for path in harness.scripts() if not (read := harness.read(path)).server and not read.sessions]
-COMPARED = (ast.Select, ast.Update, ast.Delete)
+COMPARED = (ast.Select, ast.Update, ast.Delete, ast.Put, ast.Upsert, ast.UpdateKey)
 
 
 @pytest.fixture
@@ -59,7 +59,8 @@ def test_golden_statements_with_other_constants(path: Path, tmp_path: Path, stil
                 if isinstance(statement, COMPARED) and connection.transaction_state == "none" and not is_random:
                     request = compile_statement(statement, given)
                     check = comparison.check if isinstance(statement, ast.Select) else comparison.check_change
-                    for other in [request, request, *[changed(request, chance) for _ in range(4)], request]:
+                    others = [request, request, *[changed(request, chance) for _ in range(4)], request]
+                    for other in others if request.write.values.expressions or not request.write.keys else ():
                         check(other, connection.namespace)
                 connection.execute(statement, given)
             except Error:
@@ -94,6 +95,10 @@ WRITES = (
     "UPDATE n SET key.ttl = key.ttl WHERE key = ?",
     "UPDATE n SET tags[0] = ?, value['a'] = ? WHERE key = ?",
     "UPDATE n SET value = missing WHERE key = ?",
+    "UPSERT k1 (coalesce(value, ?) + ?)",
+    "UPSERT k2 (total * ?), k3 (value || ?)",
+    "UPDATE k4 (CASE WHEN key.ttl IS NULL THEN ?::text ELSE upper(name) END)",
+    "UPSERT k5 (json_build_object('total', ?, 'due', now()))",
     "DELETE FROM n WHERE key = ?",
     "DELETE FROM n WHERE key IN (?, ?) AND missing IS NULL AND value <> ?",
 )
@@ -157,6 +162,8 @@ def test_plans_hold_no_data(tmp_path: Path) -> None:
                 with contextlib.suppress(Error):
                     given = ["hidden4", "hidden5", "hidden6"][: text.count("?")]
                     connection.execute(text.replace("FROM n ", ""), given).fetchall()
+        for _ in range(3):
+            connection.execute("UPSERT hidden7 (upper(coalesce(value, ?)::text) || ?::text)", ["hidden8", "hidden9"])
         found = list(_reached(Comparison.of(connection).executor.plans))
         assert sum(isinstance(one, Reusable) for one in found) > len(texts) // 2
         assert not [one for one in found if isinstance(one, Transaction | Call | Work | Message | Known)]
@@ -164,7 +171,7 @@ def test_plans_hold_no_data(tmp_path: Path) -> None:
 
 
 def _used_again(executor: Executor, user: str, text: str) -> bool:
-    """Carry out a SELECT, and return whether it used a kept plan."""
+    """Carry out a statement, and return whether it used a kept plan."""
     kept = executor.plans
     assert isinstance(kept, Counted)
     before, request = kept.hits, compile_statement(kvql.parse(text)[0])
@@ -211,3 +218,16 @@ def test_long_constants_use_no_kept_plan(tmp_path: Path) -> None:
         assert [_used_again(executor, "ann", text.format("b")) for _ in range(3)] == [False, False, True]
         assert not _used_again(executor, "ann", text.format("b" * 5_000))
         assert not _used_again(executor, "ann", text.format("b" * 100_000))
+
+
+@pytest.mark.parametrize("value", ["coalesce(value, 0) + {}", "abs({}) + 1"])
+def test_the_value_of_a_pair_uses_a_kept_plan(value: str) -> None:
+    with kvql.connect(":memory:", autocommit=True) as connection:
+        connection.execute("CREATE NAMESPACE n")
+        connection.execute("USE n")
+        connection.execute("PUT a 0")
+        executor = Comparison.of(connection).executor
+        executor.plans = Counted()
+        used = [_used_again(executor, "ann", f"UPSERT a ({value.format(n)})") for n in (1, 2, 3, 4)]
+        assert used == [False, False, True, True]
+        assert connection.get("a") == (10 if "value" in value else 5)

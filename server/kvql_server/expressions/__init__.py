@@ -14,7 +14,14 @@ once. These functions call those in ``runtime`` and ``library``.
 
 from kvql_server.expressions.builder import Builder
 from kvql_server.expressions.conditions import condition_of, like_path
-from kvql_server.expressions.generated import change_function, constants, notices, of_pair, page_function, test_function
+from kvql_server.expressions.generated import (
+    change_function,
+    constants,
+    notices,
+    page_function,
+    pair_function,
+    test_function,
+)
 from kvql_server.expressions.items import Item
 from kvql_server.expressions.runtime import compiled_like
 from kvql_server.expressions.scope import Scope, projected
@@ -32,8 +39,8 @@ __all__ = [
     "has_aggregate",
     "like_path",
     "notices",
-    "of_pair",
     "page_function",
+    "pair_function",
     "projected",
     "test_function",
 ]

@@ -163,11 +163,12 @@ def constants(
     return columns, values
 
 
-def of_pair(builder: Builder, expression: pb.Expression, key: str, entry: Entry | None) -> Any:
-    """Compute an expression for one pair, and return the result. ``entry`` is the pair's value and metadata, or None if
-    the pair does not exist. The result can be a ``Glued`` text."""
+def pair_function(builder: Builder, expression: pb.Expression) -> Callable[[str, Entry | None], Any]:
+    """Create a function that computes an expression for one pair. It takes the key, and the pair's value and metadata,
+    or None if the pair does not exist. Its result can be a ``Glued`` text."""
     item = builder.new_value(expression, 0)
-    return builder.run(f"def value(k, e):\n return {item.code}\n", "value")(key, entry)
+    made: Callable[[str, Entry | None], Any] = builder.run(f"def value(k, e):\n return {item.code}\n", "value")
+    return made
 
 
 # ── notices ───────────────────────────────────────────────────────────────────────────────────────────────────────

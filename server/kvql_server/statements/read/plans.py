@@ -46,7 +46,7 @@ class Shape(NamedTuple):
 
     key: _Key
     """The statement, the types of the constants, the namespace, and whether the result gets a column with the time of
-    expiry."""
+    expiry. For the value of a pair, the last part is whether the pair is new."""
     constants: Sequence[Any]
 
 
@@ -119,6 +119,21 @@ def shape_of_change(call: Call, namespace: str, command: pb.UpdateRowsCommand | 
     return Shape((kind + text, types, namespace, call.request.tell_expiry), values) if len(text) <= _BYTES_MAX else None
 
 
+def shape_of_value(expression: pb.Expression, namespace: str, *, is_new: bool) -> Shape | None:
+    """Return the shape of the expression that gives one pair its value, or None if its plan cannot be kept."""
+    if len(expression.steps) > STEPS_MAX or expression.ByteSize() > _BYTES_MAX:
+        return None
+    constants = expression.constants
+    try:
+        values = decode_values(constants, intervals=True)
+    except Error:
+        return None
+    rest = pb.Expression()
+    rest.CopyFrom(expression)
+    rest.ClearField("constants")
+    return Shape((b"v" + rest.SerializeToString(), constants.types, namespace, is_new), values)
+
+
 class _Entry:
     """The plans for one shape, the newest first, and how often none of them was right."""
 
@@ -149,18 +164,18 @@ class Plans:
         """The estimated memory that all plans take, in bytes."""
 
     def find(
-        self, call: Call, shape: Shape, transaction: Transaction, namespace: str, fields: Sequence[Field]
+        self, call: Call, shape: Shape, now: int, fields: Sequence[Field], transaction: Transaction | None = None
     ) -> tuple[Any, Translated] | None:
         """Return the translation of a statement, if a plan for it is kept. ``fields`` are the declared fields of the
-        namespace."""
+        namespace. Without a ``transaction``, only plans that are right for all types of values are found."""
         share = self._shares.get(call.principal.name)
         entry = None if share is None else share.entries.get(shape.key)
         for kept in () if entry is None else entry.plans:
             if kept.fields is not fields and kept.fields != fields:
                 continue
-            if kept.kinds is not None and kept.kinds != transaction.kinds(namespace):
+            if kept.kinds is not None and (transaction is None or kept.kinds != transaction.kinds(shape.key[2])):
                 continue
-            translated = kept.code.again(shape.constants, transaction.time)
+            translated = kept.code.again(shape.constants, now)
             if translated is not None:
                 call.places = kept.places.copy()
                 return kept.other, translated

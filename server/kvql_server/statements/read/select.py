@@ -100,7 +100,7 @@ async def _from(
     """Carry out a SELECT … FROM, and return its result. ``reader`` reads the pairs: the current ones, or those of an
     earlier revision."""
     shape = shape_of(call, namespace) if reader is transaction and transaction.abilities.is_near else None
-    known = None if shape is None else call.plans.find(call, shape, transaction, namespace, record.fields)
+    known = None if shape is None else call.plans.find(call, shape, transaction.time, record.fields, transaction)
     plan: Plan | None = None
     if known is not None and shape is not None:
         by_index = None

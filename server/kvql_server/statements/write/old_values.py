@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from decimal import Decimal
-from functools import partial
 from typing import Final
 
 from kvql.errors import Error
@@ -18,12 +17,12 @@ from kvql.values import Json, Value, literal, sum_in, type_of
 from kvql_server import expressions
 from kvql_server.access.catalog import Field
 from kvql_server.engines.base import Entry
-from kvql_server.expressions import Builder, Scope
+from kvql_server.expressions import Scope
 from kvql_server.expressions import text as sql
 from kvql_server.expressions.library.glue import Glued
 from kvql_server.request.context import Call
-from kvql_server.request.time_slices import aside
-from kvql_server.statements.write.assignments import stored, unglued
+from kvql_server.statements.write.assignments import unglued
+from kvql_server.statements.write.pair_values import value_of
 from kvql_server.statements.write.runs import UPDATE, Run
 from kvql_server.statements.write.wrong_names import check_pair
 from kvql_server.transaction import Transaction
@@ -49,11 +48,8 @@ async def fill_in(
         # an UPDATE of a missing key needs no new value: it fails later, with an error that names the key
         if entry is not None or statement.mode != UPDATE:
             scope = Scope(namespace, fields, nullable=entry is None)
-            builder = Builder(scope, transaction.time, call.settings.expression_steps_max, check=call.work.check)
-            builder.clause = "SET"
             try:
-                compute = partial(expressions.of_pair, builder, value, key, entry)
-                new = stored(await aside(call.work, expressions.costs([value]), compute))
+                new, builder = await value_of(call, transaction.time, value, scope, key, entry)
                 if type(new) is Glued:
                     new = unglued(new, None if entry is None else entry.value, ())
                 check_pair(builder, value, key, None if entry is None else entry.value)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from functools import partial
+from operator import attrgetter
 from typing import Any, Final
 
 from kvql import errors
@@ -30,17 +30,16 @@ from kvql_server.statements.keys import AT_ONCE_MAX, PUTS_AT_ONCE_MAX, UPDATE_HI
 from kvql_server.transaction import Transaction
 
 with lazy():
-    from kvql_server import expressions
-    from kvql_server.expressions import Builder, Scope
-    from kvql_server.request.time_slices import aside
+    from kvql_server.expressions import Scope
     from kvql_server.statements.write import declared
-    from kvql_server.statements.write.assignments import stored
+    from kvql_server.statements.write.pair_values import value_of
 
 DEFAULT_TTL: Final = "default_ttl"
 """The name of the namespace option for pairs that are written without a time to live. Its value is their time to live
 in milliseconds."""
 
 PUT, UPDATE, UPSERT = pb.WRITE_MODE_PUT, pb.WRITE_MODE_UPDATE, pb.WRITE_MODE_UPSERT
+_OP: Final = attrgetter("op")
 
 
 @dataclass(slots=True)
@@ -143,7 +142,7 @@ def _read(call: Call) -> Run:
 
 
 def names_columns(expression: pb.Expression) -> bool:
-    return any(step.op == pb.OP_COLUMN for step in expression.steps)
+    return pb.OP_COLUMN in map(_OP, expression.steps)
 
 
 def reads_old(command: pb.WriteCommand) -> bool:
@@ -215,9 +214,7 @@ async def compute(call: Call, run: Run, now: int) -> None:
             if run.mode == PUT or not names_columns(value):
                 await call.work.turn()
                 try:
-                    builder = Builder(Scope(), now, call.settings.expression_steps_max, check=call.work.check)
-                    value_of = partial(expressions.of_pair, builder, value, "", None)
-                    run.values[at] = stored(await aside(call.work, expressions.costs([value]), value_of))
+                    run.values[at], _ = await value_of(call, now, value, Scope())
                 except Error as e:
                     if e.sqlstate == errors.UNKNOWN_COLUMN:
                         e.hint = _no_pair(value)

@@ -73,8 +73,8 @@ class _Search:
         self.targets: list[Target] | None = None
         """The targets of SET, if the statement was translated before."""
         has_plan = transaction.abilities.is_near and not command.HasField("batch_size")
-        self.shape = shape_of_change(call, namespace, command) if has_plan else None
-        known = None if self.shape is None else call.plans.find(call, self.shape, transaction, namespace, record.fields)
+        self.shape = shape = shape_of_change(call, namespace, command) if has_plan else None
+        known = None if shape is None else call.plans.find(call, shape, transaction.time, record.fields, transaction)
         if known is None:
             renamed = {namespace: command.alias} if command.alias else {}
             scope = Scope(command.alias or namespace, record.fields, strangers=_STRANGERS, renamed=renamed)

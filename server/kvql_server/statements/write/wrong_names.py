@@ -135,6 +135,8 @@ class WrongNames:
 
 def check_pair(builder: Builder, expression: pb.Expression, key: str, value: Value) -> None:
     """Raise 42703 if a new value was computed from a field that the old pair does not have."""
+    if all(field.found for field in builder.paths.values()):
+        return
     for suspect in _suspects(builder, [Program(expression, 0, ANY)]):
         if suspect.field.asked and not (type(value) is Json and suspect.field.is_name_in(value)):
             raise _refusal(builder, suspect, f"key {key} has no such field")
