@@ -148,7 +148,7 @@ def decode_values(values: pb.Values, *, expressions: bool = False, intervals: bo
     if not types and not values.ByteSize():
         return []
     count = len(types)
-    if count and (kind := types[0]) in _ALIKE and types.count(kind) == count:
+    if count and ((kind := types[0]) in _ALIKE or (expressions and kind == EXPRESSION)) and types.count(kind) == count:
         # usually all values have one type, and the message has no other fields than their types and payloads
         name, convert = _READERS[kind]
         payloads = getattr(values, name)

@@ -28,7 +28,7 @@ async def write(executor: Executor, call: Call) -> Result:
         await executor.hold.passed(call)
     request = call.request
     key = Key.of(call) if request.idempotency_key or request.repeat_key else None
-    if len(request.write.keys) == 1:
+    if len(request.write.keys) == 1 and not request.write.values.expressions:
         result = await single.write_pair(call, key)
         if result is not None:
             return result
