@@ -12,9 +12,11 @@ from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.engines.peers import Grouping
+from kvql_server.expressions import values
 from kvql_server.expressions.items import DESCENDING, DISTINCT, FILTER, NULLS_FIRST, NULLS_LAST, WITHIN_GROUP, malformed
 from kvql_server.expressions.library import casts
 from kvql_server.expressions.library.aggregates import AGGREGATES, SORTED, result_type
+from kvql_server.expressions.library.functions import FUNCTIONS
 from kvql_server.expressions.steps import WINDOW_FUNCTIONS
 from kvql_server.expressions.trees import AGGREGATE, ROWS, WINDOW, Node, Slot, blamed, translated, walk
 from kvql_server.operators import windows
@@ -103,8 +105,11 @@ def _push_down(source: Operator, keys: Sequence[Node], aggregate: Aggregate) -> 
 
 
 def _check_grouped(nodes: Sequence[Node], grouped: set[int], carried: frozenset[Slot]) -> None:
-    """Raise 42803 for a column that is neither in GROUP BY nor inside an aggregate."""
+    """Raise 42803 for a column that is neither in GROUP BY nor inside an aggregate. An unknown function around it
+    may be a misspelt aggregate, and gets its own error."""
     for node in walk(nodes, lambda one: one.identity not in grouped and not one.kind & AGGREGATE):
+        if node.op == pb.OP_CALL and not node.kind and node.name not in FUNCTIONS and node.name != "now":
+            raise blamed(values.unknown(node.name), node)
         if node.reference is not None and node.identity not in grouped and not node.slots <= carried:
             name = ".".join(node.reference.parts)
             raise errors.error(
