@@ -22,6 +22,7 @@ from kvql_server.statements.write import defaults
 FIELDS_MAX: Final = 1_000
 NAME_LENGTH_MAX: Final = 64
 _NUMBERS: Final = (Type.INTEGER, Type.DECIMAL, Type.FLOAT)
+_ONLY_NESTED: Final = "a field of this type holds an object or an array"
 
 
 def read_fields(
@@ -148,7 +149,7 @@ def assigned(field: Field, value: Any) -> Any:
     raise errors.error(
         errors.TYPE_MISMATCH,
         f"column {field.name} is of type {target.name} but the value is {found.name}",
-        hint=f"a cast may help: CAST(… AS {target.name})",
+        hint=_ONLY_NESTED if target is Type.JSON else f"a cast may help: CAST(… AS {target.name})",
         part=pb.PART_VALUE,
     )
 
