@@ -48,6 +48,10 @@ def item_pieces(array: Json) -> list[str]:
     return [str(raw, "utf-8") for raw in _ITEMS(array.text)]
 
 
+def member_names(value: Json) -> Iterable[str]:
+    return _MEMBERS(value.text).keys()
+
+
 def member_pieces(value: Json) -> dict[str, str]:
     return {name: str(raw, "utf-8") for name, raw in _MEMBERS(value.text).items()}
 

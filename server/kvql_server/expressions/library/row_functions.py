@@ -39,9 +39,9 @@ def _item_texts(value: Any) -> Iterable[str | None] | None:
     return None if items is None else map(arrays.text_of, items)
 
 
-def _members(value: Any) -> dict[str, str] | None:
+def _members(value: Any, read: Callable[[Json], Any] = arrays.member_pieces) -> Any:
     json = arrays.json_in(value)
-    return arrays.member_pieces(json) if json is not None and arrays.is_object(json) else None
+    return read(json) if json is not None and arrays.is_object(json) else None
 
 
 def _each(value: Any) -> Iterable[tuple[str, Any]] | None:
@@ -131,7 +131,7 @@ ROW_FUNCTIONS: Final[dict[str, RowFunction]] = {
             "array_elements_text": _of_json(_item_texts, value=_TEXT),
             "each": _of_json(_each, key=_TEXT, value=OF_FIELD),
             "each_text": _of_json(_each_text, key=_TEXT, value=_TEXT),
-            "object_keys": _of_json(_members, **{f"{json}_object_keys": _TEXT}),
+            "object_keys": _of_json(partial(_members, read=arrays.member_names), **{f"{json}_object_keys": _TEXT}),
         }.items()
     },
     **{name: _of_typed(function) for name, function in _TYPED.items()},

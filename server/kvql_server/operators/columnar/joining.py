@@ -8,6 +8,7 @@ from typing import Any, Final, TypeAlias
 
 import numpy as np
 
+from kvql.errors import Error
 from kvql_server.engines.columns import frame
 from kvql_server.engines.columns.growing import Array, Growing
 from kvql_server.expressions.library import arrays
@@ -18,18 +19,22 @@ from kvql_server.operators.columnar.batches import Gathering
 from kvql_server.request.context import Work
 from kvql_server.vectors import documents
 from kvql_server.vectors.base import Constant
+from kvql_server.vectors.by_rows import BATCH_BYTES_MAX
+from kvql_server.vectors.dictionary import Dictionary
 from kvql_server.vectors.documents import Documents, Path
 from kvql_server.vectors.kernels.arrays import extents, ranges
 from kvql_server.vectors.kernels.choice import as_times
-from kvql_server.vectors.kinds import NUMBER, Coded, Plain, Typed, nulls_of, spread
+from kvql_server.vectors.kinds import NUMBER, Coded, Plain, Typed, nulls_of, spread, vector_of
 from kvql_server.vectors.numbering import Keys, different, heavy
 from kvql_server.vectors.ordering import Key, order_of
-from kvql_server.vectors.piles import patched
+from kvql_server.vectors.piles import Pile, patched
 
 Partners: TypeAlias = AsyncIterator[tuple[Array, Batch]]
 _ROW_BYTES: Final = 40
 _ITEMS_MAX: Final = 100
 """A function is called once for each different argument only if it returns at most so many rows."""
+_CALLS: Final = 16
+"""The number of calls whose rows are put into arrays without a pause on a server."""
 
 
 def expanded(starts: Array, counts: Array) -> Iterator[tuple[Array, Array]]:
@@ -177,26 +182,34 @@ async def of_different(
     ordinality: Slot | None,
     work: Work,
 ) -> Iterator[tuple[Array, Batch]] | None:
-    """Return the rows of a function, which is called once for each different value of its first argument. Return None
-    if it must be called for each row."""
-    vector = await documents.opened(columns[0], work)
-    if not isinstance(vector, Coded) or not all(isinstance(one, Constant) for one in columns[1:]):
+    """Return the rows of a function, which is called once for each different value of the only argument that varies.
+    Return None if the code for single rows must call it."""
+    varying = [at for at, one in enumerate(columns) if not isinstance(one, Constant)]
+    if len(varying) != 1 or isinstance(vector := await documents.opened(columns[varying[0]], work), Constant):
         return None
-    index, values = await different(vector, work)
-    if 2 * len(values) > len(vector):
-        return None
-    rows: list[Any] = []
-    ends, more = [0], [one[0] for one in columns[1:]]
-    for value in values:
-        await work.turn()
-        found = call(value, *more)
-        rows += islice(found or (), _ITEMS_MAX)
-        if found is None or len(rows) - ends[-1] == _ITEMS_MAX:
+    index, values = (np.arange(len(vector)), vector) if isinstance(vector, Documents) else await different(vector, work)
+    if len(added) > 1 and 2 * len(values) > len(vector):
+        return None  # the members of objects have mixed types, and take longer to put into arrays than to compute
+    piles = [Pile(len(values), dictionary=Dictionary()) for _ in added]
+    ends, arguments = [0], [one[0] for one in columns]
+    for start in range(0, len(values), step := _CALLS if work.yields else 16 * _CALLS):
+        rows: list[Any] = []
+        done = ends[-1]
+        for value in values.take(slice(start, start + step)):
+            await work.turn()
+            arguments[varying[0]] = value
+            try:
+                found = call(*arguments)
+                rows += islice(found or (), _ITEMS_MAX)
+            except Error:  # the statement may never need this row
+                return None
+            if found is None or done + len(rows) - ends[-1] == _ITEMS_MAX:
+                return None
+            ends.append(done + len(rows))
+        for at, pile in enumerate(piles if rows else ()):
+            pile.add(vector_of(rows if len(piles) == 1 else [row[at] for row in rows], pile.dictionary))
+        if sum([pile.nbytes + pile.dictionary.nbytes for pile in piles]) > BATCH_BYTES_MAX:
             return None
-        ends.append(len(rows))
-    each = [rows] if len(added) == 1 else [[row[at] for row in rows] for at in range(len(added))]
-    vectors: dict[Slot, Sequence[Any]] = {
-        slot: await documents.encoded(one, work) for slot, one in zip(added, each, strict=True)
-    }
-    whole, bounds = Batch(vectors, len(rows), is_columnar=True), np.array(ends)
+    vectors: dict[Slot, Sequence[Any]] = {slot: pile.vector() for slot, pile in zip(added, piles, strict=True)}
+    whole, bounds = Batch(vectors, ends[-1], is_columnar=True), np.array(ends)
     return _items(bounds.take(index), np.diff(bounds).take(index), lambda places: whole.take(places, added), ordinality)
