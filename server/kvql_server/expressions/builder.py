@@ -92,6 +92,7 @@ class Builder:
         self.places = {} if places is None else places
         """Maps the Python code of each operand to the position of the operand in the statement, counted from 1. If an
         error occurs while a row is computed, this shows which operand has caused it."""
+        self._in_conditions: set[str] = set()
         self.clause = "an expression"
         self.skipped = operators.Skipped()
         self.variables: dict[str, Any] = {**runtime.NAMES, "ttl_of": runtime.ttl_of(now), "skipped": self.skipped}
@@ -289,8 +290,10 @@ class Builder:
             self.places[item.raw] = step
         if item.type is not Type.BOOLEAN:
             test = f"boolean({item.code})"
-            if self.clause in _CONDITIONS or test not in self.places:
+            if test not in self.places or (self.clause in _CONDITIONS and test not in self._in_conditions):
                 self.places[test] = step
+            if self.clause in _CONDITIONS:
+                self._in_conditions.add(test)
 
     def translate(self, step: pb.Step, names: Sequence[str], constants: list[Any], stack: list[Item]) -> Item:
         """Translate a step, and remove its operands from the stack."""
