@@ -9,6 +9,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -23,7 +24,7 @@ from kvql_server.executor import Lane, Pages, step
 from kvql_server.expressions.library.functions import FUNCTIONS
 from kvql_server.operators import batches
 from kvql_server.request.scheduler import Scheduler
-from kvql_server.vectors import documents, kinds, numbering, ordering, terms
+from kvql_server.vectors import by_rows, documents, kinds, numbering, ordering, terms
 from kvql_server.vectors.kernels import comparisons, numbers
 
 import kvql
@@ -416,6 +417,50 @@ def test_explain_analyze_says_what_was_computed_one_by_one(store: TimedStore) ->
     assert "1 for sum" in detail
 
 
+def _calls(rows: list[Any], name: str) -> int:
+    """Return how often EXPLAIN ANALYZE says that the code for single rows has computed a function."""
+    found = re.search(f"([0-9,]+) for {re.escape(name)}", " ".join(row[1] for row in rows))
+    return int(found[1].replace(",", "")) if found else 0
+
+
+@pytest.mark.parametrize(
+    ("condition", "name"), [("length(key || n) > 5", "||"), ("jsonb_exists(value, 'new')", "jsonb_exists")]
+)
+def test_a_function_runs_again_only_for_changed_pairs(store: TimedStore, condition: str, name: str) -> None:
+    question = f"SELECT count(*) FROM main WHERE {condition}"
+    assert _calls(store(f"EXPLAIN ANALYZE {question}"), name) == MANY
+    store("UPDATE main SET new = 1, n = 1000 WHERE key IN ('k1', 'k2')")
+    assert _calls(store(f"EXPLAIN ANALYZE {question}"), name) == 2
+    assert store(question) == without_columns(store, question)
+
+
+def test_the_results_of_functions_are_not_shared_between_users(store: TimedStore) -> None:
+    request = compile_statement(parse("EXPLAIN ANALYZE SELECT count(*) FROM main WHERE length(key || n) > 5")[0])
+    calls = []
+    for user in ("ann", "ann", "bob"):
+        result = step(store.executor.execute(request, Lane("main"), replace(LOCAL, name=user), store.executor.work()))
+        calls.append(_calls(list(result.rows), "||"))
+    assert calls == [MANY, 0, MANY]
+
+
+def test_the_results_of_a_function_outlive_the_columns_of_another_namespace(store: TimedStore) -> None:
+    store("CREATE NAMESPACE other; INSERT INTO other SELECT key, value FROM main")
+    store("UPDATE main SET m = substr(key, 2)::integer; UPDATE other SET m = substr(key, 2)::integer")
+    store("SELECT max(m::text) FROM (SELECT m FROM main UNION ALL SELECT m FROM other) AS t")
+    list(store.engine._store.tables["main"].frame.free())
+    store.engine._store.tables["main"].frame = None
+    assert store("SELECT count(DISTINCT m::text), max(m::text) FROM other") == [(MANY, "9999")]
+
+
+def test_the_results_of_functions_take_no_more_memory_than_the_pairs(store: TimedStore) -> None:
+    table = store.engine._store.tables["main"]
+    for number in range(6):
+        store(f"SELECT count(*) FROM main WHERE length(concat(key, n, '{number}')) > 5")
+    kept = [one.nbytes for one in table.frame.columns.columns.values() if isinstance(one, by_rows.Different)]
+    assert 0 < len(kept) < 6
+    assert sum(kept) <= table.bytes * 1.1
+
+
 def test_columns_take_no_more_memory_than_the_pairs(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(frame_cache, "_BYTES_FREE", 0)
     question = "SELECT " + ", ".join([f"max(key || '{n}')" for n in range(5)]) + " FROM main"
@@ -550,3 +595,12 @@ def test_an_update_reports_the_first_pair_that_fails(store: TimedStore) -> None:
     store("PUT a1 5, a2 ?", [Json('{"n": "text"}')])
     for condition in ("city IS NULL", "key ^= 'a'"):
         assert store.first.refusal(f"UPDATE main SET n = n + 1 WHERE {condition}").sqlstate == "42804"
+
+
+def test_an_error_marks_the_first_of_equal_conditions(store: TimedStore) -> None:
+    question = "SELECT key FROM main WHERE CASE WHEN n THEN n WHEN n THEN TRUE END"
+    with pytest.raises(kvql.Error) as with_them:
+        store(question)
+    with pytest.raises(kvql.Error) as without_them:
+        without_columns(store, question)
+    assert with_them.value.item == without_them.value.item == 2

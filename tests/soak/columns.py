@@ -9,6 +9,7 @@ import os
 import random
 import tempfile
 import time
+from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from typing import Any
@@ -82,6 +83,7 @@ class Comparison:
     def __init__(self, seed: int, folder: str) -> None:
         self._random = random.Random(seed)
         self._statements = Statements(self._random)
+        self._asked: deque[str] = deque(maxlen=8)
         self._odd = self._random.choice([0.0, 0.0, 0.02, 0.05, 0.3])
         self._keys = self._random.choice([20, 70, 70, 150])
         self._one = kvql.connect(folder, autocommit=True)
@@ -137,7 +139,10 @@ class Comparison:
             earlier = self._one.execute("SELECT max(key.revision) FROM t").fetchall()[0][0] or 0
             is_past = earlier > self._keys + 9 and self._random.random() < 0.1
             source = f"t AS OF REVISION {earlier - self._random.randrange(9)}" if is_past else "t"
-            self._compare(session, self._statements.query(source))
+            self._asked.append(self._statements.query(source))
+            self._compare(session, self._asked[-1])
+            if not self.compared % 5:  # columns keep the results of functions, and the pairs have changed since
+                self._compare(self._one, self._asked[0])
 
     def _compare(self, connection: Any, text: str, *, undone: bool = False) -> None:
         begin, end = ("BEGIN", "ROLLBACK") if connection is self._one else ("SAVEPOINT before", "ROLLBACK TO before")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Hashable, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
 from dataclasses import replace
 from typing import Any, Final, TypeAlias
 
@@ -10,6 +10,7 @@ import numpy as np
 
 from kvql.errors import Error
 from kvql_server.engines.base import Page
+from kvql_server.engines.columns.frame import as_array
 from kvql_server.engines.columns.growing import Array, Growing
 from kvql_server.expressions import Builder, Item, Scope
 from kvql_server.expressions.constants import EVERYWHERE
@@ -18,7 +19,7 @@ from kvql_server.request import time_slices
 from kvql_server.request.context import PIECE_ROWS, Work
 from kvql_server.vectors.base import Constant
 from kvql_server.vectors.dictionary import FIRST, STEP, Dictionary
-from kvql_server.vectors.documents import Documents
+from kvql_server.vectors.documents import Documents, Source
 from kvql_server.vectors.kinds import Coded, Mask, Plain, some, vector_of
 from kvql_server.vectors.numbering import Numbering, exact_tokens, heavy
 from kvql_server.vectors.piles import Pile
@@ -56,8 +57,8 @@ class Spent:
     """The memory of the results that one statement has computed: for the current batch, and for dictionaries. With
     ``only_own_rows``, it must not compute anything for the other values of a dictionary."""
 
-    def __init__(self, *, only_own_rows: bool) -> None:
-        self.only_own_rows = only_own_rows
+    def __init__(self, user: str, *, only_own_rows: bool) -> None:
+        self.user, self.only_own_rows = user, only_own_rows
         self.batch = self.kept = 0
 
 
@@ -105,6 +106,25 @@ class Results:
         return self.values.nbytes + self.failed.nbytes + self.values.dictionary.nbytes
 
 
+class Different:
+    """The results for different combinations of operands."""
+
+    __slots__ = ("is_busy", "numbering", "results")
+
+    def __init__(self, width: int) -> None:
+        self.numbering, self.results = Numbering(width), Results()
+        self.is_busy = False
+        """Whether some combinations have no results, because a statement is adding them, or has failed to."""
+
+    @property
+    def dictionary(self) -> Dictionary:
+        return self.results.values.dictionary
+
+    @property
+    def nbytes(self) -> int:
+        return self.numbering.nbytes + self.results.nbytes
+
+
 async def for_dictionary(
     vector: Coded, results: Results, compute: Callable[[list[Any], Dictionary], Awaitable[Found]], step: int
 ) -> Found | None:
@@ -132,7 +152,9 @@ class ByRows:
         self._make, self._items, self._key, self._now, self._work = make, items, key, now, work
         self._builder: Builder | None = None
         self._function: Any = None
-        self._known: tuple[list[Any], Numbering, Results] | None = None
+        self._known: tuple[Hashable, Different] | None = None
+        self._grown = 0
+        """The memory that this statement has added to ``_known``."""
         self._own: tuple[object, Results] | None = None
         self.calls = 0
         """How often the code has run."""
@@ -185,7 +207,6 @@ class ByRows:
             before = results.nbytes
             results.add(*await self._computed(columns, min(step, size - start), results.values.dictionary))
             self._spent.batch += results.nbytes - before
-            self._spent.kept += (results.nbytes - before) * (self._known is not None and results is self._known[2])
             if self._spent.batch > BATCH_BYTES_MAX:
                 raise TooLong
         return results
@@ -217,25 +238,56 @@ class ByRows:
 
         return await for_dictionary(vector, results, compute, PIECE_ROWS if self._work.yields else STEP)
 
-    async def of_different(self, inputs: Sequence[Plain | Documents], size: int) -> Found:
-        """Run the code once for each different combination of operands, and remember the results for the next batch."""
-        tokens, key = list[Any](), list[Any]()
-        for one in inputs:
+    async def of_different(self, inputs: Sequence[Plain | Documents], size: int, home: Source | None = None) -> Found:
+        """Run the code once for each different combination of operands, and remember the results for the next batch.
+        The source ``home`` keeps them for the next statements of the user. They can be from any namespace, so another
+        user must not get them."""
+        both = list(zip(inputs, self._items, strict=True))
+        # an operand can be the result of a subquery, which must be freed with its statement
+        has_result = any(type(one) is Constant and one.value is not None and not it.is_constant for one, it in both)
+        if self._key is None or self._spent.only_own_rows or has_result:
+            home = None
+        elif (own := home_of(inputs)) is not None:
+            home = own
+        tokens, parts = list[Any](), [self._spent.user, self._key]
+        for one, item in both:
             if isinstance(one, Constant):
-                key.append(Same(one.value))
+                parts.append(None if item.is_constant else Same(one.value))
+            elif isinstance(one, Documents) and one.source is home:  # a row never changes
+                parts.append(one.path)
+                tokens.append(as_array(one.rows))
             elif isinstance(one, Documents) or (found := exact_tokens(one)) is None:
                 return (await self.each(inputs, size)).take(slice(None))
             else:
-                key.append(found[0])
+                parts.append(found[0])
                 tokens += found[1]
-        is_full = self._spent.kept > KEPT_BYTES_MAX // 2
-        if self._known is None or self._known[0] != key or self._known[1].count > _REMEMBERED_MAX or is_full:
-            self._spent.kept -= 0 if self._known is None else self._known[2].nbytes
-            self._known = key, Numbering(len(tokens) or 1), Results()
-        _, numbering, results = self._known
-        numbers, firsts = await heavy(self._work, size + numbering.count, numbering.number, tokens or [0], size)
-        await self.each([one.take(firsts) for one in inputs], len(firsts), results)
-        return results.take(numbers)
+        key = tuple(parts)
+        known = self._so_far(key, len(tokens) or 1, home)
+        self._known, known.is_busy = ((key, home), known), True  # only one source may keep it, because it frees it
+        count, before = known.numbering.count, known.results.nbytes
+        numbers, firsts = await heavy(self._work, size + count, known.numbering.number, tokens or [0], size)
+        await self.each([one.take(firsts) for one in inputs], len(firsts), known.results)
+        self._grown += (grown := known.results.nbytes - before)
+        self._spent.kept += grown
+        known.is_busy = False
+        if home is not None:
+            home.keep(key, known)
+        return known.results.take(numbers)
+
+    def _so_far(self, key: Hashable, width: int, home: Source | None) -> Different:
+        known = None if home is None else home.columns.pop(key, None)
+        if known is None and self._known is not None and self._known[0] == (key, home):
+            known = self._known[1] if self._known[1].numbering.count <= _REMEMBERED_MAX else None
+        if isinstance(known, Different) and not known.is_busy and self._spent.kept <= KEPT_BYTES_MAX // 2:
+            return known
+        self._spent.kept -= self._grown
+        self._grown = 0
+        return Different(width)
+
+
+def home_of(columns: Iterable[Sequence[Any]]) -> Source | None:
+    """Return a source of these columns that can keep results."""
+    return next((one.source for one in columns if isinstance(one, Documents) and one.source.room), None)
 
 
 class Same:

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from bisect import bisect_right
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from functools import cache
 from itertools import accumulate, chain
-from typing import Any, Final, TypeAlias, cast
+from typing import Any, Final, Protocol, TypeAlias, cast
 
 import numpy as np
 
@@ -40,6 +40,17 @@ _CHARACTERS: Final = 512
 """The length of a document for which ``STEP`` holds."""
 SPARSE: Final = 8
 """A column is made once the rows that were asked for are one in so many of those that it lacks."""
+_COMPUTED_MAX: Final = 16
+
+
+class Computed(Protocol):
+    """The results of a function without a kernel, which a source keeps for later statements."""
+
+    @property
+    def nbytes(self) -> int: ...
+
+    @property
+    def dictionary(self) -> Dictionary: ...
 
 
 class Column:
@@ -67,10 +78,15 @@ class Source(ABC):
     """A row without a document."""
     longest = 1 << 30
     """The length of the longest document."""
+    room = 0
+    """The memory up to which the source keeps the results of functions."""
 
     def __init__(self) -> None:
-        self.columns: dict[Path, Column] = {}
+        self.columns: dict[Hashable, Column | Computed] = {}
+        """The columns by their paths, and the results of functions. The least recently used one is first."""
         self.arrays: dict[Path, Items] = {}
+        self._unused: list[Column | Computed] = []
+        """Forgotten results. To free a million texts at once would block other requests, so ``shrink`` does it."""
 
     @abstractmethod
     def __len__(self) -> int: ...
@@ -96,7 +112,7 @@ class Source(ABC):
 
     def column(self, path: Path) -> Column:
         column = self.columns[path] = self.columns.pop(path) if path in self.columns else Column(len(self))
-        return column
+        return cast("Column", column)
 
     def fitting(self, texts: Sequence[Any], step: int) -> Sequence[Any]:
         """Return as many of the first texts as can be decoded without a pause."""
@@ -136,13 +152,22 @@ class Source(ABC):
             await work.turn()
         return column
 
+    def keep(self, key: Hashable, results: Computed) -> None:
+        """Keep results, and forget the oldest ones if there is no room for all."""
+        self.columns[key] = results
+        sizes = {name: one.nbytes for name, one in self.columns.items() if not isinstance(one, Column)}
+        while len(sizes) > _COMPUTED_MAX or sum(sizes.values()) > self.room:
+            del sizes[oldest := next(iter(sizes))]
+            self._unused = [*self._unused[-1:], self.columns.pop(oldest)]
+
     @property
     def nbytes(self) -> int:
         return sum([one.nbytes for one in self.columns.values()] + [one.nbytes for one in self.arrays.values()])
 
     def shrink(self, bytes_max: int) -> Iterator[None]:
         """Free columns until they take at most ``bytes_max``. Call this only if no statement uses them."""
-        freed: list[Column] = []
+        in_use = set(map(id, self.columns.values()))  # the statement that made them may have kept them again
+        freed, self._unused = [one for one in self._unused if id(one) not in in_use], []
         while self.nbytes > bytes_max and (self.arrays or self.columns):
             if self.columns:
                 freed.append(self.columns.pop(next(iter(self.columns))))
@@ -184,7 +209,7 @@ class Objects(Source):
     def of_frame(cls, frame: Frame) -> Objects:
         if not isinstance(frame.columns, Objects):
             frame.columns = Objects(frame.entries, frame.keys)
-        frame.columns.longest = frame.table.longest
+        frame.columns.longest, frame.columns.room = frame.table.longest, frame.table.bytes
         return frame.columns
 
     @classmethod

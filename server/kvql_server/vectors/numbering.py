@@ -72,6 +72,11 @@ class Numbering:
             kept.add(pick(column, firsts), len(firsts))
         return self._numbers.take(addresses), firsts
 
+    @property
+    def nbytes(self) -> int:
+        arrays: list[Any] = [*self._tokens, *(self._keys or ()), self._numbers, self._is_taken]
+        return sum([one.nbytes for one in arrays])
+
     def _make_room(self, columns: Sequence[Any], size: int, *, adds: bool) -> Mask:
         """Make the table large enough for new rows. Without ``adds``, return the rows that have no address."""
         is_full = self._keys is not None and adds and 2 * (self.count + size) > len(self._numbers)

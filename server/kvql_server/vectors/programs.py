@@ -224,9 +224,8 @@ class Program:
         elif constants is not None and not (step.op in SEARCHES and self._spent.only_own_rows):
             kernel = choice.of_operator(step, name, constants, len(items), self._work)
         shown = f"::{name}" if step.op == pb.OP_CAST else name or _NAMES.get(step.op) or pb.Op.Name(step.op)[3:]
-        what = (
-            None if name == "age" else (step.op, step.flags, step.arity, step.argument * (step.op == pb.OP_ANY), name)
-        )
+        reads_clock = name == "age" and len(items) == 1
+        what = None if reads_clock else (step.op, step.flags, step.arity, step.argument * (step.op == pb.OP_ANY), name)
         call = self._call(shown, what, given, partial(applied, node), kernel)
         call.is_volatile = bool(node.kind & VOLATILE)
         if step.op == pb.OP_CALL and name in ("date_trunc", "extract", "date_part", "to_char"):

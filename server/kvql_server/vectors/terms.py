@@ -24,10 +24,10 @@ from kvql_server.expressions.subquery_results import Failure
 from kvql_server.expressions.trees import Slot
 from kvql_server.request.context import Work
 from kvql_server.vectors.base import Constant
-from kvql_server.vectors.by_rows import ByRows, Found, spread_mask, spread_rows
+from kvql_server.vectors.by_rows import ByRows, Found, home_of, spread_mask, spread_rows
 from kvql_server.vectors.decoding import ABSENT, UNREADABLE
 from kvql_server.vectors.dictionary import FALSE, FIRST, NULL, TRUE, Dictionary
-from kvql_server.vectors.documents import Documents, Objects, Path, nulls, opened, plain
+from kvql_server.vectors.documents import Documents, Objects, Path, Source, nulls, opened, plain
 from kvql_server.vectors.kernels import Kernel
 from kvql_server.vectors.kernels.comparisons import truth_of
 from kvql_server.vectors.kinds import Coded, Mask, Plain, Typed, either, some, spread, truths
@@ -271,6 +271,7 @@ class Call(Term):
     def __init__(self, name: str, operands: Sequence[Term], kernel: Kernel | None, rows: ByRows) -> None:
         self._name, self._operands, self._kernel, self._rows = name, operands, kernel, rows
         self.is_volatile = False
+        self._home: Source | None = None
         self.coarser: Callable[[list[Any], Work], Awaitable[Mask]] | None = None
         """Replaces operands by ones with fewer different values and the same results, except in the returned rows."""
 
@@ -286,6 +287,7 @@ class Call(Term):
             vector, failed = await self._rows.of_different([one.take(slice(1)) for one in inputs], 1)
             vector, failed = Constant(vector[0], run.size), None if failed is None else run.everything
         else:
+            self._home = home_of(run.columns.values())
             vector, failed = await self._computed(inputs, active, run.work, run.size)
         if calls := self._rows.calls - before:
             run.slow[self._name] += calls
@@ -327,5 +329,5 @@ class Call(Term):
         if (rows is None or 4 * len(rows) > size) and (found := await self._rows.of_dictionary(inputs)) is not None:
             return found
         if rows is None:
-            return await self._rows.of_different(inputs, size)
+            return await self._rows.of_different(inputs, size, self._home)
         return spread_rows(await self._by_rows([one.take(rows) for one in inputs], None, len(rows)), rows, size)

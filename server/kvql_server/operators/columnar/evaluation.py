@@ -33,7 +33,9 @@ class Terms:
 
     def __init__(self, context: Context, nodes: Sequence[Node], items: Mapping[Node, Item], slow: Counter[str]) -> None:
         self._work, self._nodes, self._slow = context.work, nodes, slow
-        self._spent = context.spent = context.spent or Spent(only_own_rows=context.hides_pairs)
+        self._spent = context.spent = context.spent or Spent(
+            context.transaction.user, only_own_rows=context.hides_pairs
+        )
         self._program, self._size = Program(items, context.builder.now, context.work, self._spent), len(items)
         self._terms: list[Term] | None = None
         self._is_too_long = False
