@@ -60,7 +60,9 @@ class SessionExchange:
         large = COMMANDS[self.kind].large and not (
             self.kind == "list" and self.request.list.what == pb.ListCommand.COUNT
         )
-        while not self.ended and not (large and self._chunks):
+        # a small result is returned whole or not at all, so that it can be read again after a lost connection
+        ahead = int(COMMANDS[self.kind].query)
+        while not self.ended and not (large and len(self._chunks) > ahead):
             await self._wait()
         if self._failure is not None:
             if self._failure.sqlstate in (errors.CONNECTION_LOST, errors.OUTCOME_UNKNOWN):
@@ -70,7 +72,7 @@ class SessionExchange:
         result = self._result
         if result.columns is not None:
             rows: list[Any] = []
-            while self._chunks:
+            while len(self._chunks) > (0 if self.ended else ahead):
                 rows += decode_rows(self._take_chunk())
             result.rows = rows
         return result

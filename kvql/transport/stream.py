@@ -76,6 +76,8 @@ class StreamExchange:
         self._call: Any = None
         self._stub: Any = None
         self._result = Result()
+        self._ahead: list[Any] = []
+        """Rows that were read only to see whether the result is small."""
         self._stopped = False
         self._due_s = time.monotonic() + request.deadline_ms / 1000 if request.deadline_ms else None
         self.complete = False
@@ -111,13 +113,20 @@ class StreamExchange:
         self._result = Result()
         self.complete = False
         self._call = stub.Select(self._request, metadata=metadata)
-        rows: list[Any] = []
-        while not rows and not self.complete:
-            rows += await self._next()
+        rows = await self.more()
+        # a small result is returned whole or not at all, so that it can be read again after a lost connection
+        ahead = await self.more()
+        if self.complete:
+            rows += ahead
+        else:
+            self._ahead = ahead
         if self._result.columns is not None:
             self._result.rows = rows
 
     async def more(self) -> list[tuple[object, ...]]:
+        if self._ahead:
+            ahead, self._ahead = self._ahead, []
+            return ahead
         while not self.complete:
             rows = await self._next()
             if rows:
@@ -175,6 +184,7 @@ class StreamExchange:
     def abandon(self) -> None:
         self.stop()
         self._finish()
+        self._ahead = []
 
     discard = abandon
 

@@ -34,6 +34,7 @@ class Service(KvqlServicer):
         self.store = open_folder(":memory:")
         self.cut_before: Callable[[pb.Request], bool] = lambda request: False
         self.cut_after: Callable[[pb.Request], bool] = lambda request: False
+        self.cut_after_rows: Callable[[pb.Request], bool] = lambda request: False
         self.garbled: Callable[[pb.Request], bool] = lambda request: False
         """Chooses requests whose rows have a type that no client knows."""
         self.keeps_outcomes = False
@@ -107,6 +108,7 @@ class Service(KvqlServicer):
                             yield out
                             self.chunks_sent += 1
                             out = pb.ServerBatch()
+                            await self._after_rows(request, context)
                     if self.cut_after(request):
                         await context.abort(grpc.StatusCode.UNAVAILABLE, "cut")
                 await self._held()
@@ -124,6 +126,13 @@ class Service(KvqlServicer):
         for response in self._answer(request, self.store.session(), set()):
             yield response
             self.chunks_sent += 1
+            if response.HasField("rows"):
+                await self._after_rows(request, context)
+
+    async def _after_rows(self, request: pb.Request, context: Any) -> None:
+        if self.cut_after_rows(request):
+            await asyncio.sleep(0.05)  # the client gets the rows first
+            await context.abort(grpc.StatusCode.UNAVAILABLE, "cut")
 
     async def _held(self) -> None:
         while self.hold is not None and not self.hold.is_set():

@@ -76,6 +76,15 @@ def test_a_write(faulty: FaultyServer, client: Client, statement: str, when: str
         assert list(client.run(shown).rows) == list(model.run(shown).rows)
 
 
+@pytest.mark.parametrize("statement", ["SELECT key, value", "SELECT key, value LIMIT 5", "SHOW DATA"])
+def test_a_small_result_that_loses_its_end(faulty: FaultyServer, client: Client, statement: str) -> None:
+    client.run("PUT a 1")
+    requests: list[pb.Request] = []
+    faulty.service.cut_after_rows = lambda request: requests.append(request) or len(requests) == 1
+    assert client.run(statement).rows == [("a", 1)]
+    assert len(requests) == 2
+
+
 @pytest.mark.parametrize("when", ["cut_before", "cut_after"])
 @pytest.mark.parametrize(
     "statement",

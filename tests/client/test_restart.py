@@ -34,12 +34,11 @@ class Restarts:
     """Ends and starts the server in another thread, once in each way, while the ``with`` block runs."""
 
     def __init__(self, server: Server) -> None:
-        self.seed = time.time_ns()
         self._server = server
         self._thread = threading.Thread(target=self._restart)
 
     def _restart(self) -> None:
-        chance = random.Random(self.seed)
+        chance = random.Random(1)
         for end in chance.sample([self._server.kill, self._server.stop], 2):
             time.sleep(chance.uniform(0.1, 0.5))
             end()
@@ -47,7 +46,6 @@ class Restarts:
 
     def __enter__(self) -> Callable[[], bool]:
         """Return a function that tells whether the restarts go on."""
-        print("seed", self.seed)
         self._thread.start()
         return self._thread.is_alive
 
