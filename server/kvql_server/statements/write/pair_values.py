@@ -27,7 +27,7 @@ async def value_of(
     call: Call, now: int, expression: pb.Expression, scope: Scope, key: str = "", entry: Entry | None = None
 ) -> tuple[Any, Builder]:
     """Return the value, which can be a ``Glued`` text, and the builder, which knows what the expression has read.
-    ``entry`` is the old value with its metadata, or None if there is none."""
+    ``entry`` has the old value and its metadata. For a new pair, it is None."""
     is_long = call.work.yields and goes_aside(call.work, expressions.costs([expression]))
     shape = None if is_long else shape_of_value(expression, scope.namespace or "", is_new=entry is None)
 
