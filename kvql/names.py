@@ -54,6 +54,10 @@ def metadata_meant(message: str, hint: str | None) -> str | None:
     return meant if hint == f"did you mean {meant}?" else None
 
 
+def in_quotes(name: str) -> str:
+    return '"' + name.replace('"', '""') + '"'
+
+
 def part(name: str) -> str:
     """Return the name of a JSON field as a part of a column name, in double quotes if it needs them.
 
@@ -61,7 +65,7 @@ def part(name: str) -> str:
     value.
     """
     disguised = name not in RESERVED and name.lower() in RESERVED
-    return '"' + name.replace('"', '""') + '"' if disguised or name[:1] == '"' else name
+    return in_quotes(name) if disguised or name[:1] == '"' else name
 
 
 def exact(part: str) -> str:
@@ -71,7 +75,7 @@ def exact(part: str) -> str:
 
 def quoted(name: str) -> str:
     """Return the name of a user or role as a statement needs it: in double quotes, unless it is a simple word."""
-    return name if name.isascii() and name.isidentifier() else '"' + name.replace('"', '""') + '"'
+    return name if name.isascii() and name.isidentifier() else in_quotes(name)
 
 
 def joined(parts: Sequence[str]) -> str:

@@ -96,3 +96,24 @@ def test_faults_give_errors_with_a_place() -> None:
     for text in [*DUMPS * 10, *[f"PRAGMA rules = postgres;{one}" for one in SESSIONS]] * 10:
         for item in read_statements([text[:24], mutate(text[24:], rng)], Reading()):
             assert item.statement or (item.error and item.error.span)
+
+
+@pytest.mark.parametrize("word", ["ONLY", "only"])
+@pytest.mark.parametrize(
+    "form",
+    ["SELECT * FROM {}", "SELECT * FROM a JOIN {} ON b", "UPDATE {} SET a = 1 WHERE b", "DELETE FROM {} WHERE b"],
+)
+def test_a_namespace_can_be_called_only(form: str, word: str) -> None:
+    for name in ("o", '"o.p"'):
+        text = form.format(f"{word} {name}")
+        assert parse(text) == parse(form.format(f'"{word}" AS {name}'))
+        assert parse(text, postgres=True) == parse(form.format(name))
+    for table in ("t o", "t AS o", "public.t", 'public."t"', "pg_catalog.pg_class"):
+        assert parse(form.format(f"{word} {table}")) == parse(form.format(table))
+
+
+@pytest.mark.parametrize("text", ["UPDATE ONLY t SET a = 1", "DELETE FROM ONLY t"])
+def test_only_without_where_needs_the_rules_of_postgres(text: str) -> None:
+    assert parse(text, postgres=True) == parse(text.replace("ONLY ", ""))
+    with pytest.raises(Error, match="needs a WHERE"):
+        parse(text)

@@ -26,7 +26,8 @@ def _word_or_parameter(usual: Builder, word: str, *, span: Span) -> Any:
 
 
 def _only(usual: Builder, word: str, *rest: Any, span: Span) -> Any:
-    return usual("ONLY", *rest, span=span)
+    """Skip ONLY, which is always a keyword here. No table inherits from another."""
+    return usual(*rest, span=span)
 
 
 def qualified_name(token: str, *, span: Span) -> ast.Name:
@@ -124,7 +125,7 @@ BUILDERS: Final[dict[str, Builder]] = {
     **build.builders_in(vars(sessions), globals()),
     **{name: partial(_folded, build.BUILDERS[name]) for name in ("name", "table_name", "column", "part")},
     **{name: partial(_word_or_parameter, build.BUILDERS[name]) for name in ("word", "bare_value")},
-    **{name: partial(_only, build.BUILDERS[name]) for name in ("table_only", "update_only", "delete_only")},
+    **{f"{name}_only": partial(_only, build.BUILDERS[name]) for name in ("table", "update", "delete")},
     "float": literals.decimal,
     "any_timestamp": partial(zoned_timestamp, False),
     "any_interval": partial(literals.typed_text, "interval"),

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from kvql import ast, errors
 from kvql.ast import Expression, FromItem, Item, Joined, JoinStep, Name, Order, Select, Source, Star
-from kvql.names import exact
+from kvql.names import exact, in_quotes
 from kvql.node import changed, maker
 from kvql.parser.build.calls import call
 from kvql.parser.build.expressions import SCHEMAS, bare_word
@@ -257,8 +257,14 @@ def table(namespace: Name, alias: Name | None, *, history: bool = False, span: S
 
 
 def after_only(word: str, namespace: Name, alias: Name | None) -> tuple[Name, Name | None]:
-    """Return the namespace and the alias after ONLY. In small letters, ``only o`` is a namespace with an alias."""
-    return (namespace, alias) if word == "ONLY" or alias else (Name(word, span=namespace.span), namespace)
+    """Return the namespace and the alias after ONLY. ``ONLY o`` is a namespace with an alias, as in release 0.2.0.
+
+    The word is a keyword only if the name after it cannot be an alias, because it has one itself, or has a schema.
+    """
+    assert namespace.span is not None
+    text, length = namespace.text, namespace.span.end - namespace.span.start
+    is_one_name = length == len(in_quotes(text)) or (length == len(text) and "." not in text)
+    return (Name(word, span=namespace.span), namespace) if is_one_name and alias is None else (namespace, alias)
 
 
 def table_only(word: str, namespace: Name, alias: Name | None, *, span: Span) -> Source:

@@ -162,9 +162,7 @@ def write_only(
     """Make an UPDATE or DELETE with the word ONLY."""
     made = build(*after_only(word, namespace, alias), *rest, span=span)
     if made.alias is not alias and made.where is None:
-        raise errors.error(
-            errors.SYNTAX, "an alias without AS needs a WHERE", hint="or write ONLY in capitals", span=span
-        )
+        raise errors.error(errors.SYNTAX, "an alias without AS needs a WHERE", hint="or leave out ONLY", span=span)
     return made
 
 
