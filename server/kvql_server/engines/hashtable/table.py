@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from functools import partial
-from itertools import chain
+from itertools import chain, repeat
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql.values import Json
@@ -84,6 +84,7 @@ class Table:
         "tombstones",
         "unapplied",
         "unsaved",
+        "unsaved_runs",
     )
 
     def __init__(
@@ -108,6 +109,8 @@ class Table:
         """The pairs in layers, or None if ``entries`` has all pairs."""
         self.unsaved: dict[str, int] | None = None
         """In a store with layers: the keys that changed after these, each with the revision of its last change."""
+        self.unsaved_runs: list[tuple[Sequence[str], int]] = []
+        """More such keys: new ones that came together. A second large dict would slow a load by a fifth."""
         self.outdated = born
         """The revision of the last commit that replaced or removed a value."""
         self.unapplied: Unapplied | None = None
@@ -137,6 +140,17 @@ class Table:
         self.kinds |= kinds
         if Json in kinds:
             self.longest = max(self.longest, *[len(value.text) for value in values if type(value) is Json])
+
+    def all_unsaved(self) -> dict[str, int]:
+        """Move the keys of ``unsaved_runs`` into ``unsaved``, and return it."""
+        if (unsaved := self.unsaved) is None:
+            return {}
+        for keys, revision in self.unsaved_runs:
+            later = {key: unsaved[key] for key in unsaved.keys() & keys if unsaved[key] > revision}
+            unsaved.update(zip(keys, repeat(revision)))
+            unsaved.update(later)
+        self.unsaved_runs = []
+        return unsaved
 
     @property
     def live(self) -> int:
