@@ -304,7 +304,7 @@ MUTANTS: Final = (
         "max(state.time, read.time)", "state.time",
     ),
     Mutant(
-        "the clock is not moved to the time of the checkpoint", "hashtable.recovery", "read_all",
+        "the clock is not moved to the time of the checkpoint", "hashtable.recovery", "_read_saved",
         "state.revision, state.time = header.revision, header.time", "state.revision = header.revision",
     ),
     Mutant(
@@ -378,9 +378,9 @@ MUTANTS: Final = (
     # ── layers ────────────────────────────────────────────────────────────────────────────────────────────────────
     Mutant("a layer is not synced", "hashtable.layers.writer", "Writer.sync", "self.file.sync()", "pass", "layers"),
     Mutant("a layer is not finished on the disk", "hashtable.layers.writer", "Writer.finish", "self.sync()",
-           "self._write()", "layers"),
+           "self.flush()", "layers"),
     Mutant("a step of a merge is not synced", "hashtable.layers.merging", "Merge.step", "writer.sync()",
-           "writer._write()", "layers"),
+           "writer.flush()", "layers"),
     Mutant("the name of a layer is not synced", "hashtable.layers.engine", "LayeredEngine._writer",
            "folder.files.sync_folder(folder.path)", "pass", "layers"),
     Mutant("the removal of merged layers is not synced", "hashtable.layers.engine", "LayeredEngine._remove_unlisted",

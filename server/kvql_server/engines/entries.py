@@ -12,8 +12,9 @@ from typing import Any, ClassVar
 import msgspec
 
 
-class Meta(msgspec.Struct, frozen=True, gc=False):
-    """The time, user and comment of a commit. All pairs that it wrote refer to the same object, to save memory."""
+class Meta(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """The time, user and comment of a commit. All pairs that it wrote refer to the same object, to save memory.
+    Layers and checkpoints store these fields in this order."""
 
     time: int
     user: str

@@ -30,6 +30,10 @@ class Unreachable(EngineError):
 class Corrupted(EngineError):
     """The files of the store are damaged. The message names the file and the offset of the damage (SQLSTATE XX001)."""
 
+    offset: int | None = None
+    reason = ""
+    """In a layer or a checkpoint: the position of the damage in the file, and its description."""
+
 
 class DamagedLayer(Corrupted):
     """A damaged part of a layer was read. The user may see the message, and the other parts can still be used."""

@@ -336,11 +336,8 @@ class Journal:
             if type(record) is Step:
                 if record.key >= start and (end is None or record.key < end):
                     return True
-            elif type(record) is Puts:
+            elif type(record) is Puts or type(record) is Pending:
                 if any(key >= start and (end is None or key < end) for key in _keys_after(record, after)):
-                    return True
-            elif type(record) is Pending:
-                if any(key >= start and (end is None or key < end) for key in record.keys):
                     return True
             elif type(record) is Sweep and record.holds(start, end):
                 return True
@@ -353,10 +350,8 @@ class Journal:
         for record in self.between(after, self.newest):
             if type(record) is Step:
                 keys.add(record.key)
-            elif type(record) is Puts:
+            elif type(record) is Puts or type(record) is Pending:
                 keys.update(_keys_after(record, after))
-            elif type(record) is Pending:
-                keys.update(record.keys)
             elif type(record) is Sweep:
                 sweeps.append(record)
         return ChangedKeys(keys, sweeps)
@@ -477,9 +472,9 @@ _NOTHING: Final = Puts(0, None, (), ())
 """A placeholder for changes whose memory was freed, until the list that contained them is shortened."""
 
 
-def _keys_after(run: Puts, after: int) -> Sequence[str]:
-    """Return those keys of the record ``run`` that were put after the revision ``after``."""
-    return run.keys[max(0, len(run.keys) - (run.revision - after)) :]
+def _keys_after(run: Puts | Pending, after: int) -> Collection[str]:
+    """Return those keys of the record ``run`` that were written after the revision ``after``."""
+    return run.keys if isinstance(run, Pending) else run.keys[max(0, len(run.keys) - (run.revision - after)) :]
 
 
 class ChangedKeys:

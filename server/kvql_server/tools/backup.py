@@ -23,17 +23,19 @@ from typing import Final, NamedTuple
 import msgspec
 
 from kvql_server.engines.disk import manifest, record
-from kvql_server.engines.disk.files import File, Files, Reader
+from kvql_server.engines.disk.files import File, Files, Lock, Reader
+from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.manifest import Manifest, Segment
 from kvql_server.engines.disk.record import SEGMENT_HEADER_BYTES
 from kvql_server.engines.hashtable import checkpoint_file
-from kvql_server.engines.hashtable.layers.file import HEADER_BYTES, Layer
+from kvql_server.engines.hashtable.checkpoint_job import Job
+from kvql_server.engines.hashtable.layers.file import Layer
 from kvql_server.engines.hashtable.layers.resident import Resident
 from kvql_server.engines.hashtable.layers.stack import Stack
 from kvql_server.engines.hashtable.recovery import not_a_crash
 from kvql_server.engines.hashtable.store import Store
-from kvql_server.tools.copying import copy_bytes, write_all
-from kvql_server.tools.examine import Examination, examine
+from kvql_server.tools.copying import copy_file
+from kvql_server.tools.examine import examine
 from kvql_server.tools.sequence import Sequence
 from kvql_server.tools.status import read_manifest
 from kvql_server.tools.targets import NoBackup, Target
@@ -86,7 +88,9 @@ def copy_store(
         target.begin()
         left_out = _write(target.files, folder, source, target.folder, progress)
         show("checking the copy")
-        done = _examined(target.reader, target.folder)
+        done = examine(target.reader, target.folder)
+        if done.effect is not None:
+            raise NoBackup(f"the copy is damaged ({done.findings[0]}); run kvql-server verify", damaged=True)
         target.finish()
     except OSError as e:
         raise NoBackup(f"the backup to {target.name} failed and was removed: {e.strerror or e}") from None
@@ -148,7 +152,9 @@ def _write(files: Files, folder: str, source: _Source, half: str, progress: _Pro
         path = os.path.join(folder, listed.file)
         end, rest = _good_end(source, listed, path)
         left_out += rest
-        _copy_segment(files, source.opened[listed.file], os.path.join(half, listed.file), listed, found.store, end)
+        header = record.SegmentHeader(listed.epoch, bytes.fromhex(found.store), listed.number)
+        to = os.path.join(half, listed.file)
+        copy_file(source.opened[listed.file], files, to, end, record.encode_segment_header(header))
         progress.add(source.opened[listed.file].size())
     if found.checkpoint is not None:
         name = found.checkpoint.file
@@ -156,8 +162,9 @@ def _write(files: Files, folder: str, source: _Source, half: str, progress: _Pro
         _copy_checkpoint(files, source.opened[name], path, to, found.store, progress)
     layers = [Layer(source.opened[each.file], os.path.join(folder, each.file)) for each in found.layers]
     if layers and files.compresses:
-        found = _convert(files, layers, half, found)
-    for layer in layers if found.layers else ():
+        _convert(layers, Folder(files, half, found, Lock()))
+        return left_out
+    for layer in layers:
         _copy_layer(files, layer, os.path.join(half, layer.name), source.manifest.store, found.store)
         progress.add(layer.size)
     manifest.write(files, half, found)
@@ -213,14 +220,6 @@ def _known(source: _Source, listed: Segment) -> int:
     return sequence.known(listed.epoch)
 
 
-def _copy_segment(files: Files, file: File, to: str, listed: Segment, store: str, end: int) -> None:
-    with closing(files.create(to)) as copy:
-        header = record.SegmentHeader(listed.epoch, bytes.fromhex(store), listed.number)
-        write_all(copy, record.encode_segment_header(header), 0)
-        copy_bytes(file, copy, SEGMENT_HEADER_BYTES, end)
-        copy.sync()
-
-
 def _copy_checkpoint(files: Files, file: File, path: str, to: str, store: str, progress: _Progress) -> None:
     """Copy a checkpoint (a file with all pairs at one revision), and write the id of the new store into it. This
     changes all its checksums. The copy is compressed if it is in etcd."""
@@ -239,28 +238,13 @@ def _copy_checkpoint(files: Files, file: File, path: str, to: str, store: str, p
 def _copy_layer(files: Files, layer: Layer, to: str, old_store: str, store: str) -> None:
     if layer.header.store.hex() != old_store:
         raise NoBackup(f"{layer.path} belongs to another store; run kvql-server verify", damaged=True)
-    with closing(files.create(to)) as copy:
-        write_all(copy, layer.header._replace(store=bytes.fromhex(store)).encode(), 0)
-        copy_bytes(layer.file, copy, HEADER_BYTES, layer.size)
-        copy.sync()
+    copy_file(layer.file, files, to, layer.size, layer.header._replace(store=bytes.fromhex(store)).encode())
 
 
-def _convert(files: Files, layers: list[Layer], half: str, found: Manifest) -> Manifest:
-    """Write layers as one compressed checkpoint, because stores in etcd have none. Return the new MANIFEST."""
-    store, newest = Store(), layers[-1].directory
+def _convert(layers: list[Layer], folder: Folder) -> None:
+    """Write layers as one checkpoint, because stores in etcd have none. Then write MANIFEST."""
+    store = Store()
     resident = Resident(store, 0)
     resident.attach(Stack(layers))
     resident.load_all()
-    header = checkpoint_file.Header(found.epoch, bytes.fromhex(found.store), newest.revision, newest.time, True)
-    path = checkpoint_file.path_of(half, newest.revision)
-    with closing(files.create(path)) as file:
-        checkpoint_file.Writer(file, header).add_store(store, newest.time, newest.revision)
-    named = manifest.Checkpoint(os.path.basename(path), newest.revision)
-    return msgspec.structs.replace(found, checkpoint=named, layers=())
-
-
-def _examined(reader: Reader, half: str) -> Examination:
-    done = examine(reader, half)
-    if done.effect is not None:
-        raise NoBackup(f"the copy is damaged ({done.findings[0]}); run kvql-server verify", damaged=True)
-    return done
+    Job(folder, store, layers[-1].directory.time).write(first_segment=0)

@@ -4,21 +4,19 @@ their values."""
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
 from contextlib import closing
-from decimal import Decimal
-from typing import Any, Final
+from typing import Final
 
 from kvql.names import counted
-from kvql.values import Json, Type
+from kvql.values import Type
 from kvql_server.engines import base
 from kvql_server.engines.disk.files import Reader
 from kvql_server.engines.hashtable import checkpoint_file
-from kvql_server.engines.hashtable.checkpoint_columns import UNREADABLE, numbers_of
-from kvql_server.engines.hashtable.checkpoint_file import Block, Columns, Damaged, Header
+from kvql_server.engines.hashtable.checkpoint_columns import UNREADABLE, decode_states, numbers_of
+from kvql_server.engines.hashtable.checkpoint_file import Block, Columns, Header
 from kvql_server.engines.hashtable.store import Store
-from kvql_server.tools.findings import Effect, FileLine, Finding
-from kvql_server.tools.values import why_no_value
+from kvql_server.tools.findings import Effect, FileLine, Finding, refusal
+from kvql_server.tools.values import why_no_values, why_unordered
 
 _MARKS: Final = frozenset((int(Type.NULL), int(Type.DECIMAL), int(Type.JSON)))
 
@@ -39,19 +37,11 @@ class CheckpointCheck:
         self.pairs = 0
         self.steps = 0
         self.finding: Finding | None = None
-        self.newer = False
         self._last: tuple[str, str] | None = None  # the namespace and key of the pair that was checked last
         try:
             self._read(files, os.path.join(folder, name))
-        except base.NewerFormat as e:
-            self.newer = True
-            self.finding = Finding(name, 0, str(e).removeprefix(f"{os.path.join(folder, name)} "), Effect.REFUSED)
-        except FileNotFoundError:
-            self.finding = Finding(name, None, "it is missing, though MANIFEST names it", Effect.REFUSED)
-        except Damaged as e:
-            self.finding = Finding(name, e.offset, e.reason, Effect.REFUSED)
-        except OSError as e:
-            self.finding = Finding(name, None, f"it cannot be read ({e.strerror})", Effect.REFUSED)
+        except (base.Corrupted, OSError) as e:
+            self.finding = refusal(os.path.join(folder, name), e)
 
     def line(self) -> FileLine:
         revision = "" if self.header is None else f", revision {self.header.revision}"
@@ -88,13 +78,7 @@ class CheckpointCheck:
         namespace, key = self._last or (columns.namespace, None)
         if columns.namespace < namespace:
             return f"namespace {columns.namespace!r} comes after {namespace!r}"
-        if columns.namespace > namespace:
-            key = None
-        for following in columns.keys:
-            if key is not None and following <= key:
-                return f"key {following!r} comes after {key!r}"
-            key = following
-        return None
+        return why_unordered(key if columns.namespace == namespace else None, columns.keys)
 
 
 def _why_wrong(columns: Columns, pairs: int, newest: int) -> str | None:
@@ -108,19 +92,4 @@ def _why_wrong(columns: Columns, pairs: int, newest: int) -> str | None:
         return "a pair's version is less than 1"
     if not _MARKS.issuperset(columns.types):
         return "a value has an invalid type mark"
-    for value in _values(columns):
-        why = why_no_value(value)
-        if why is not None:
-            return why
-    return None
-
-
-def _values(columns: Columns) -> Iterator[Any]:
-    if not columns.types:
-        yield from columns.values
-        return
-    for mark, value in zip(columns.types, columns.values, strict=True):
-        if mark == Type.JSON:
-            yield Json(value) if type(value) is str else object()
-        else:
-            yield Decimal(value) if mark == Type.DECIMAL else value
+    return why_no_values(entry.value for entry in decode_states(columns))

@@ -9,7 +9,6 @@ import os
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from functools import partial
-from itertools import pairwise
 
 import msgspec
 
@@ -20,9 +19,9 @@ from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.entries import Entry
 from kvql_server.engines.hashtable.layers import writer
 from kvql_server.engines.hashtable.layers.file import GONE, HEADER_BYTES, INDEX, PIECE, Damaged, Layer, Part, Section
-from kvql_server.engines.hashtable.layers.stack import PAGE_MAX, Stack, merged, sources_of, why_not_named
-from kvql_server.tools.findings import Effect, FileLine, Finding
-from kvql_server.tools.values import why_no_value
+from kvql_server.engines.hashtable.layers.stack import PAGE_MAX, Stack, stored_pages, why_not_named
+from kvql_server.tools.findings import Effect, FileLine, Finding, refusal
+from kvql_server.tools.values import why_no_values, why_unordered
 
 
 class LayersCheck:
@@ -31,12 +30,15 @@ class LayersCheck:
     def __init__(self, files: Reader, folder: str, found: Manifest) -> None:
         self.findings: list[Finding] = []
         self.lines: list[FileLine] = []
-        self.newer = False
         self.rebuildable: list[Finding] = []
         """The findings that :func:`rebuild` repairs."""
         layers, after = [], 0
         for named in found.layers:
-            if (layer := self._open(files, os.path.join(folder, named.file))) is not None:
+            try:
+                layer = Layer.open(files, path := os.path.join(folder, named.file))
+            except (base.Corrupted, OSError) as e:
+                self.findings.append(refusal(path, e))
+            else:
                 if (why := why_not_named(layer, found, after, named.revision)) is not None:
                     reason = f"it is not the layer that MANIFEST names: {why}"
                     self.findings.append(Finding(named.file, 0, reason, Effect.REFUSED))
@@ -45,20 +47,6 @@ class LayersCheck:
             after = named.revision
         if not self.findings:
             self._totals(Stack(layers))
-
-    def _open(self, files: Reader, path: str) -> Layer | None:
-        try:
-            return Layer.open(files, path)
-        except base.NewerFormat as e:
-            self.newer, offset, reason = True, None, str(e).removeprefix(f"{path} ")
-        except Damaged as e:
-            offset, reason = e.offset, e.reason
-        except FileNotFoundError:
-            offset, reason = None, "it is missing, though MANIFEST names it"
-        except OSError as e:
-            offset, reason = None, f"it cannot be read ({e.strerror})"
-        self.findings.append(Finding(os.path.basename(path), offset, reason, Effect.REFUSED))
-        return None
 
     @contextmanager
     def _noted(self, layer: Layer, lost: Callable[[int], str] | None = None) -> Iterator[None]:
@@ -96,7 +84,7 @@ class LayersCheck:
         firsts, offsets, slots, expiring, blocks, known = [], [], [], [], [], len(self.findings)
         with self._noted(layer, None if INDEX in namespace else partial(_lost_keys, layer, namespace, part)):
             for offset, keys, entries in layer.blocks(part):
-                if (why := _why_wrong(keys if last is None else [last, *keys], entries, part)) is not None:
+                if (why := why_unordered(last, keys) or _why_wrong(entries, part)) is not None:
                     raise Damaged(layer.path, offset, why)
                 firsts.append(keys[0])
                 blocks.append((keys, entries))
@@ -127,26 +115,17 @@ class LayersCheck:
 
     def _totals(self, stack: Stack) -> None:
         for namespace, sections in stack.sections.items():
-            layer, pairs, sources = sections[-1][0], 0, sources_of(stack.parts(namespace))
-            start: str | None = ""
-            while start is not None:
-                _, entries, start = merged(sources, start, None, PAGE_MAX // 4)
-                pairs += sum(entry is not GONE for entry in entries)
-            if pairs != (recorded := sections[-1][1].totals.pairs):
+            layer = sections[-1][0]
+            pairs = sum(len(keys) for keys, _ in stored_pages(stack.parts(namespace), PAGE_MAX // 4))
+            if pairs != (recorded := stack.totals(namespace).pairs):
                 reason = f"namespace {namespace!r} has {counted(pairs, 'pair')} instead of {recorded:,}"
                 self.findings.append(Finding(layer.name, layer.directory_at, reason, Effect.UNSEEN))
 
 
-def _why_wrong(keys: list[str], entries: list[Entry], part: Part) -> str | None:
-    for key, following in pairwise(keys):
-        if following <= key:
-            return f"key {following!r} comes after {key!r}"
-    for entry in entries:
-        if entry is not GONE and not (0 < entry.revision <= part.newest and entry.version > 0):
-            return "a pair has an invalid revision or version"
-        if (why := why_no_value(entry.value)) is not None:
-            return why
-    return None
+def _why_wrong(entries: list[Entry], part: Part) -> str | None:
+    if not all(entry is GONE or (0 < entry.revision <= part.newest and entry.version > 0) for entry in entries):
+        return "a pair has an invalid revision or version"
+    return why_no_values([entry.value for entry in entries])
 
 
 def _lost_keys(layer: Layer, namespace: str, part: Part, offset: int) -> str:
@@ -175,4 +154,4 @@ def rebuild(files: Files, folder: str, name: str) -> str:
             new.end_part(sections[-1])
             new.add_history(sections[-1], (step for block in section.history for step in old.steps(block)))
         new.finish(msgspec.structs.replace(old.directory, sections=sections))
-    return os.path.basename(new.path)
+    return new.name

@@ -7,16 +7,17 @@ finds all damaged places, and the module ``repair`` can tell the user which comm
 from __future__ import annotations
 
 import os
+from contextlib import closing
 from dataclasses import dataclass, field, replace
 
 from kvql.names import counted
 from kvql_server.engines import base
 from kvql_server.engines.disk import record
-from kvql_server.engines.disk.files import SEE, File, Reader
+from kvql_server.engines.disk.files import File, Reader
 from kvql_server.engines.disk.manifest import Manifest, Segment
 from kvql_server.engines.disk.record import SEGMENT_HEADER_BYTES, Record
 from kvql_server.engines.hashtable.recovery import islands, not_a_crash
-from kvql_server.tools.findings import Effect, FileLine, Finding, revisions
+from kvql_server.tools.findings import Effect, FileLine, Finding, refusal, revisions
 from kvql_server.tools.sequence import Sequence
 
 
@@ -65,11 +66,10 @@ class SegmentCheck:
 class LogCheck:
     """The result of checking all log files of a store.
 
-    ``found`` is the content of MANIFEST, which lists the files. ``start`` is the revision of the checkpoint before the
-    log, or 0 if there is no checkpoint.
+    ``found`` is the content of MANIFEST, which lists the files.
     """
 
-    def __init__(self, files: Reader, folder: str, found: Manifest, start: int) -> None:
+    def __init__(self, files: Reader, folder: str, found: Manifest) -> None:
         self.segments: list[SegmentCheck] = []
         self.findings: list[Finding] = []
         self.kept = -1
@@ -80,14 +80,12 @@ class LogCheck:
         self.good = Tally()
         self.lost: Tally | None = None
         """Counts the valid records after the first damage in the log. It is None if there is no damage."""
-        self.sequence = Sequence(start)
+        self.sequence = Sequence(found.revision)
         """Checks the revisions and times of the records before the first damage in the log."""
         self.closed = False
         self.unreadable: str | None = None
         """The name of a log file that exists but cannot be read. It is None if all can be read."""
-        self.newer = False
-        """Whether a newer release of KVQL has written some of the log files."""
-        self.behind = Sequence(start)
+        self.behind = Sequence(found.revision)
         """Checks the revisions and times of the records after the first damage in the log."""
         self._store = found.store
         self._checkpointed = bool(found.saved)
@@ -105,32 +103,18 @@ class LogCheck:
     # ── a segment ─────────────────────────────────────────────────────────────────────────────────────────────
 
     def _segment(self, files: Reader, path: str) -> None:
-        try:
-            file = files.open(path)
-        except FileNotFoundError:
-            self._damage(None, "it is missing, though MANIFEST names it")
-            return
-        except OSError as e:
-            self._refused_by_system(e)
-            return
         check = self.segments[-1]
         try:
-            check.size = file.size()
-            check.readable = self._header(file, path, check)
-            if check.readable:
-                self._records(file, check)
-        except base.NewerFormat as e:
-            check.readable, self.newer = False, True
-            self._damage(None, str(e).removeprefix(f"{path} "))
-        except OSError as e:
-            self._refused_by_system(e)
-        finally:
-            file.close()
-
-    def _refused_by_system(self, error: OSError) -> None:
-        self.segments[-1].readable = False
-        self.unreadable = self.segments[-1].listed.file
-        self._damage(None, f"it cannot be read ({error.strerror})")
+            with closing(files.open(path)) as file:
+                check.size = file.size()
+                check.readable = self._header(file, path, check)
+                if check.readable:
+                    self._records(file, check)
+        except (base.NewerFormat, OSError) as e:
+            check.readable = False
+            self._pending.append((len(self.segments) - 1, refusal(path, e)))
+            if not isinstance(e, base.NewerFormat | FileNotFoundError):
+                self.unreadable = check.listed.file
 
     def _header(self, file: File, path: str, check: SegmentCheck) -> bool:
         """Return whether this file is the log file that MANIFEST names. If the beginning of the file is damaged, assume
@@ -142,7 +126,7 @@ class LogCheck:
             raise
         except base.Corrupted as e:
             check.header_damaged = True
-            self._damage(0, str(e).removeprefix(f"{path} ").removesuffix(f"; {SEE}"))
+            self._damage(0, refusal(path, e).reason)
             return True
         if (header.store.hex(), header.number, header.epoch) == (self._store, listed.number, listed.epoch):
             return True
@@ -161,7 +145,7 @@ class LogCheck:
         check.damaged = True
         check.used = offset + len(rest.rstrip(b"\0"))
         proof = not_a_crash(rest, offset, check.listed.epoch, self.sequence.known(check.listed.epoch))
-        reason = record.why_not(rest, 0, len(rest))
+        reason = record.why_not(rest, 0)
         if proof is not None:
             reason += f", and the record at offset {offset + proof} after it is valid"
         effect = Effect.CUT if proof is None else Effect.REFUSED
@@ -169,11 +153,11 @@ class LogCheck:
         good = 0
         for start, read in islands(rest, check.listed.epoch):
             if good and rest[good:start].strip(b"\0"):
-                self._damage(offset + good, record.why_not(rest, good, len(rest) - good), effect)
+                self._damage(offset + good, record.why_not(rest, good), effect)
             self._take(check, read, offset + start, offset + read.end)
             good = read.end
         if good and rest[good:].strip(b"\0"):
-            self._damage(offset + good, record.why_not(rest, good, len(rest) - good), effect)
+            self._damage(offset + good, record.why_not(rest, good), effect)
 
     # ── a whole record ────────────────────────────────────────────────────────────────────────────────────────
 

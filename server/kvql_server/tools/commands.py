@@ -12,7 +12,7 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Final
 
@@ -56,16 +56,17 @@ def _reported(target: str) -> Iterator[Place]:
 @contextlib.contextmanager
 def _exit_codes(target: str) -> Iterator[None]:
     from kvql_server.tools.examine import NoStore
+    from kvql_server.tools.targets import NoBackup
 
     try:
         yield
     except base.BadAddress as e:
         fail(str(e), USAGE)
-    except NoStore as e:
-        fail(str(e), FOLDER)
+    except NoBackup as e:
+        fail(str(e), DAMAGED if e.damaged else FAILED)
     except base.Locked as e:
         fail(str(e), LOCKED)
-    except (base.Unusable, base.Unreachable) as e:
+    except (NoStore, base.Unusable, base.Unreachable) as e:
         fail(str(e), FOLDER)
     except base.EngineError as e:
         fail(str(e), DAMAGED)
@@ -280,48 +281,40 @@ def _copy(target: str, to: str) -> bool:
     """Copy a store. Return whether a server uses it."""
     from kvql_server.tools import places
     from kvql_server.tools.backup import copy_store
-    from kvql_server.tools.targets import NoBackup
 
     # turn SIGTERM into an exception, so that the unfinished copy is removed before the program ends
     signal.signal(signal.SIGTERM, lambda number, frame: sys.exit(128 + number))
-    if target.startswith(MONGODB) or to.startswith(MONGODB):
-        return _copy_pairs(target, to)
-    with _reported(target) as place:
-        in_use = place.in_use
-        try:
-            done = copy_store(place.reader, place.folder, places.target_at(to), _show_progress)
-        except NoBackup as e:
-            _show_progress("")
-            fail(str(e), DAMAGED if e.damaged else FAILED)
-    _show_progress("")
     name = to.partition("?")[0]
+    if target.startswith(MONGODB) or to.startswith(MONGODB):
+        import asyncio
+
+        from kvql_server.tools import in_mongodb
+
+        with _exit_codes(target), _progress() as show:
+            line, in_use = asyncio.run(in_mongodb.copy(target, to, show))
+        click.echo(f"{name}: {line}")
+        return in_use
+    with _reported(target) as place, _progress() as show:
+        in_use = place.in_use
+        done = copy_store(place.reader, place.folder, places.target_at(to), show)
     click.echo(f"{name}: store {done.store}, up to revision {done.revision}, {done.size:,} bytes, verified")
     if done.left_out:
         click.echo(f"left out: {done.left_out:,} bytes of an unfinished commit at the end of the log", err=True)
     return in_use
 
 
-def _copy_pairs(target: str, to: str) -> bool:
-    import asyncio
+@contextlib.contextmanager
+def _progress() -> Iterator[Callable[[str], None]]:
+    """Yield a function that replaces the last line on the terminal. Clear this line at the end."""
 
-    from kvql_server.tools import in_mongodb
-    from kvql_server.tools.targets import NoBackup
+    def show(text: str) -> None:
+        if sys.stderr.isatty():
+            click.echo(f"\r\x1b[K{text}", nl=False, err=True)
 
-    with _exit_codes(target):
-        try:
-            done, in_use = asyncio.run(in_mongodb.copy(target, to, _show_progress))
-        except NoBackup as e:
-            fail(str(e), DAMAGED if e.damaged else FAILED)
-        finally:
-            _show_progress("")
-    click.echo(f"{to.partition('?')[0]}: {done}")
-    return in_use
-
-
-def _show_progress(text: str) -> None:
-    """Replace the last line on the terminal."""
-    if sys.stderr.isatty():
-        click.echo(f"\r\x1b[K{text}", nl=False, err=True)
+    try:
+        yield show
+    finally:
+        show("")
 
 
 # ── status ────────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -15,24 +15,15 @@ HEADER: Final = b"KVQL content 1\n"
 _NUMBERS: Final = struct.Struct("<qqqqBqB").pack
 _LENGTH: Final = struct.Struct("<I").pack
 _NAN: Final = bytes.fromhex("000000000000f87f")
-_FEED_BYTES: Final = 1 << 20
 
 
 def content_hash(namespaces: Iterable[tuple[str, Iterable[tuple[str, Entry]]]]) -> str:
     """Return the SHA-256 hash of all pairs in hexadecimal. Namespaces and keys must be sorted by their UTF-8 bytes."""
     hashed = sha256(HEADER)
-    parts: list[bytes] = []
-    size = 0
     for namespace, pairs in namespaces:
         name = _text(namespace)
         for key, entry in pairs:
-            part = name + _pair(key, entry)
-            parts.append(part)
-            size += len(part)
-            if size > _FEED_BYTES:
-                hashed.update(b"".join(parts))
-                parts, size = [], 0
-    hashed.update(b"".join(parts))
+            hashed.update(name + _pair(key, entry))
     return hashed.hexdigest()
 
 

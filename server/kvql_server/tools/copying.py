@@ -5,31 +5,21 @@ from __future__ import annotations
 from contextlib import closing
 from typing import Final
 
-from kvql_server.engines.disk.files import File, Files
+from kvql_server.engines.disk.files import File, Files, write_all
 
 PIECE_BYTES: Final = 4 << 20
 
 
-def copy_file(files: Files, path: str, to: str) -> None:
-    """Copy a file, and wait until its content is on the disk. Call ``sync_folder`` later, so that its name is on the
-    disk too."""
-    with closing(files.open(path)) as source, closing(files.create(to)) as target:
-        copy_bytes(source, target, 0, source.size())
-        target.sync()
-
-
-def copy_bytes(source: File, target: File, start: int, end: int) -> None:
-    """Copy the bytes from offset ``start`` to before offset ``end`` of a file to the same place in another file."""
-    while start < end:
-        piece = source.read_at(min(PIECE_BYTES, end - start), start)
-        if not piece:
-            raise OSError("the file became shorter while it was copied")
-        write_all(target, piece, start)
-        start += len(piece)
-
-
-def write_all(target: File, data: bytes, offset: int) -> None:
-    """Write ``data`` to a file. Raise OSError if the system writes only a part of it."""
-    written = target.write_at(data, offset)
-    if written != len(data):
-        raise OSError(f"short write: {written} of {len(data)} bytes")
+def copy_file(source: File, files: Files, to: str, end: int, header: bytes = b"") -> None:
+    """Copy a file up to the offset ``end``, with ``header`` in place of its first bytes, and sync the copy. Call
+    ``sync_folder`` later, so that its name is on the disk too."""
+    with closing(files.create(to)) as copy:
+        write_all(copy, header, 0)
+        at = len(header)
+        while at < end:
+            piece = source.read_at(min(PIECE_BYTES, end - at), at)
+            if not piece:
+                raise OSError("the file became shorter while it was copied")
+            write_all(copy, piece, at)
+            at += len(piece)
+        copy.sync()

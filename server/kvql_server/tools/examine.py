@@ -10,14 +10,14 @@ from itertools import pairwise
 from kvql.names import counted
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest, record
-from kvql_server.engines.disk.files import SEE, Reader
+from kvql_server.engines.disk.files import Reader
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.hashtable.checkpoint_file import checkpoint_name
 from kvql_server.engines.hashtable.recovery import OURS, why_unknown
 from kvql_server.tools.check_checkpoint import CheckpointCheck
 from kvql_server.tools.check_layers import LayersCheck
 from kvql_server.tools.check_log import LogCheck
-from kvql_server.tools.findings import Effect, FileLine, Finding
+from kvql_server.tools.findings import Effect, FileLine, Finding, refusal
 
 
 class NoStore(Exception):
@@ -36,8 +36,6 @@ class Examination:
     layers: LayersCheck | None = None
     log: LogCheck | None = None
     findings: list[Finding] = field(default_factory=list)
-    newer: bool = False
-    """Whether a newer release of KVQL has written some of the files. This release must not repair them."""
     leftovers: list[str] = field(default_factory=list)
     """The names of files that the store does not need, because an interrupted change left them. The server removes them
     when it starts."""
@@ -59,9 +57,7 @@ class Examination:
     @property
     def revision(self) -> int:
         """Return the revision of the last commit before the first damage."""
-        if self.log is not None:
-            return self.log.sequence.revision
-        return 0 if self.checkpoint is None or self.checkpoint.header is None else self.checkpoint.header.revision
+        return 0 if self.log is None else self.log.sequence.revision
 
     def leave_out_unfinished(self) -> None:
         """Ignore the commit and the files that a server was writing while the store was read."""
@@ -108,9 +104,8 @@ def examine(files: Reader, folder: str, instead: Manifest | None = None) -> Exam
         done.checkpoint = _checkpoint(files, done, found, found.checkpoint)
     done.layers = LayersCheck(files, folder, found)
     done.findings += done.layers.findings
-    done.log = LogCheck(files, folder, found, found.revision)
+    done.log = LogCheck(files, folder, found)
     done.findings += done.log.findings
-    done.newer = done.log.newer or done.layers.newer or (done.checkpoint is not None and done.checkpoint.newer)
     _unlisted(files, done, found)
     return done
 
@@ -121,15 +116,11 @@ def _read_manifest(files: Reader, done: Examination) -> None:
         with closing(files.open(path)) as file:
             done.manifest_size = file.size()
             done.manifest = manifest.decode(file.read_at(done.manifest_size, 0), path)
-        return
     except FileNotFoundError:
         reason = "it is missing, though other files of a store are there"
-    except base.Corrupted as e:
-        done.newer = isinstance(e, base.NewerFormat)
-        reason = str(e).removeprefix(f"{path} ").removesuffix(f"; {SEE}")
-    except OSError as e:
-        reason = f"it cannot be read ({e.strerror})"
-    done.findings.append(Finding(manifest.NAME, None, reason, Effect.REFUSED))
+        done.findings.append(Finding(manifest.NAME, None, reason, Effect.REFUSED))
+    except (base.Corrupted, OSError) as e:
+        done.findings.append(refusal(path, e))
 
 
 def _why_odd(found: Manifest) -> list[Finding]:

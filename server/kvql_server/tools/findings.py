@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import enum
+import os
 from dataclasses import dataclass
+
+from kvql_server.engines import base
+from kvql_server.engines.disk.files import SEE
 
 
 class Effect(enum.Enum):
@@ -23,10 +27,23 @@ class Finding:
     offset: int | None
     reason: str
     effect: Effect
+    is_newer: bool = False
+    """Whether a newer release of KVQL has written the file."""
 
     def __str__(self) -> str:
         place = self.file if self.offset is None else f"{self.file}, offset {self.offset}"
         return f"{place}: {self.reason}; {self.effect.value}"
+
+
+def refusal(path: str, error: base.Corrupted | OSError) -> Finding:
+    """Return the finding for a file whose reading has failed with this error."""
+    name = os.path.basename(path)
+    if isinstance(error, FileNotFoundError):
+        return Finding(name, None, "it is missing, though MANIFEST names it", Effect.REFUSED)
+    if isinstance(error, OSError):
+        return Finding(name, None, f"it cannot be read ({error.strerror})", Effect.REFUSED)
+    reason = error.reason or str(error).removeprefix(f"{path} ").removesuffix(f"; {SEE}")
+    return Finding(name, error.offset, reason, Effect.REFUSED, isinstance(error, base.NewerFormat))
 
 
 @dataclass(frozen=True, slots=True)

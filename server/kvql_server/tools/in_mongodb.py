@@ -15,13 +15,12 @@ from contextlib import AsyncExitStack, closing
 from datetime import timedelta
 from typing import Any
 
-from kvql.values import Json
 from kvql_server.catalog.records import Catalog
 from kvql_server.engines import base, mongodb, opening
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.os_files import OsFiles, OsReader
 from kvql_server.engines.entries import ChangedEntry, Entry, Meta
-from kvql_server.engines.hashtable.layers.file import Directory, Section, Totals
+from kvql_server.engines.hashtable.layers.file import NO_PAIRS, Directory, Section
 from kvql_server.engines.hashtable.layers.stack import BEFORE_ALL
 from kvql_server.engines.hashtable.layers.writer import Writer
 from kvql_server.engines.index_entries import Definition
@@ -29,7 +28,6 @@ from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.mongodb import address, loading
 from kvql_server.engines.mongodb.database import patiently
 from kvql_server.engines.mongodb.log import SKEW_US
-from kvql_server.engines.sizes import run_bytes
 from kvql_server.sql.expressions.index_terms import definition
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.settings import MONGODB
@@ -130,7 +128,7 @@ async def _write_folder(folder: str, transaction: Transaction, pages: _Pages) ->
     files, store, revision, time = OsFiles(), secrets.token_hex(8), transaction.revision, transaction.time
     os.mkdir(folder, 0o700)
     writer = Writer.create(files, folder, 0, store, revision)
-    sections = {name: Section(name, Totals(0, 0, 0, (), 0), True, False, revision, time) for name in pages.storages}
+    sections = {name: Section(name, NO_PAIRS, True, False, revision, time) for name in pages.storages}
     section = sections[base.SYSTEM_NAMESPACE]
     with closing(writer.file):
         async for storage, _, page in pages.read():
@@ -138,22 +136,12 @@ async def _write_folder(folder: str, transaction: Transaction, pages: _Pages) ->
                 writer.end_part(section)
                 section = sections[storage]
             writer.add_pairs(section, page.keys, list(map(_entry, page.entries)))
-            section.totals = _grown(section.totals, page)
+            values, ends = [one.value for one in page.entries], [one.expires_at for one in page.entries]
+            section.totals = section.totals.plus(page.keys, values, ends)
         writer.end_part(section)
         writer.finish(Directory(0, revision, time, BEFORE_ALL, list(sections.values())))
-    layer = manifest.Layer(os.path.basename(writer.path), revision)
+    layer = manifest.Layer(writer.name, revision)
     manifest.write(files, folder, manifest.Manifest(store=store, layers=(layer,)))
-
-
-def _grown(totals: Totals, page: base.Page) -> Totals:
-    values = [entry.value for entry in page.entries]
-    return Totals(
-        totals.pairs + len(page),
-        totals.bytes + (run_bytes(page.keys, values) if values else 0),
-        totals.expiring + sum([entry.expires_at is not None for entry in page.entries]),
-        tuple(sorted({*totals.kinds, *[type(value).__name__ for value in values]})),
-        max([totals.longest, *[len(value.text) for value in values if type(value) is Json]]),
-    )
 
 
 def _entry(one: base.Entry) -> Entry:

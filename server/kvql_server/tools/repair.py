@@ -73,7 +73,7 @@ def plan(files: Reader, done: Examination) -> Plan:
 
     Raise :class:`Unrepairable` if the store cannot be repaired.
     """
-    if done.newer:
+    if any(finding.is_newer for finding in done.findings):
         raise Unrepairable(
             f"{done.folder} was written by a newer release, or its headers are damaged; use the newer release"
         )
@@ -240,9 +240,11 @@ def carry_out(files: Files, made: Plan) -> list[str]:
     for segment in made.headers:
         path = os.path.join(folder, segment.file)
         header = record.SegmentHeader(segment.epoch, store, segment.number)
-        manifest.write_start(files.open(path), path, record.encode_segment_header(header))
+        manifest.write_start(files.open(path), record.encode_segment_header(header))
     for name, end in made.cuts:
-        _truncate(files, os.path.join(folder, name), end)
+        with contextlib.closing(files.open(os.path.join(folder, name))) as file:
+            file.truncate(end)
+            file.sync()
     for name in made.aside:
         # skip MANIFEST.tmp if it was renamed to MANIFEST above
         with contextlib.suppress(FileNotFoundError):
@@ -260,7 +262,8 @@ def copy_all(files: Files, folder: str, names: list[str]) -> list[str]:
         if name in taken:
             copy = _free(name, taken)
             taken.add(copy)
-            copy_file(files, os.path.join(folder, name), os.path.join(folder, copy))
+            with contextlib.closing(files.open(os.path.join(folder, name))) as file:
+                copy_file(file, files, os.path.join(folder, copy), file.size())
             copies.append(copy)
     files.sync_folder(folder)
     return copies
@@ -272,9 +275,3 @@ def _free(name: str, taken: set[str]) -> str:
         number += 1
         copy = f"{name}.before-repair-{number}"
     return copy
-
-
-def _truncate(files: Files, path: str, end: int) -> None:
-    with contextlib.closing(files.open(path)) as file:
-        file.truncate(end)
-        file.sync()

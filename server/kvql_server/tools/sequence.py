@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from kvql_server.engines.base import Put, Write
+from kvql_server.engines.base import Put
 from kvql_server.engines.disk import record
 from kvql_server.engines.disk.record import Record
-from kvql_server.tools.values import why_no_writes
+from kvql_server.tools.values import why_no_values
 
 
 class Wrong(NamedTuple):
@@ -119,11 +119,11 @@ class Sequence:
 
     def _commit(self, read: Record) -> Wrong | None:
         try:
-            user, comment, writes = _contents(read)
+            user, comment, values = _contents(read)
         except ValueError as e:
             return Wrong(str(e), read.revision > self.revision)
-        self.changes = len(writes)
-        why = why_no_writes(writes)
+        self.changes = len(values)
+        why = why_no_values(values)
         if why is not None or type(user) is not str or type(comment) is not str:
             return Wrong(why or "user or comment is not text", False)
         if self._last is None:
@@ -141,15 +141,12 @@ class Sequence:
         return None
 
 
-def _contents(read: Record) -> tuple[str, str, list[Write]]:
-    """Return the user, the comment and the writes of a commit in the log. Raise ``ValueError`` if they cannot be
-    read."""
+def _contents(read: Record) -> tuple[str, str, list[Any]]:
+    """Return the user, the comment and the values of a commit in the log, with None for each removal. Raise
+    ``ValueError`` if they cannot be read."""
     if read.kind != record.PUTS:
-        payload = record.decode_payload(read.payload)
-        return payload.user, payload.comment, list(payload.writes)
-    run = record.decode_puts(read.payload)
+        commit = record.decode_payload(read.payload)
+        return commit.user, commit.comment, [write.value if type(write) is Put else None for write in commit.writes]
+    run = record.decode_puts(read)
     record.check_distinct(run)
-    if len(run.keys) != read.size:
-        raise ValueError(f"a run of {read.size} puts contains {len(run.keys)}")
-    puts: list[Write] = [Put(run.namespace, key, value) for key, value in zip(run.keys, run.values, strict=True)]
-    return run.user, run.comment, puts
+    return run.user, run.comment, list(run.values)

@@ -8,9 +8,8 @@ import time
 from contextlib import closing
 from typing import Any, Final
 
-from kvql_server.engines import base
 from kvql_server.engines.disk import manifest, record
-from kvql_server.engines.disk.files import SEE, Reader
+from kvql_server.engines.disk.files import Reader, missing
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.hashtable import checkpoint_file
 from kvql_server.engines.hashtable.layers.stack import Stack
@@ -34,10 +33,10 @@ def figures(reader: Reader, folder: str, now: float) -> dict[str, Any]:
             return {**shown, "ahead_s": max(0, round(shown["time"] / 1_000_000 - now))}
         except FileNotFoundError as e:
             # the server may have replaced this file by a newer one, so read MANIFEST, the list of files, again
-            missing = e.filename
+            path = e.filename
         if again + 1 < AGAIN:
             time.sleep(AGAIN_S)
-    raise base.Corrupted(f"{missing} is missing, though MANIFEST names it; {SEE}")
+    raise missing(path)
 
 
 def read_manifest(reader: Reader, folder: str) -> Manifest:
@@ -93,7 +92,7 @@ def _layers(stack: Stack, now: float) -> dict[str, Any]:
         "layers": len(stack.layers),
         "checkpoint_revision": stack.revision,
         "checkpoint_bytes": sum(layer.size for layer in stack.layers),
-        "checkpoint_pairs": sum(stack.sections[name][-1][1].totals.pairs for name in stack.namespaces),
+        "checkpoint_pairs": sum(stack.totals(name).pairs for name in stack.namespaces),
         "checkpoint_time": newest.directory.time,
         "checkpoint_age_s": max(0, round(now - newest.directory.time / 1_000_000)),
         "history": history,

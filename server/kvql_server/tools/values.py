@@ -1,4 +1,4 @@
-"""Check whether the values in the files of a store are valid.
+"""Check whether the keys and values in the files of a store are valid.
 
 If a value is invalid although its checksum is right, the disk has not damaged it. Then KVQL itself has written a wrong
 value.
@@ -6,13 +6,13 @@ value.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable
 from datetime import datetime
 from decimal import Decimal
+from itertools import pairwise
 from typing import Any, Final
 
 from kvql.values import INTEGER_MAX, INTEGER_MIN, Json
-from kvql_server.engines.base import Put, Write
 
 _PLAIN: Final = frozenset((type(None), bool, float, str, bytes))
 
@@ -33,10 +33,13 @@ def why_no_value(value: Any) -> str | None:
     return f"{kind.__name__} is not a type of values"
 
 
-def why_no_writes(writes: Sequence[Write]) -> str | None:
-    """Return the reason why a commit cannot contain these writes, or None if they are valid."""
-    for write in writes:
-        why = why_no_value(write.value) if isinstance(write, Put) else None
-        if why is not None:
-            return why
+def why_no_values(values: Iterable[Any]) -> str | None:
+    return next(filter(None, map(why_no_value, values)), None)
+
+
+def why_unordered(last: str | None, keys: list[str]) -> str | None:
+    """Return the reason why these keys cannot follow the key ``last`` in a file, or None if they ascend."""
+    for key, following in pairwise(keys if last is None else [last, *keys]):
+        if following <= key:
+            return f"key {following!r} comes after {key!r}"
     return None

@@ -103,6 +103,19 @@ class SparingFiles:
     """Whether they may take this space now."""
 
 
+def write_all(file: File, data: bytes, offset: int) -> None:
+    """Write all of ``data``. If the disk is nearly full, one write stores only a part, and the next one fails."""
+    while data:
+        written = file.write_at(data, offset)
+        if not written:
+            raise OSError(f"short write: 0 of {len(data)} bytes")
+        data, offset = data[written:], offset + written
+
+
+def missing(path: str) -> base.Corrupted:
+    return base.Corrupted(f"{path} is missing, though MANIFEST names it; {SEE}")
+
+
 def cannot_open(path: str, error: OSError) -> base.EngineError:
     """Turn the OSError that occurred while the store in ``path`` was opened into an error with advice for the operator.
 

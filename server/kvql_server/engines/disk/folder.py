@@ -8,7 +8,7 @@ import msgspec
 
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest, record
-from kvql_server.engines.disk.files import Files, Lock, SparingFiles
+from kvql_server.engines.disk.files import Files, Lock, SparingFiles, write_all
 from kvql_server.engines.disk.log import ALLOCATE_MIN, Segment
 from kvql_server.engines.disk.manifest import Manifest
 
@@ -17,7 +17,7 @@ class Folder:
     """The folder of an open store, and the list of its files (MANIFEST)."""
 
     def __init__(self, files: Files, path: str, found: Manifest, lock: Lock) -> None:
-        self._lock = lock
+        self.lock = lock
         self.files = files
         self.path = path
         self.manifest = found
@@ -26,7 +26,7 @@ class Folder:
         """Create an empty log file (segment) and add it to MANIFEST, or to a ``changed`` one. Both are on the disk when
         this returns."""
         # check that no other process has opened the store: it might create a log file with the same name
-        self._lock.check()
+        self.lock.check()
         found = changed or self.manifest
         name = record.segment_name(found.next_number)
         path = os.path.join(self.path, name)
@@ -34,8 +34,7 @@ class Folder:
         file = self.files.create(path)
         try:
             data = record.encode_segment_header(header)
-            if file.write_at(data, 0) != len(data):
-                raise OSError(f"short write to {path}")
+            write_all(file, data, 0)
             segment = Segment(file, path, found.next_number, len(data))
             try:
                 segment.reserve(ALLOCATE_MIN)
@@ -54,6 +53,6 @@ class Folder:
         return segment
 
     def write(self, new: Manifest) -> None:
-        self._lock.check()
+        self.lock.check()
         manifest.write(self.files, self.path, new)
         self.manifest = new

@@ -122,7 +122,7 @@ class Log:
         self.failed: str | None = None
         self.is_tight = False
         """Whether no more disk space is reserved than each record needs."""
-        self._mode: SyncMode = mode
+        self.mode: SyncMode = mode
         self._lock = lock
         self._on_synced = on_synced
         self._queue: list[_Batch] = []
@@ -151,7 +151,7 @@ class Log:
             for piece in (data, *more):
                 self._queue.append(_Batch(segment, segment.end, piece, revision))
                 segment.end += len(piece)
-        if self._mode != "always" and not self._started:
+        if self.mode != "always" and not self._started:
             self._start()
 
     def reserve(self, size: int) -> None:
@@ -200,7 +200,7 @@ class Log:
 
     async def _written(self, revision: int) -> None:
         self.check()
-        if self._mode != "always" or revision <= self.synced_revision:
+        if self.mode != "always" or revision <= self.synced_revision:
             return
         import asyncio
 
@@ -214,7 +214,7 @@ class Log:
     def sync(self, revision: int) -> None:
         """Make all commits up to ``revision`` durable: write and sync the queue in the caller's thread."""
         self.check()
-        if self._mode == "always" and revision > self.synced_revision:
+        if self.mode == "always" and revision > self.synced_revision:
             self.flush()
 
     def poke(self) -> None:
@@ -332,7 +332,7 @@ class Log:
         self._thread.start()
 
     def _run(self) -> None:
-        timeout = None if self._mode == "always" else INTERVAL_S
+        timeout = None if self.mode == "always" else INTERVAL_S
         while True:
             go_on = True
             with contextlib.suppress(Empty):
@@ -344,7 +344,7 @@ class Log:
             if not self._queue and not self._waiters and not self._unsynced:
                 continue
             try:
-                self.flush(sync=self._mode != "checkpoint")
+                self.flush(sync=self.mode != "checkpoint")
             except base.OutcomeUnknown:
                 return
 

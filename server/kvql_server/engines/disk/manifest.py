@@ -11,7 +11,7 @@ from zlib import crc32
 import msgspec
 
 from kvql_server.engines import base
-from kvql_server.engines.disk.files import SEE, File, Files, Reader
+from kvql_server.engines.disk.files import SEE, File, Files, Reader, write_all
 
 FORMAT: Final = 9
 """The format of a store's files. It is increased when older releases would misread a new store. Since format 2, dropped
@@ -179,12 +179,11 @@ def write(files: Files, folder: str, manifest: Manifest) -> None:
 
 def write_whole(files: Files, path: str, data: bytes) -> None:
     """Create a file with these bytes, and sync it. Then call ``sync_folder``, or a power loss may remove the file."""
-    write_start(files.create(path), path, data)
+    write_start(files.create(path), data)
 
 
-def write_start(file: File, path: str, data: bytes) -> None:
+def write_start(file: File, data: bytes) -> None:
     """Write the first bytes of a new file, then sync and close it."""
     with contextlib.closing(file):
-        if file.write_at(data, 0) != len(data):
-            raise OSError(f"short write to {path}")
+        write_all(file, data, 0)
         file.sync()

@@ -10,12 +10,15 @@ import fcntl
 import os
 import stat
 import time
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 from weakref import WeakSet
 
 from kvql_server.engines import base
 from kvql_server.engines.disk.files import Lock, SparingFiles
+
+T = TypeVar("T")
 
 SPARE_BYTES = 64 << 20
 """The space that programs leave on a disk. On a small one, they leave an eighth of it."""
@@ -50,72 +53,52 @@ class OsFile:
         self._path = path
 
     def write_at(self, data: bytes, offset: int) -> int:
-        try:
-            return os.pwrite(self._fd, data, offset)
-        except OSError as e:
-            raise self._named(e) from None
+        return self._call(os.pwrite, data, offset)
 
     def read_at(self, length: int, offset: int) -> bytes:
         parts: list[bytes] = []
-        try:
-            while length > 0:
-                part = os.pread(self._fd, length, offset)
-                if not part:
-                    break
-                parts.append(part)
-                offset += len(part)
-                length -= len(part)
-        except OSError as e:
-            raise self._named(e) from None
-        return parts[0] if len(parts) == 1 else b"".join(parts)
+        while length > 0 and (part := self._call(os.pread, length, offset)):
+            parts.append(part)
+            offset += len(part)
+            length -= len(part)
+        return b"".join(parts)
 
     def size(self) -> int:
         return os.fstat(self._fd).st_size
 
     def allocate(self, offset: int, length: int) -> None:
-        try:
-            if hasattr(os, "posix_fallocate"):
-                os.posix_fallocate(self._fd, offset, length)
-            else:
-                self._append_zeros(offset + length)
-        except OSError as e:
-            raise self._named(e) from None
+        self._call(getattr(os, "posix_fallocate", _append_zeros), offset, length)
 
     def truncate(self, length: int) -> None:
-        try:
-            os.ftruncate(self._fd, length)
-        except OSError as e:
-            raise self._named(e) from None
+        self._call(os.ftruncate, length)
 
     def sync(self) -> None:
-        try:
-            if hasattr(os, "fdatasync"):
-                os.fdatasync(self._fd)
-            else:
-                _sync(self._fd)
-        except OSError as e:
-            raise self._named(e) from None
+        self._call(getattr(os, "fdatasync", _sync))
 
     def close(self) -> None:
         if self._fd >= 0:
             os.close(self._fd)
             self._fd = -1
 
-    def _append_zeros(self, end: int) -> None:
-        """Reserve disk space up to the offset ``end`` by writing zeros. On macOS, ``ftruncate`` does not reserve any.
-
-        Write only after the present end of the file, because another thread may be writing before it.
-        """
-        size = at = self.size()
+    def _call(self, function: Callable[..., T], *arguments: object) -> T:
         try:
-            while at < end:
-                at += os.pwrite(self._fd, bytes(min(end - at, _ZEROS_MAX)), at)
-        except OSError:
-            os.ftruncate(self._fd, size)
-            raise
+            return function(self._fd, *arguments)
+        except OSError as e:
+            raise OSError(e.errno, e.strerror, self._path) from None
 
-    def _named(self, error: OSError) -> OSError:
-        return OSError(error.errno, error.strerror, self._path)
+
+def _append_zeros(fd: int, offset: int, length: int) -> None:
+    """Reserve disk space by writing zeros. On macOS, ``ftruncate`` does not reserve any.
+
+    Write only after the present end of the file, because another thread may be writing before it.
+    """
+    size = at = os.fstat(fd).st_size
+    try:
+        while at < offset + length:
+            at += os.pwrite(fd, bytes(min(offset + length - at, _ZEROS_MAX)), at)
+    except OSError:
+        os.ftruncate(fd, size)
+        raise
 
 
 def create_new(path: str) -> int:

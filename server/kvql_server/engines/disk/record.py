@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from decimal import Decimal
 from typing import Any, Final, NamedTuple
 from zlib import crc32
@@ -113,6 +113,13 @@ _decode: Final = msgspec.msgpack.Decoder(ext_hook=_decode_other).decode
 _decode_run: Final = msgspec.msgpack.Decoder(tuple[str, str, str, list[str], list[Any]], ext_hook=_decode_other).decode
 
 
+def _decoded(decode: Callable[[Any], Any], data: bytes | memoryview) -> Any:
+    try:
+        return decode(data)
+    except _UNREADABLE as e:
+        raise ValueError(f"the payload cannot be read: {e}") from None
+
+
 def _decimal_ext(value: Decimal) -> msgspec.msgpack.Ext:
     return msgspec.msgpack.Ext(_DECIMAL, str(value).encode())
 
@@ -169,17 +176,16 @@ def encode_puts(run: base.PutRun) -> list[tuple[bytes, int]]:
     return [(payload, len(keys)) for payload, (keys, _) in zip(payloads, pages, strict=True)]
 
 
-def decode_puts(data: bytes | memoryview) -> base.PutRun:
+def decode_puts(read: Record) -> base.PutRun:
     """Decode the pairs of a bulk load in a record of the log. Raises ``ValueError`` if they cannot be read.
 
     A key that occurs twice is not noticed here; :func:`check_distinct` finds it.
     """
-    try:
-        user, comment, namespace, keys, values = _decode_run(_plain(data))
-    except _UNREADABLE as e:
-        raise ValueError(f"the payload cannot be read: {e}") from None
+    user, comment, namespace, keys, values = _decoded(_decode_run, _plain(read.payload))
     if not 0 < len(keys) == len(values):
         raise ValueError("a run of puts needs as many values as keys")
+    if len(keys) != read.size:
+        raise ValueError(f"a run of {read.size} puts contains {len(keys)}")
     return base.PutRun(namespace, keys, values, user, comment)
 
 
@@ -189,18 +195,11 @@ def check_distinct(run: base.PutRun) -> None:
         raise ValueError("a run of puts contains a key twice")
 
 
-class Payload(NamedTuple):
-    user: str
-    comment: str
-    idempotency_key: bytes
-    writes: Sequence[Write]
-
-
-def decode_payload(data: bytes | memoryview) -> Payload:
+def decode_payload(data: bytes | memoryview) -> base.Transaction:
     """Decode the commit in a record of the log. Raises ``ValueError`` if it cannot be read."""
     try:
         user, comment, key, writes = _decode(_plain(data))
-        return Payload(user, comment, key, [_write(fields) for fields in writes])
+        return base.Transaction((), [_write(fields) for fields in writes], user, comment, key)
     except _UNREADABLE as e:
         raise ValueError(f"the payload cannot be read: {e}") from None
 
@@ -224,10 +223,7 @@ def encode_reserve(until: int) -> bytes:
 
 
 def decode_reserve(data: bytes | memoryview) -> int:
-    try:
-        until = _decode(data)
-    except _UNREADABLE as e:
-        raise ValueError(f"the payload cannot be read: {e}") from None
+    until = _decoded(_decode, data)
     if type(until) is not int or not 0 <= until <= REVISION_MAX:
         raise ValueError("the reserved revision is invalid")
     return until
@@ -278,19 +274,13 @@ def frame(
 
 
 def frame_large(
-    epoch: int,
-    previous: int,
-    revision: int,
-    durable: int,
-    time: int,
-    payload: Sequence[bytes],
-    size: int,
-    payload_crc: int,
+    epoch: int, previous: int, revision: int, durable: int, time: int, payload: Sequence[bytes], payload_crc: int
 ) -> tuple[list[bytes], int]:
     """Return the bytes of a large commit's record in several pieces, and its checksum.
 
-    ``payload`` has ``size`` bytes and the checksum ``payload_crc``, so its bytes need not be read again.
+    ``payload`` has the checksum ``payload_crc``, so its bytes need not be read again.
     """
+    size = sum(map(len, payload))
     head = prefix(COMMIT, epoch)
     rest = pack_rest(previous, revision, durable, time, size)
     header_crc = crc32(rest, crc32(head))
@@ -351,17 +341,17 @@ def read_record(data: bytes | bytearray, offset: int) -> Record | None:
     return Record(kind, size, epoch, previous, revision, durable, time, payload, crc, end)
 
 
-def why_not(data: bytes, offset: int, rest: int) -> str:
-    """Return the reason why there is no valid record at ``offset``, where the file has ``rest`` more bytes."""
+def why_not(data: bytes, offset: int) -> str:
+    """Return the reason why there is no valid record at ``offset``. ``data`` ends where the file ends."""
     head = data[offset : offset + RECORD_HEADER_BYTES]
     if head[:4] != RECORD_MAGIC[: len(head)]:
         return f"expected a record, found {bytes(head[:4])!r}"
     if len(head) < RECORD_HEADER_BYTES:
         return f"the header of a record is cut short ({len(head)} of {RECORD_HEADER_BYTES} bytes)"
-    if crc32(head[:-4]) != _CRC.unpack_from(head, RECORD_HEADER_BYTES - 4)[0]:
+    whole, rest = _whole_length(head, 0), len(data) - offset
+    if whole is None:
         return "the checksum of a record's header does not match"
-    whole = _whole_length(head, 0)
-    if whole is not None and whole > rest:
+    if whole > rest:
         return f"a record is cut short ({rest} of {whole} bytes)"
     return "the checksum of a record does not match"
 

@@ -32,21 +32,13 @@ UNREADABLE: Final = (
 """The exceptions that Python can raise when a block with invalid content is decoded."""
 
 
-class MetaRow(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """The time, user and comment of a commit, as a checkpoint contains them. Its pairs refer to this row."""
-
-    time: int
-    user: str
-    comment: str
-
-
 class States(Protocol):
     """The values and metadata of some pairs in a checkpoint: first all types, then all values, and so on."""
 
     types: bytes
     values: list[Any]
     revisions: bytes
-    metas: list[MetaRow]
+    metas: list[Meta]
     which: bytes
     extras: list[tuple[int, int, int, int | None]]
 
@@ -76,18 +68,18 @@ def encode_states(entries: list[Entry]) -> tuple[Any, ...]:
     )
 
 
-def encode_metas(metas: list[Meta]) -> tuple[list[tuple[int, str, str]], bytes]:
+def encode_metas(metas: list[Meta]) -> tuple[list[Meta], bytes]:
     """Encode the time, user and comment of the commits that wrote some pairs, at most 65,536. Many are the same.
 
     Return a list with each different item once, and for each pair the index of its item in this list.
     """
     if metas and (first := metas[0]) is metas[-1] and metas.count(first) == len(metas):
-        return [(first.time, first.user, first.comment)], bytes(2 * len(metas))
+        return [first], bytes(2 * len(metas))
     ids = list(map(id, metas))
     distinct = dict(zip(ids, metas, strict=True))
     numbers = dict(zip(distinct, range(len(distinct)), strict=True))
     which = array("H", list(map(numbers.__getitem__, ids)))
-    return [(meta.time, meta.user, meta.comment) for meta in distinct.values()], numbers_bytes(which)
+    return list(distinct.values()), numbers_bytes(which)
 
 
 def numbers_bytes(numbers: array[int]) -> bytes:
@@ -126,8 +118,7 @@ def decode_states(columns: States) -> list[Entry]:
         values = map(Json, columns.values)
     elif columns.types:
         values = [_typed(code, value) for code, value in zip(columns.types, columns.values, strict=True)]
-    metas = [Meta(meta.time, meta.user, meta.comment) for meta in columns.metas]
-    which = map(metas.__getitem__, numbers_of("H", columns.which))
+    which = map(columns.metas.__getitem__, numbers_of("H", columns.which))
     entries = list(map(Entry, values, numbers_of("q", columns.revisions), which))
     for at, version, created_at, expires_at in columns.extras:
         old = entries[at]
@@ -138,8 +129,8 @@ def decode_states(columns: States) -> list[Entry]:
 def decode_state(columns: States, at: int) -> Entry:
     """Return one item of the result of :func:`decode_states`."""
     value = _typed(columns.types[at], columns.values[at]) if columns.types else columns.values[at]
-    row = columns.metas[numbers_of("H", columns.which)[at]]
-    fields = value, numbers_of("q", columns.revisions)[at], Meta(row.time, row.user, row.comment)
+    meta = columns.metas[numbers_of("H", columns.which)[at]]
+    fields = value, numbers_of("q", columns.revisions)[at], meta
     for number, version, created_at, expires_at in columns.extras:
         if number == at:
             return ChangedEntry(*fields, version, created_at, expires_at, None)

@@ -6,7 +6,6 @@ values, and so on. This makes it possible to read a million pairs in less than a
 
 from __future__ import annotations
 
-import os
 import struct
 import zlib
 from collections.abc import Iterator
@@ -17,17 +16,10 @@ from zlib import crc32
 import msgspec
 
 from kvql_server.engines import base
-from kvql_server.engines.disk.files import SEE, File, Reader
-from kvql_server.engines.entries import Entry
-from kvql_server.engines.hashtable.checkpoint_columns import UNREADABLE, MetaRow, decode_states, encode_states
-from kvql_server.engines.hashtable.checkpoint_history import (
-    Past,
-    decode_journals,
-    journals_payload,
-    keep,
-    namespace_of,
-    step_blocks,
-)
+from kvql_server.engines.disk.files import File, Reader, write_all
+from kvql_server.engines.entries import Entry, Meta
+from kvql_server.engines.hashtable.checkpoint_columns import UNREADABLE, decode_states, encode_states
+from kvql_server.engines.hashtable.checkpoint_history import Past, decode_journals, namespace_of
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.sizes import pair_bytes, run_bytes
 
@@ -70,7 +62,7 @@ class Columns(msgspec.Struct, array_like=True):
     types: bytes
     values: list[Any]
     revisions: bytes
-    metas: list[MetaRow]
+    metas: list[Meta]
     which: bytes
     extras: list[tuple[int, int, int, int | None]]
 
@@ -116,17 +108,6 @@ class Writer:
         if kind == PAIRS:
             self.pairs += count
 
-    def add_store(self, store: Store, now: int, revision: int) -> None:
-        """Write all pairs and the history of a loaded store that nobody uses, and finish the file."""
-        for namespace in sorted(store.tables):
-            self.add(namespace, sorted(store.tables[namespace].entries.items()))
-        kept = keep(list(store.journals.values()), now, revision)
-        for journal in kept:
-            for payload, steps in step_blocks(journal):
-                self.add_payload(HISTORY, payload, steps)
-        self.add_payload(JOURNALS, journals_payload(kept), len(kept))
-        self.finish()
-
     def finish(self) -> int:
         """Write the last bytes of the checkpoint, and sync the file. Return the length of the file in bytes."""
         data = _FOOTER.pack(_FOOTER_MAGIC, self._blocks, self.pairs, 0)[:-4]
@@ -135,13 +116,8 @@ class Writer:
         return self._offset
 
     def _write(self, data: bytes) -> None:
-        # if the disk is nearly full, a write may store only a part of the data; the next write then raises the error
-        while data:
-            written = self._file.write_at(data, self._offset)
-            if not written:
-                raise OSError(f"short write: {written} of {len(data)} bytes")
-            self._offset += written
-            data = data[written:]
+        write_all(self._file, data, self._offset)
+        self._offset += len(data)
 
 
 def _blocks(pairs: Pairs) -> Iterator[Pairs]:
@@ -166,7 +142,7 @@ def _encode_block(namespace: str, pairs: Pairs) -> bytes:
 
 
 class Damaged(base.Corrupted):
-    """A checkpoint is damaged. ``offset`` is the position of the damage in the file, ``reason`` describes it."""
+    """A checkpoint is damaged."""
 
     def __init__(self, path: str, offset: int, reason: str) -> None:
         super().__init__(f"{path} is damaged at offset {offset}: {reason}; restore the folder from a backup")
@@ -285,11 +261,7 @@ def verify(files: Reader, path: str) -> int:
 
 def load(files: Reader, path: str, store: Store) -> Header:
     """Read a checkpoint into the empty tables of ``store``."""
-    try:
-        file = files.open(path)
-    except FileNotFoundError:
-        raise base.Corrupted(f"{path} is missing, though MANIFEST names it; {SEE}") from None
-    with closing(file):
+    with closing(files.open(path)) as file:
         header, crc = read_header(file, path)
         store.revision = header.revision
         # changes before this checkpoint are unknown; if the file has a history, ``Past.load`` corrects this
@@ -321,7 +293,3 @@ def _load_block(payload: bytes, store: Store) -> None:
     table.note(values)
     store.grow(table, run_bytes(columns.keys, values))
     table.order.load(columns.keys)
-
-
-def path_of(folder: str, revision: int) -> str:
-    return os.path.join(folder, checkpoint_name(revision))

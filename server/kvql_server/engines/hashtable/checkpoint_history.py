@@ -16,7 +16,6 @@ import msgspec
 
 from kvql_server.engines.entries import Entry, Meta
 from kvql_server.engines.hashtable.checkpoint_columns import (
-    MetaRow,
     decode_states,
     encode_metas,
     encode_states,
@@ -52,7 +51,7 @@ class StateColumns(msgspec.Struct, array_like=True):
     types: bytes
     values: list[Any]
     revisions: bytes
-    metas: list[MetaRow]
+    metas: list[Meta]
     which: bytes
     extras: list[tuple[int, int, int, int | None]]
 
@@ -67,7 +66,7 @@ class StepColumns(msgspec.Struct, array_like=True, frozen=True):
     keys: list[str]
     flags: bytes
     revisions: bytes
-    metas: list[MetaRow]
+    metas: list[Meta]
     which: bytes
     states: StateColumns
 
@@ -195,14 +194,13 @@ _LATER: Final = object()
 def read_steps(payload: bytes) -> tuple[str, list[Step]]:
     """Decode a block with changes. Return their namespace, and the changes without their new states."""
     columns = decode_steps(payload)
-    metas = [Meta(meta.time, meta.user, meta.comment) for meta in columns.metas]
     states = iter(decode_states(columns.states))
     revisions, which = numbers_of("q", columns.revisions), numbers_of("H", columns.which)
     steps = []
     for key, flags, revision, number in zip(columns.keys, columns.flags, revisions, which, strict=True):
         previous = next(states) if flags & _HAD else None
         entry = None if flags & _GONE else _LATER
-        steps.append(Step(revision, metas[number], key, entry, previous, bool(flags & _EXPIRED)))
+        steps.append(Step(revision, columns.metas[number], key, entry, previous, bool(flags & _EXPIRED)))
     if next(states, None) is not None:
         raise ValueError("there are more states than steps")
     return columns.namespace, steps

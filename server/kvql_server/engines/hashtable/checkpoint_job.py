@@ -39,7 +39,7 @@ class Job:
         """Write the checkpoint, and remove the log files before the one with this number."""
         folder, files = self._folder, self._folder.files
         revision = self._snapshot.revision
-        path = checkpoint_file.path_of(folder.path, revision)
+        path = os.path.join(folder.path, checkpoint_file.checkpoint_name(revision))
         beside = path + ".tmp"
         try:
             written = self._write_file(beside)

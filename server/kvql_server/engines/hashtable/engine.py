@@ -51,23 +51,15 @@ class HashTableEngine:
     _expiry_steps = UPKEEP_STEPS
 
     def __init__(
-        self,
-        folder: Folder,
-        lock: Lock,
-        store: Store,
-        log: Log,
-        clock: Clock,
-        mode: SyncMode,
-        interval_s: float,
-        recovered: Recovered,
+        self, folder: Folder, store: Store, log: Log, clock: Clock, interval_s: float, recovered: Recovered
     ) -> None:
         self._folder = folder
-        self.lock = lock
+        self.lock = folder.lock
         self._store = store
         self.indexes = store.indexes
         self._log = log
         self._clock = clock
-        self._mode: SyncMode = mode
+        self._mode = log.mode
         self._reserved = 0
         self._interval_us = round(interval_s * 1_000_000)
         self._began = clock.now() if recovered.began is None else recovered.began
@@ -141,7 +133,7 @@ class HashTableEngine:
         log = Log(segment, folder.manifest.epoch, state.crc, state.revision, sync, lock, store.watchers.durable)
         if monotonic() - begun_s > 0.05:  # a shorter recovery has not used much memory
             heap.give_back()
-        return cls(folder, lock, store, log, clock, sync, interval_s, state)
+        return cls(folder, store, log, clock, interval_s, state)
 
     # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -253,7 +245,9 @@ class HashTableEngine:
             revision = store.revision + 1
             with self._fail_stop:
                 log = self._log
-                pieces, log.crc = commit.frame(log.epoch, log.crc, revision, log.synced_revision, now)
+                pieces, log.crc = record.frame_large(
+                    log.epoch, log.crc, revision, log.synced_revision, now, commit.payload, commit.crc
+                )
                 log.append(pieces[0], revision, *pieces[1:])
                 store.begin(commit.backlog, Meta(now, transaction.user, transaction.comment), revision)
                 self._after_append()
@@ -594,22 +588,16 @@ class HashTableEngine:
     def status(self) -> dict[str, Any]:
         store, log = self._store, self._log
         return {
-            "engine": "hashtable",
-            "folder": self._folder.path,
             "sync": self._mode,
             "revision": store.revision,
             "synced_revision": log.synced_revision,
             "pairs": store.pairs,
-            "namespaces": len(store.tables),
             "open_snapshots": len(store.readers),
             "history": dict(store.history_figures(self._clock.now())),
-            "memory_bytes": store.pair_bytes,
-            "log_bytes": log.segment.end,
             "segments": len(self._folder.manifest.segments),
             "last_checkpoint": self._last_save,
             "checkpoint_running": store.threads.is_busy,
             "checkpoint_error": self._error,
-            "warnings": list(self.warnings),
             "failed": self.failed,
         }
 

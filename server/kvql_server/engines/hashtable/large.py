@@ -24,12 +24,21 @@ _WITH_KEY: Final = (Absent, Unchanged)
 class LargeCommit:
     """Prepares a large commit: encodes its writes, and checks its guards (the conditions for the commit).
 
-    Call ``prepare`` and ``check``, and finally ``check_again`` and ``frame``. No other transaction may commit between
-    the last two calls.
+    Call ``prepare`` and ``check``, and finally ``check_again``. No other transaction may commit between the last
+    call and this commit.
     """
 
     __slots__ = (
-        "_enforcements", "_guards", "_keyed", "_payload", "_ranges", "_since", "_store", "_unique", "backlog", "crc",
+        "_enforcements",
+        "_guards",
+        "_keyed",
+        "_ranges",
+        "_since",
+        "_store",
+        "_unique",
+        "backlog",
+        "crc",
+        "payload",
         "size",
     )  # fmt: skip
 
@@ -44,7 +53,7 @@ class LargeCommit:
         self._unique: Check | None = None
         """Checks the writes against the unique indexes, if the store has any."""
         self._enforcements = 0
-        self._payload: list[bytes] = []
+        self.payload: list[bytes] = []
         self.backlog = Backlog(store, large=True)
         self.size = 0
         """The length of the encoded commit in bytes."""
@@ -60,13 +69,13 @@ class LargeCommit:
                     self._store.wheel.expect(write.namespace, write.key, write.expires_at)
             data = record.encode_writes(page)
             self.crc = crc32(data, self.crc)
-            self._payload.append(data)
+            self.payload.append(data)
             self.size += len(data)
             if count < garbage.LARGE <= count + len(page):
                 garbage.settle()
             count += len(page)
         head = record.encode_head(transaction, count)
-        self._payload.insert(0, head)
+        self.payload.insert(0, head)
         self.crc = combine(crc32(head), self.crc, self.size)
         self.size += len(head)
 
@@ -127,7 +136,3 @@ class LargeCommit:
         indexes.sort()
         index = store.guards.broken([self._guards[index] for index in indexes])
         return None if index is None else Conflict(self._guards[indexes[index]], indexes[index])
-
-    def frame(self, epoch: int, previous: int, revision: int, durable: int, time: int) -> tuple[list[bytes], int]:
-        """Return the bytes that the log must contain for this commit, in several pieces, and their checksum."""
-        return record.frame_large(epoch, previous, revision, durable, time, self._payload, self.size, self.crc)

@@ -6,7 +6,7 @@ It uses no file and starts no thread, so it also works on Windows and in a forke
 from __future__ import annotations
 
 import os
-from typing import Any, Final, cast
+from typing import Final, cast
 
 from kvql_server.engines import base
 from kvql_server.engines.disk.files import File, Files, Lock
@@ -45,7 +45,7 @@ class MemoryEngine(HashTableEngine):
         # only the log and the checkpoints use files
         log = _NoLog(Segment(cast(File, None), "", 0, 0), 0, 0, 0, "always", lock, store.watchers.durable)
         folder = Folder(cast(Files, None), "", found, lock)
-        super().__init__(folder, lock, store, log, clock or SystemClock(), "always", 0, Recovered(found))
+        super().__init__(folder, store, log, clock or SystemClock(), 0, Recovered(found))
         self._freed = self._clock.steady()
 
     def _drive_checkpoints(self) -> None:
@@ -61,6 +61,3 @@ class MemoryEngine(HashTableEngine):
 
     async def vacuum(self, pause: base.Pause) -> None:
         self.checkpoint()
-
-    def status(self) -> dict[str, Any]:
-        return super().status() | {"engine": "memory"}

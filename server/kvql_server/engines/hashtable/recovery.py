@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest, record
-from kvql_server.engines.disk.files import SEE, File, Files, Reader
+from kvql_server.engines.disk.files import SEE, File, Files, Reader, missing, write_all
 from kvql_server.engines.disk.manifest import Manifest, Segment
 from kvql_server.engines.entries import Meta
 from kvql_server.engines.hashtable import checkpoint_file
@@ -98,12 +98,18 @@ def load(files: Reader, folder: str, found: Manifest, store: Store) -> Recovered
 def read_all(files: Reader, folder: str, state: Recovered, store: Store) -> None:
     """Read the checkpoint and the log files that MANIFEST names into memory. Layers are read only as far as the store
     needs them."""
+    try:
+        _read_saved(files, folder, state, store)
+        for segment in state.manifest.segments:
+            state.scans.append(_replay(files, folder, segment, state, store))
+    except FileNotFoundError as e:
+        raise missing(e.filename) from None
+
+
+def _read_saved(files: Reader, folder: str, state: Recovered, store: Store) -> None:
     found = state.manifest
     if found.layers:
-        try:
-            stack = Stack.open(files, folder, found)
-        except FileNotFoundError as e:
-            raise base.Corrupted(f"{e.filename} is missing, though MANIFEST names it; {SEE}") from None
+        stack = Stack.open(files, folder, found)
         resident = store.resident or Resident(store, 0)
         resident.attach(stack)
         if store.resident is None:
@@ -118,8 +124,6 @@ def read_all(files: Reader, folder: str, state: Recovered, store: Store) -> None
             )
         state.revision, state.time = header.revision, header.time
         state.began = header.time
-    for segment in found.segments:
-        state.scans.append(_replay(files, folder, segment, state, store))
 
 
 def finish(files: Reader, folder: str, names: list[str], state: Recovered) -> Recovered:
@@ -152,11 +156,7 @@ def _read_manifest(files: Files, folder: str) -> Manifest:
 
 def _replay(files: Reader, folder: str, segment: Segment, state: Recovered, store: Store) -> Scan:
     path = os.path.join(folder, segment.file)
-    try:
-        file = files.open(path)
-    except FileNotFoundError:
-        raise base.Corrupted(f"{path} is missing, though MANIFEST names it; {SEE}") from None
-    with contextlib.closing(file):
+    with contextlib.closing(files.open(path)) as file:
         data = file.read_at(file.size(), 0)
     header = record.decode_segment_header(data, path)
     if (header.store.hex(), header.number, header.epoch) != (state.manifest.store, segment.number, segment.epoch):
@@ -285,9 +285,7 @@ def carry_out(read: record.Record, state: Recovered, store: Store, path: str, of
 
 
 def _carry_out_run(read: record.Record, state: Recovered, store: Store) -> int:
-    run = record.decode_puts(read.payload)
-    if len(run.keys) != read.size:
-        raise ValueError(f"a run of {read.size} puts contains {len(run.keys)}")
+    run = record.decode_puts(read)
     meta = Meta(read.time, run.user, run.comment)
     if not store.keeps_removed(run):
         if not store.apply_puts(run, meta, read.revision):
@@ -398,9 +396,7 @@ def _sync_all(files: Files, folder: str, scans: list[Scan]) -> None:
 
 def _write_again(file: File, scan: Scan) -> None:
     for at in range(scan.sure, scan.end, _AGAIN_BYTES):
-        data = file.read_at(min(_AGAIN_BYTES, scan.end - at), at)
-        if file.write_at(data, at) != len(data):
-            raise OSError(f"short write to {scan.segment.file}")
+        write_all(file, file.read_at(min(_AGAIN_BYTES, scan.end - at), at), at)
 
 
 def _drop_empty(scans: list[Scan], state: Recovered) -> Manifest:

@@ -206,10 +206,10 @@ class Snapshot(base.WholeSnapshot):
             return 0
         table.check_whole()
         wheel = self._store.wheel
-        if table.changed <= self.revision and wheel.earliest > self.time and namespace not in wheel.unreadable:
-            return table.live  # no pair has expired, so return the number of all pairs in the table
-        known = table.count(self.revision)
-        return await base.counted(self.scan(namespace, order="entries"), pause) if known is None else known
+        may_hide = table.expiring and (wheel.earliest <= self.time or namespace in wheel.unreadable)
+        if table.changed <= self.revision and not may_hide:
+            return table.live
+        return await base.counted(self.scan(namespace, order="entries"), pause)
 
     async def history(self, namespace: str, start: str = "", end: str | None = None) -> AsyncIterator[Page]:
         # an expired pair belongs to the history, also if no program has removed it yet

@@ -397,7 +397,7 @@ class MongoEngine:
         return [(storage, self.size(storage)[1], 0) for storage in self.window.sizes if HIDDEN not in storage]
 
     def status(self) -> dict[str, Any]:
-        return {"engine": "mongodb"}
+        return {}
 
     # ── upkeep ────────────────────────────────────────────────────────────────────────────────────────────────
 

@@ -15,7 +15,6 @@ from operator import eq, lt, ne
 from typing import TYPE_CHECKING, Any, Final
 from zlib import crc32
 
-from kvql.values import Json
 from kvql_server.engines import base
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.log import FULL
@@ -24,7 +23,7 @@ from kvql_server.engines.hashtable.checkpoint_history import BLOCK_BYTES, BLOCK_
 from kvql_server.engines.hashtable.layers import stored_index
 from kvql_server.engines.hashtable.layers.file import GONE, Directory, Pieces, Section, Totals, part_of
 from kvql_server.engines.hashtable.layers.sorting import Sorter
-from kvql_server.engines.hashtable.layers.stack import PAGE_MAX, Stack, merged, sources_of, without_removed
+from kvql_server.engines.hashtable.layers.stack import PAGE_MAX, Stack, stored_pages, without_removed
 from kvql_server.engines.hashtable.layers.writer import Writer
 from kvql_server.engines.index_entries import END, ENTRY_BYTES, Index, escaped, is_null, key_of, term_of, unescaped
 from kvql_server.engines.journal_records import STATE_BYTES, STEP_BYTES, VALUE_BYTES, Step
@@ -133,10 +132,9 @@ class _Namespace:
         self._layer, self._pairs, self._last = layer, None if ascend else layer.sorter(), ""
         self._history: list[tuple[list[Step], int]] = []
         """Steps that wait for the end of a part, with the memory of their old pairs."""
-        self._before = before = _totals(stack, name)
-        self._count, self._bytes, self._expiring = before.pairs, before.bytes, before.expiring
-        self._kinds, self._longest, self._replaced = set(before.kinds), before.longest, 0
-        self._section = Section(name, before, False)
+        self._section = Section(name, stack.totals(name), False)
+        self._untouched = self._section.totals.pairs
+        """The number of old pairs that no write has replaced or removed."""
         self._section.floor, self._section.floor_time = journal.floor, journal.floor_time
         if not journal.keep_us:  # watches need the changes, until the next erasure
             self._section.floor = layer.revision - (name != base.SYSTEM_NAMESPACE)
@@ -146,21 +144,17 @@ class _Namespace:
     def add(
         self, keys: Sequence[str], values: Sequence[Any] | None, ends: Sequence[int | None], olds: Sequence[Any] | None
     ) -> None:
-        layer, size, old_size = self._layer, 0, 0
+        layer, totals, old_size = self._layer, self._section.totals, 0
         if olds is not None:
-            self._replaced += len(keys)
-            self._count -= len(keys)
-            self._bytes -= (old_size := run_bytes(keys, [old.value for old in olds]))
-            self._expiring -= len(keys) - [old.expires_at for old in olds].count(None)
+            self._untouched -= len(keys)
+            old_size = run_bytes(keys, [old.value for old in olds])
+            expiring = totals.expiring - len(keys) + [old.expires_at for old in olds].count(None)
+            totals = Totals(totals.pairs - len(keys), totals.bytes - old_size, expiring, totals.kinds, totals.longest)
         entries: list[Any] = [None] * len(keys) if values is None else self._entries(values, ends, olds)
-        if values is not None:
-            self._count += len(keys)
-            self._bytes += (size := run_bytes(keys, values))
-            self._kinds |= {kind.__name__ for kind in set(map(type, values))}
-            self._longest = max(self._longest, 0, *[len(value.text) for value in values if type(value) is Json])
-            if times := [end for end in ends if end is not None]:
-                self._expiring += len(times)
-                layer.expired = min(layer.expired, (min(times), "", ""))
+        self._section.totals = totals if values is None else totals.plus(keys, values, ends)
+        size = self._section.totals.bytes - totals.bytes
+        if values is not None and (times := [end for end in ends if end is not None]):
+            layer.expired = min(layer.expired, (min(times), "", ""))
         if self._section.floor < layer.revision and (olds is not None or any(ends)):
             steps = list(map(Step, repeat(layer.revision), repeat(layer.meta), keys, entries, olds or repeat(None)))
             self._history.append((steps, old_size))
@@ -205,8 +199,7 @@ class _Namespace:
     def finish(self, sections: list[Section], check: Callable[[], None]) -> base.Duplicate | str | None:
         """Write the pairs and the indexes. Return a key that was written twice, or a write that an index forbids."""
         section, writer, last = self._section, self._layer.writer, None
-        section.totals = Totals(self._count, self._bytes, self._expiring, tuple(sorted(self._kinds)), self._longest)
-        section.is_whole = self._replaced == self._before.pairs
+        section.is_whole = not self._untouched
         self._write_history()
         for keys, entries in () if self._pairs is None else self._pairs.pages():
             check()
@@ -236,7 +229,7 @@ class _IndexChanges:
     def __init__(self, layer: BulkLayer, index: Index) -> None:
         self.index, self._layer, self._entries = index, layer, layer.sorter()
         self._name = stored_index.section_name(index)
-        before = _totals(layer.stack, self._name)
+        before = layer.stack.totals(self._name)
         self._count, self._bytes = before.pairs, before.bytes
         self._has_new = False
 
@@ -280,11 +273,8 @@ class _IndexChanges:
         return twins
 
     def _stored(self) -> Iterator[tuple[str, int]]:
-        sources = sources_of(self._layer.stack.parts(self._name))
-        start: str | None = ""
-        while start is not None:
-            texts, marks, start = merged(sources, start, None, PAGE_MAX)
-            yield from zip(without_removed(texts, marks)[0], repeat(0))
+        for texts, _ in stored_pages(self._layer.stack.parts(self._name), PAGE_MAX):
+            yield from zip(texts, repeat(0))
 
 
 def _twins(entries: Iterator[tuple[str, int]]) -> tuple[str, str] | None:
@@ -301,13 +291,9 @@ def _twins(entries: Iterator[tuple[str, int]]) -> tuple[str, str] | None:
     return None
 
 
-def _totals(stack: Stack, name: str) -> Totals:
-    return stack.sections[name][-1][1].totals if name in stack.sections else Totals(0, 0, 0, (), 0)
-
-
 def indexes_of(store: Store, stack: Stack, namespace: str) -> list[Index] | None:
     """Return the indexes whose entries the next layer can have. Return None if a unique one is not among them."""
-    indexes, is_empty = store.indexes.of(namespace).values(), not _totals(stack, namespace).pairs
+    indexes, is_empty = store.indexes.of(namespace).values(), not stack.totals(namespace).pairs
     kept = [index for index in indexes if index.is_kept and index.definition.form]
     kept = [index for index in kept if is_empty or stored_index.section_name(index) in stack.sections]
     return None if any(index.enforced and index not in kept for index in indexes) else kept

@@ -9,15 +9,15 @@ import os
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest, record
-from kvql_server.engines.disk.files import Lock, SparingFiles
+from kvql_server.engines.disk.files import SparingFiles
 from kvql_server.engines.disk.folder import Folder
-from kvql_server.engines.disk.log import FULL, Log, SyncMode
+from kvql_server.engines.disk.log import FULL, Log
 from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.engine import RETRY_US, HashTableEngine
 from kvql_server.engines.hashtable.layers import merging, saving, stored_index
@@ -60,17 +60,9 @@ class LayeredEngine(HashTableEngine):
     keeps_spare_log = False
 
     def __init__(
-        self,
-        folder: Folder,
-        lock: Lock,
-        store: Store,
-        log: Log,
-        clock: Clock,
-        mode: SyncMode,
-        interval_s: float,
-        recovered: recovery.Recovered,
+        self, folder: Folder, store: Store, log: Log, clock: Clock, interval_s: float, recovered: recovery.Recovered
     ) -> None:
-        super().__init__(folder, lock, store, log, clock, mode, interval_s, recovered)
+        super().__init__(folder, store, log, clock, interval_s, recovered)
         assert store.resident is not None
         self._resident = store.resident
         self._stack = store.resident.stack
@@ -193,8 +185,7 @@ class LayeredEngine(HashTableEngine):
                         imported = [one for one in store.tables.values() if len(one.unsaved or ()) > IMPORT_PAIRS]
                     self._save_and_merge(steps=0 if is_loading else 1)
                 elif (has_written and not is_loading and self._next_merge()) or self._is_erasing():
-                    with self._changing(saves=False) as may_change:
-                        self._merge(int(may_change))
+                    self.merge()
         with store.mutex:
             self._resident.adopt(self._stack)
             self._resident.tidy(imported)
@@ -271,8 +262,7 @@ class LayeredEngine(HashTableEngine):
     def checkpoint(self) -> None:
         """Merge the log and all layers into one layer now. Raises :class:`base.EngineError` if this fails."""
         self._check()
-        if self._store.backlog is not None:
-            self._store.backlog.finish()
+        self._finish_job()
         try:
             try:
                 self._erase(waits=True)
@@ -357,7 +347,7 @@ class LayeredEngine(HashTableEngine):
             finally:
                 self._store.threads.inside(changes.close)
         found = self._folder.manifest
-        layers = (*found.layers, manifest.Layer(os.path.basename(writer.path), changes.revision))
+        layers = (*found.layers, manifest.Layer(writer.name, changes.revision))
         segments = tuple(segment for segment in found.segments if segment.number >= self._log.segment.number)
         merges = () if erases else found.merges
         new = msgspec.structs.replace(found, checkpoint=None, layers=layers, merges=merges, segments=segments)
@@ -478,12 +468,9 @@ class LayeredEngine(HashTableEngine):
                 raise Damaged(path, written.size, "it is cut short")
         with self._writer(written, inputs[-1].directory.revision, length) as writer:
             note_at = merging.Merge(Stack(inputs), self._store, self._history_time()).step(writer, written, note_at)
-        return os.path.basename(writer.path), note_at, writer.offset
+        return writer.name, note_at, writer.offset
 
     # ── the end ───────────────────────────────────────────────────────────────────────────────────────────────
-
-    def status(self) -> dict[str, Any]:
-        return super().status() | {"layers": len(self._stack.layers)}
 
     def close_now(self) -> None:
         try:

@@ -8,19 +8,21 @@ from __future__ import annotations
 import os
 import struct
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from operator import attrgetter
 from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 from zlib import crc32
 
 import msgspec
 
+from kvql.values import Json
 from kvql_server.engines import base
 from kvql_server.engines.disk.files import SEE, File, Reader
 from kvql_server.engines.entries import Entry, Meta, Tombstone
-from kvql_server.engines.hashtable.checkpoint_columns import UNREADABLE, MetaRow, decode_state, decode_states
+from kvql_server.engines.hashtable.checkpoint_columns import UNREADABLE, decode_state, decode_states
 from kvql_server.engines.hashtable.checkpoint_history import read_steps
 from kvql_server.engines.journal_records import Step
+from kvql_server.engines.sizes import run_bytes
 from kvql_server.engines.threads import pace
 
 T = TypeVar("T")
@@ -99,6 +101,19 @@ class Totals(msgspec.Struct, array_like=True, frozen=True, gc=False):
     kinds: tuple[str, ...]
     longest: int
 
+    def plus(self, keys: Sequence[str], values: Sequence[Any], ends: Sequence[int | None]) -> Totals:
+        """Return the figures after pairs with these values and times of expiry were added."""
+        return Totals(
+            self.pairs + len(keys),
+            self.bytes + run_bytes(keys, values),
+            self.expiring + len(ends) - ends.count(None),
+            tuple(sorted({*self.kinds, *[kind.__name__ for kind in set(map(type, values))]})),
+            max([self.longest, *[len(value.text) for value in values if type(value) is Json]]),
+        )
+
+
+NO_PAIRS: Final = Totals(0, 0, 0, (), 0)
+
 
 class Section(msgspec.Struct, array_like=True):
     """All that a layer contains of one namespace, or of one index."""
@@ -132,7 +147,7 @@ class Block(msgspec.Struct, array_like=True):
     types: bytes
     values: list[Any]
     revisions: bytes
-    metas: list[MetaRow]
+    metas: list[Meta]
     which: bytes
     extras: list[tuple[int, int, int, int | None]]
 
@@ -166,12 +181,12 @@ def checksum(payload: bytes | memoryview, salt: int, offset: int) -> int:
 
 
 class Damaged(base.DamagedLayer):
-    """A layer is damaged. ``offset`` is the position of the damage in the file, ``reason`` describes it."""
+    """A layer is damaged."""
 
     def __init__(self, path: str, offset: int, reason: str) -> None:
         super().__init__(f"{path} is damaged at offset {offset}: {reason}; {SEE}")
         self.path = path
-        self.offset = offset
+        self.offset: int = offset
         self.reason = reason
 
 

@@ -21,10 +21,10 @@ from kvql_server.engines import base
 from kvql_server.engines.entries import Entry, Tombstone, part
 from kvql_server.engines.hashtable import heap
 from kvql_server.engines.hashtable.layers.file import GONE, Damaged
-from kvql_server.engines.hashtable.layers.stack import LayerPairs, Stack, StoredExpiry
+from kvql_server.engines.hashtable.layers.stack import LayerPairs, Stack, StoredExpiry, stored_pages
 from kvql_server.engines.hashtable.layers.stored_index import StoredEntries, entries_for, section_name
 from kvql_server.engines.hashtable.order import KeyOrder
-from kvql_server.engines.hashtable.table import Table, stored_pages
+from kvql_server.engines.hashtable.table import Table
 from kvql_server.engines.index_entries import ENTRY_BYTES, Index
 from kvql_server.engines.journal import Journal
 from kvql_server.engines.sizes import pair_bytes
@@ -69,7 +69,7 @@ class Resident:
         store, self.stack = self._store, stack
         store.revision = stack.revision
         for namespace in stack.namespaces:
-            table, totals = store.table(namespace), stack.sections[namespace][-1][1].totals
+            table, totals = store.table(namespace), stack.totals(namespace)
             if totals.pairs:
                 table.in_layers = LayerPairs(stack.parts(namespace), totals.pairs, self.budget // 2)
             table.expiring, table.longest = totals.expiring, totals.longest
@@ -89,9 +89,6 @@ class Resident:
             for key, entry in table.entries.items() if table.expiring else ():
                 if entry.expires_at is not None:
                     store.wheel.add(table.name, key, entry.expires_at)
-        self.close()
-
-    def close(self) -> None:
         for layer in self.stack.layers:
             layer.close()
 

@@ -236,10 +236,6 @@ class ServedEngine(LayeredEngine):
         self._earlier[old.number] = old.end
         return changes
 
-    def checkpoint(self) -> None:
-        self._finish_job()
-        super().checkpoint()
-
     def status(self) -> dict[str, Any]:
         damaged = next(
             (f"{layer.path} is damaged" for layer in self._stack.layers if layer.path in self._damaged), None

@@ -18,6 +18,7 @@ from kvql_server.engines.hashtable.checkpoint_history import linked
 from kvql_server.engines.hashtable.layers.file import (
     GONE,
     INDEX,
+    NO_PAIRS,
     Damaged,
     Expiry,
     ExpiryBlock,
@@ -26,6 +27,7 @@ from kvql_server.engines.hashtable.layers.file import (
     Part,
     Run,
     Section,
+    Totals,
     part_of,
     span,
 )
@@ -100,6 +102,9 @@ class Stack:
             if section.is_whole:
                 break
         return found
+
+    def totals(self, name: str) -> Totals:
+        return self.sections[name][-1][1].totals if name in self.sections else NO_PAIRS
 
     def has_values(self, namespace: str) -> bool:
         return any(section.parts or section.history for _, section in self.sections.get(namespace, ()))
@@ -211,6 +216,16 @@ def without_removed(keys: list[str], entries: list[Entry]) -> tuple[list[str], l
         return keys, entries
     live = [at for at, entry in enumerate(entries) if type(entry) is not Tombstone]
     return [keys[at] for at in live], [entries[at] for at in live]
+
+
+def stored_pages(
+    layers: list[tuple[Layer, list[Part]]], limit: int = PAGE_MAX // 2, start: str | None = "", end: str | None = None
+) -> Iterator[tuple[list[str], list[Entry]]]:
+    """Yield the keys and entries of the pairs in these layers, in order, and about ``limit`` at a time."""
+    sources = sources_of(layers)
+    while start is not None:
+        keys, entries, start = merged(sources, start, end, limit)
+        yield without_removed(keys, entries)
 
 
 class LayerPairs:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvql_server.engines import threads
 from kvql_server.engines.entries import Entry, Tombstone
-from kvql_server.engines.hashtable.layers.file import GONE, INDEX, Damaged, Section, Totals
+from kvql_server.engines.hashtable.layers.file import GONE, INDEX, NO_PAIRS, Damaged, Section, Totals
 from kvql_server.engines.hashtable.layers.stack import (
     LOOK_UP_PAIRS,
     PAGE_MAX,
@@ -18,6 +18,7 @@ from kvql_server.engines.hashtable.layers.stack import (
     look_up,
     merged,
     sources_of,
+    stored_pages,
     without_removed,
 )
 from kvql_server.engines.hashtable.layers.writer import Writer
@@ -46,7 +47,7 @@ class StoredEntries(SortedTexts):
         super().__init__(unsaved)
         self._sources = sources_of(stack.parts(section_name(index)))
         self._table = table
-        self.totals = stack.sections[section_name(index)][-1][1].totals
+        self.totals = stack.totals(section_name(index))
         self.read = 0
         """The number of entries that could have been loaded in the time that searches have spent in the layers."""
 
@@ -127,7 +128,7 @@ def storable(table: Table, stored: Container[str], *, builds: bool) -> dict[str,
 
 def add_whole(writer: Writer, name: str, entries: list[str]) -> Section:
     """Write all entries of an index."""
-    return _add(writer, Section(name, _totals(None, entries, ()), True), entries, set())
+    return _add(writer, Section(name, _totals(NO_PAIRS, entries, ()), True), entries, set())
 
 
 def add_changes(
@@ -152,7 +153,7 @@ def add_changes(
     for index, before in zip(indexes, old, strict=True):
         name = section_name(index)
         after = {entry for page in pages() for entry in entries_for(index, zip(*page, strict=True))}
-        totals = _totals(stack.sections[name][-1][1].totals, after, before)
+        totals = _totals(stack.totals(name), after, before)
         sections.append(_add(writer, Section(name, totals, False), threads.sort(list(before ^ after)), before))
     return sections
 
@@ -160,18 +161,16 @@ def add_changes(
 def _stored_pairs(stack: Stack, table: Table, keys: list[str]) -> Iterator[list[tuple[str, Entry | None]]]:
     """Yield the entries that the layers have for some sorted keys, a page at a time."""
     parts = stack.parts(table.name)
-    if len(keys) * LOOK_UP_PAIRS * len(parts) < table.live:
+    if not keys or len(keys) * LOOK_UP_PAIRS * len(parts) < table.live:
         yield from ([(key, look_up(parts, key))] for key in keys)
         return
-    wanted, sources = set(keys), sources_of(parts)
-    start: str | None = keys[0] if keys else None
-    while start is not None:
-        found, entries, start = merged(sources, start, keys[-1] + "\0", PAGE_MAX // 4)
+    wanted = set(keys)
+    for found, entries in stored_pages(parts, PAGE_MAX // 4, keys[0], keys[-1] + "\0"):
         yield [pair for pair in zip(found, entries, strict=True) if pair[0] in wanted]
 
 
-def _totals(earlier: Totals | None, added: Iterable[str], removed: Iterable[str]) -> Totals:
-    count, size = (0, 0) if earlier is None else (earlier.pairs, earlier.bytes)
+def _totals(earlier: Totals, added: Iterable[str], removed: Iterable[str]) -> Totals:
+    count, size = earlier.pairs, earlier.bytes
     for sign, entries in ((1, added), (-1, removed)):
         lengths = list(map(len, entries))
         count, size = count + sign * len(lengths), size + sign * (sum(lengths) + ENTRY_BYTES * len(lengths))

@@ -13,7 +13,7 @@ from zlib import crc32
 import msgspec
 
 from kvql_server.engines.base import SYSTEM_NAMESPACE
-from kvql_server.engines.disk.files import File, Files
+from kvql_server.engines.disk.files import File, Files, write_all
 from kvql_server.engines.entries import Entry, Tombstone
 from kvql_server.engines.hashtable.checkpoint_columns import encode_states, numbers_bytes
 from kvql_server.engines.hashtable.checkpoint_history import blocks_of, encode_steps
@@ -88,26 +88,18 @@ class Writer:
         self._buffer.append(data)
         self.offset += len(data)
         if self.offset - self._written >= _BUFFER_BYTES:
-            self._write()
-
-    def _write(self) -> None:
-        data, self._buffer = b"".join(self._buffer), []
-        self._crc = crc32(data, self._crc)
-        # if the disk is nearly full, a write may store only a part of the data; the next write then raises the error
-        while data:
-            written = self.file.write_at(data, self._written)
-            if not written:
-                raise OSError(f"short write to {self.path}")
-            self._written += written
-            data = data[written:]
+            self.flush()
 
     def flush(self) -> None:
         """Let all pieces be read from the file."""
-        self._write()
+        data, self._buffer = b"".join(self._buffer), []
+        self._crc = crc32(data, self._crc)
+        write_all(self.file, data, self._written)
+        self._written += len(data)
 
     def sync(self) -> None:
         """Write all pieces to the disk, and read them back."""
-        self._write()
+        self.flush()
         self.file.sync()
         crc = 0
         for at in range(self._checked, self._written, _BUFFER_BYTES):
