@@ -182,7 +182,7 @@ class LayeredEngine(HashTableEngine):
                     self._erase(steps=_ALL if self._owes_erasure else 1)
                 elif (has_written and self._is_log_long(*limits)) or self._has_new_index():
                     if is_loading and store.revision - self._saved < RUNNING[0]:
-                        imported = [one for one in store.tables.values() if len(one.unsaved or ()) > IMPORT_PAIRS]
+                        imported = [one for one in store.tables.values() if len(one.all_unsaved()) > IMPORT_PAIRS]
                     self._save_and_merge(steps=0 if is_loading else 1)
                 elif (has_written and not is_loading and self._next_merge()) or self._is_erasing():
                     self.merge()

@@ -163,7 +163,7 @@ class Resident:
         stack = self.stack
         if not index.is_kept or table.born > stack.revision or section_name(index) not in stack.sections:
             return False
-        unsaved = sorted(entries_for(index, [(key, table.entries.get(key)) for key in table.unsaved or ()]))
+        unsaved = sorted(entries_for(index, [(key, table.entries.get(key)) for key in table.all_unsaved()]))
         self._store.grow(table, index.load(unsaved, StoredEntries(stack, table, index, unsaved)))
         return True
 
@@ -200,6 +200,7 @@ class Resident:
         self.stack = stack
         store.wheel.follow(StoredExpiry(stack))
         for table in store.tables.values():
+            table.unsaved_runs = [run for run in table.unsaved_runs if run[1] > stack.revision]
             if table.unsaved:
                 table.unsaved = {key: revision for key, revision in table.unsaved.items() if revision > stack.revision}
             if table.in_layers is not None:
@@ -248,7 +249,7 @@ class Resident:
         store, revision, live = self._store, self.stack.revision, table.live
         store.frames.drop(table)
         in_layers = table.in_layers or LayerPairs([], 0, self.budget // 2)
-        kept = {key: table.entries.get(key, GONE) for key in table.unsaved or ()}
+        kept = {key: table.entries.get(key, GONE) for key in table.all_unsaved()}
         old = table.entries
         caches = len(old) <= _CACHED_KEYS or (store.threads.is_on and table.in_layers is not None)
         for key in (in_layers.cache.keys() & old.keys()) | (in_layers.older.keys() & old.keys()):

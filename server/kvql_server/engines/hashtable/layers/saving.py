@@ -59,9 +59,10 @@ class _TableChanges:
         self._table, is_whole = table, not after or table.born > after
         self._keys = list(table.entries) if is_whole else []
         self._unsaved = {} if is_whole else (table.unsaved or {}).copy()
+        self._runs = [] if is_whole else [keys for keys, at in table.unsaved_runs if at > after]
         stored = set() if is_whole else changes.stack.indexes.get(table.name, set())
         indexes = stored_index.storable(table, stored, builds=store.indexes.is_lazy)
-        has_changed = is_whole or any(at > after for at in self._unsaved.values())
+        has_changed = is_whole or bool(self._runs) or any(at > after for at in self._unsaved.values())
         self.is_needed = has_changed or (store.indexes.are_declared and indexes.keys() != stored)
         if not self.is_needed:
             return
@@ -80,7 +81,11 @@ class _TableChanges:
 
     def write(self, writer: Writer, changes: Changes) -> list[Section]:
         section, after = self._section, changes.stack.revision
-        keys = threads.sort(self._keys or [key for key, at in self._unsaved.items() if at > after])
+        keys = self._keys or [key for key, at in self._unsaved.items() if at > after]
+        for run in self._runs:  # a key that is in two runs was removed in between
+            keys += [key for key in run if self._unsaved.get(key, 0) <= after]
+            threads.pace()
+        keys = threads.sort(keys)
         for page in self._pages(keys, changes):
             writer.add_pairs(section, *(without_removed(*page) if section.is_whole else page))
         writer.end_part(section)
