@@ -150,7 +150,9 @@ class Store:
         table.note(values)
         self.grow(table, run_bytes(keys, values))
         if table.unsaved is not None and entries:
-            table.unsaved.update(zip(keys, repeat(entries[-1].revision)))
+            table.unsaved_runs.append((keys, entries[-1].revision))
+            if table.indexes:  # an index in layers looks its keys up
+                table.all_unsaved()
         if table.frame is not None and entries:
             table.frame.note(keys, entries[-1].revision)
 
