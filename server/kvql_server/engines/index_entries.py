@@ -168,7 +168,7 @@ class Index:
     def add(self, term: str, key: str) -> None:
         """Add a pair, unless it is in the index already."""
         entry = term + END + key
-        is_second = self.unique and not self.is_stored and not is_null(term) and self.has(term)
+        is_second = self.unique and not (self.is_stored or self.enforced) and not is_null(term) and self.has(term)
         if self.entries.add(entry):
             self.bytes += ENTRY_BYTES + len(entry)
             if is_second:

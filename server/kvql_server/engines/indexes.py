@@ -23,6 +23,7 @@ from kvql_server.engines.unique import Check
 
 BUILD_PAIRS: Final = 128
 """The number of pairs that are added to a new index at once, in about half a millisecond."""
+_MANY: Final = 16
 
 Fetch: TypeAlias = Callable[[], Awaitable[None]]
 """Reads the next pairs from files while other requests run. Await it right before the next step, or ignore it."""
@@ -280,7 +281,7 @@ class Indexes:
 
     def duplicate(self, writes: Sequence[Write], now: int) -> Duplicate | None:
         """Return the first write of a commit that a unique index forbids, or None."""
-        if len(writes) > BUILD_PAIRS and self._are_new(writes):
+        if len(writes) >= _MANY and self._are_new(writes):
             return None
         last: dict[tuple[str, str], Write] = {}
         cleared: set[str] = set()

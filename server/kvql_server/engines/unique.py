@@ -55,9 +55,11 @@ class Check:
         """Return the key of a pair that has this term already, and that the transaction does not write."""
         if namespace in self._cleared:
             return None
-        self._indexes.load(index)
+        if not index.complete:
+            self._indexes.load(index)
         keys = index.keys(term)
-        keys += filter(None, [self._indexes.claimed.get(index, {}).get(term)])
+        if self._indexes.claimed:
+            keys += filter(None, [self._indexes.claimed.get(index, {}).get(term)])
         for key in keys:
             if self._write(namespace, key) is not None:
                 continue

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql_server.engines.base import Order
 from kvql_server.engines.entries import Entry, visible
@@ -19,6 +19,11 @@ from kvql_server.engines.index_entries import Found, Search
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.store import Store
+
+_LOOK_UP_PAIRS: Final = 32
+"""The number of pairs that can be loaded in the time of one look-up in the layers."""
+_LOADED_MAX: Final = 100_000
+"""Look-ups load no larger table, because the statement would wait for more than a tenth of a second."""
 
 
 class Direct:
@@ -55,6 +60,10 @@ class Direct:
             if entry is None:
                 with self._reading():
                     entry = table.in_layers.get(key)
+                    table.in_layers.read += _LOOK_UP_PAIRS
+                    if table.live <= min(table.in_layers.read, _LOADED_MAX):
+                        with self.store.mutex:
+                            self.store.want(table)
         if type(entry) is Entry and entry.revision <= self.revision:
             return entry
         return visible(entry, self.revision, self.time)
@@ -79,11 +88,14 @@ class Direct:
     def find(self, namespace: str, search: Search) -> Found | None:
         """Find pairs by an index, as ``Snapshot.find`` does."""
         table = self._table(namespace)
-        index = None if table is None else table.indexes.get(search.name)
+        index = (self.store.indexes.of(namespace) if table is None else table.indexes).get(search.name)
         if index is None or not index.is_stored:
             return None if index is None else index.find(search, self.revision)
         with self._reading():
             return index.find(search, self.revision)
+
+    def newest(self) -> Direct:
+        return Direct(self.store, self.store.revision, self.time, self._shield)
 
     def count(self, namespace: str) -> int:
         table = self._table(namespace)

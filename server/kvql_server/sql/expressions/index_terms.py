@@ -109,6 +109,7 @@ def _term_function(paths: Paths, conversions: Sequence[tuple[int, Callable[[Any]
     type than the JSON that contains them, each with the function that converts the field."""
     names = {path[0] for path in paths if path}
     decode = narrow_decoder(names)
+    members = [path[0] for path in paths] if {*map(len, paths)} == {1} and not conversions else []
 
     def content(value: Any) -> Any:
         if type(value) is not Json or not names:
@@ -120,6 +121,8 @@ def _term_function(paths: Paths, conversions: Sequence[tuple[int, Callable[[Any]
 
     def term(key: str, value: Any) -> str:
         inside = content(value)
+        if members and type(inside) is dict:
+            return PART.join([*map(part, map(inside.get, members))])
         found = [reduce(reach, path, inside) if path else value for path in paths]
         for at, convert in conversions:
             found[at] = convert(found[at])
@@ -127,14 +130,10 @@ def _term_function(paths: Paths, conversions: Sequence[tuple[int, Callable[[Any]
 
     def single(key: str, value: Any) -> str:
         inside = content(value)
-        found = inside.get(name) if type(inside) is dict else None
-        if type(found) is int and 0 < found < 2**63:
-            digits = str(found)
-            return _BEFORE_DIGITS[len(digits)] + digits.rstrip("0")
-        return part(found)
+        return part(inside.get(name) if type(inside) is dict else None)
 
-    if len(paths) == 1 and len(paths[0]) == 1 and not conversions:
-        [[name]] = paths
+    if len(members) == 1:
+        [name] = members
         return single  # the same as ``term``, but faster
     return term
 
@@ -145,6 +144,8 @@ def part(value: Any) -> str:
     if kind is str:
         return TEXT + value if len(value) <= LENGTH_MAX and value.isprintable() else TEXT + _text(value)
     if kind is int:
+        if 0 < value < 2**63:
+            return _BEFORE_DIGITS[len(digits := str(value))] + digits.rstrip("0")
         return NUMBER + _number(value < 0, str(abs(value)), None)
     if value is None or value is MISSING:
         return NULL

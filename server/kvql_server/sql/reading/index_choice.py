@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import product
 from math import prod
 from typing import Any, Final, Literal, NamedTuple
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
+from kvql.values.sql_types import named
 from kvql_server.catalog.records import Index, Namespace, formula_in
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import PART, Search, entries_of
@@ -17,7 +18,7 @@ from kvql_server.sql.expressions.access_path import Path
 from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.library import twins
 from kvql_server.sql.expressions.library.origins import Member
-from kvql_server.sql.expressions.restrictions import Restriction, restricted, restrictions
+from kvql_server.sql.expressions.restrictions import Restriction, Written, restricted, restrictions
 from kvql_server.transaction import Transaction
 
 FOUND_MAX: Final = 8192
@@ -25,6 +26,9 @@ FOUND_MAX: Final = 8192
 about two milliseconds."""
 TERMS_MAX: Final = 1024
 """The maximum number of combinations of values that a query looks up in an index."""
+PLAIN: Final = {"int2": int, "int4": int, "int8": int, "text": str, "varchar": str}
+"""The declared types whose values have only one spelling, with their Python types."""
+_RANGES: Final = frozenset({pb.OP_LT, pb.OP_LE, pb.OP_GT, pb.OP_GE, pb.OP_BETWEEN})
 
 _Range = tuple[str, str | None]
 
@@ -87,14 +91,9 @@ def repeated(where: pb.Expression, scope: Scope, lookup: Lookup) -> Callable[...
     if index.condition:
         return None  # whether a partial index has all pairs depends on the constants
     used = [r.written for r in restrictions(where, scope) if r.path in index.paths[: count + 1]]
-    is_simple = count == len(index.paths) == len(used) == len(used[0].places) == 1 and order == "all"
-    if is_simple:  # other fields may convert a text
-        is_simple = Type.TEXT in (types := used[0].field.types) and not isinstance(types, Member) and not used[0].casts
-    only, is_ranged = used[0].places[0] if is_simple else None, len(used) > count
+    is_ranged = len(used) > count
 
     def again(*constants: Any) -> Lookup:
-        if only is not None and twins.is_plain(constants[only]):
-            return Lookup(index, Search(index, (entries_of(index_terms.part(constants[only])),), FOUND_MAX), None, 1)
         found = [one for written in used for one in restricted(written, constants)]
         equal = _equal(index, found, with_doubted=order == "all") if count else []
         rest = [r for r in found if r.operator != pb.OP_EQ and r.path in index.paths[count:]] if is_ranged else []
@@ -105,7 +104,49 @@ def repeated(where: pb.Expression, scope: Scope, lookup: Lookup) -> Callable[...
             raise Unusual
         return made if order == "all" else Lookup(index, Search(*made.search[:3], order), made.others, count)
 
-    return again
+    return _for_plain(lookup, used, scope, again)
+
+
+def _for_plain(
+    lookup: Lookup, used: list[Written], scope: Scope, general: Callable[..., Lookup]
+) -> Callable[..., Lookup]:
+    """Return a function like ``general``. It is faster for integers and texts that have no second meaning."""
+    index, count, order = lookup.declared, lookup.equal, lookup.search.order
+    used = sorted(used, key=lambda one: index.paths.index(one.field.path))
+    first, rest = used[:count], used[count:]
+    if [(one.operator, one.field.path) for one in first] != [(pb.OP_EQ, path) for path in index.paths[:count]]:
+        return general
+    if not used or any(one.operator not in _RANGES or one.field.path in index.paths[:count] for one in rest):
+        return general
+    declared, tests = {(one.name,): PLAIN.get(named(one.type).name) for one in scope.fields}, list[Any]()
+    for one in used:  # for each constant: the type that is always plain, and whether ``twins.is_plain`` is enough
+        kind, types = declared.get(one.field.path), one.field.types
+        if any(one.casts) or (kind is None and (one.casts or isinstance(types, Member) or Type.TEXT not in types)):
+            return general
+        tests += [(at, kind or (None if one in first else int), kind is None) for at in one.places]
+    places, has_others = [one.places[0] for one in first], rest and not declared.get(rest[0].field.path)
+    ends, until = [(one.operator, one.places[0], one.places[-1]) for one in rest], index_terms.UNTIL
+
+    def plain(*constants: Any) -> Lookup:
+        for at, kind, takes_words in tests:
+            if type(constants[at]) is not kind and not (takes_words and twins.is_plain(constants[at])):
+                return general(*constants)
+        before = ""
+        for at in places:
+            before += index_terms.part(constants[at]) + PART
+        if not ends:
+            span = entries_of(before[:-1]) if count == len(index.paths) else (before, before[:-1] + until)
+            return Lookup(index, Search(index, (span,), FOUND_MAX, order), None, count)
+        start, end = kinds = _PLAIN_KINDS[kind := type(constants[ends[0][1]])]
+        for operator, low, high in ends:
+            if not type(constants[low]) is type(constants[high]) is kind:
+                return general(*constants)
+            span = _between(operator, constants[low], constants[high])
+            start, end = max(start, span[0]), min(end, span[1])
+        others = _others(index, (before,), *kinds) if has_others else None
+        return Lookup(index, Search(index, ((before + start, before + end),), FOUND_MAX, order), others, count)
+
+    return plain
 
 
 def _are_unordered(equal: Sequence[Sequence[str]], rest: Sequence[Restriction]) -> bool:
@@ -180,7 +221,7 @@ def _lookup(index: Index, equal: Sequence[Sequence[str]], rest: Sequence[Restric
         return None
     before = [term + PART if term else "" for term in terms_found]
     found = Search(index, tuple([(b + start, b + end) for b in before]), FOUND_MAX)
-    others = Search(index, tuple([(b + low, b + high) for b in before for low, high in _without(*kinds)]), FOUND_MAX)
+    others = _others(index, before, *kinds)
     if rest[0].allows_others:
         return Lookup(index, found._replace(ranges=found.ranges + others.ranges), None, len(equal))
     return Lookup(index, found, others, len(equal))
@@ -194,10 +235,13 @@ def _kinds(kind: str) -> tuple[str, str] | None:
     return None if kind == index_terms.JSON else (kind, chr(ord(kind) + 1))
 
 
-def _without(start: str, end: str) -> Iterator[tuple[str, str]]:
-    """Yield the ranges of the parts with values that are neither NULL nor between ``start`` and ``end``."""
-    yield index_terms.BOOLEAN, start
-    yield end, chr(ord(index_terms.JSON) + 1)
+_PLAIN_KINDS: Final[dict[type, Any]] = {int: _kinds(index_terms.NUMBER), str: _kinds(index_terms.TEXT)}
+
+
+def _others(index: Index, before: Sequence[str], start: str, end: str) -> Search:
+    """Return the search for the parts with values that are neither NULL nor between ``start`` and ``end``."""
+    spans = (index_terms.BOOLEAN, start), (end, chr(ord(index_terms.JSON) + 1))
+    return Search(index, tuple([(b + low, b + high) for b in before for low, high in spans]), FOUND_MAX)
 
 
 def _bounds(restriction: Restriction) -> tuple[str, str]:
@@ -207,7 +251,12 @@ def _bounds(restriction: Restriction) -> tuple[str, str]:
         operator = pb.OP_GE
     if operator == pb.OP_STARTS_WITH:
         return index_terms.prefix_range(constants[0])
-    low, high = index_terms.part(constants[0]), index_terms.part(constants[-1])
+    return _between(operator, constants[0], constants[-1])
+
+
+def _between(operator: int, first: Any, last: Any) -> tuple[str, str]:
+    low = index_terms.part(first)
+    high = low if last is first else index_terms.part(last)
     start, end = _kinds(low[0]) or ("", "")
     if operator in (pb.OP_GT, pb.OP_GE, pb.OP_BETWEEN):
         start = index_terms.around(low)[operator == pb.OP_GT and index_terms.CUT not in low]

@@ -134,7 +134,8 @@ async def _in_order(
 def first_round(lookup: Lookup, wanted: int, is_block: bool) -> Search:
     """Return the first search of an index that is read in order. An index cannot answer if more pairs have changed
     since the snapshot than the search asks for, so an open transaction asks for more."""
-    return lookup.search._replace(limit=max(2 * wanted, 64) if is_block else wanted)
+    name, ranges, _, order = lookup.search
+    return Search(name, ranges, max(2 * wanted, 64) if is_block else wanted, order)
 
 
 def next_round(search: Search, last: str) -> Search:

@@ -17,12 +17,14 @@ from kvql import holes
 from kvql.names import metadata_meant
 from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Json
 from kvql_server.engines.errors import Unusual
 
 if TYPE_CHECKING:
     from kvql_server.request.context import Call
     from kvql_server.sql.expressions import Builder
     from kvql_server.sql.expressions.constants import Constants, Known
+    from kvql_server.sql.expressions.fields import FieldPath
 
 STEPS_MAX: Final = 300
 LENGTH_MAX: Final = 4_096
@@ -52,6 +54,21 @@ def _absent(builder: Builder) -> list[Notice]:
     found = notices(builder)
     need(not any(metadata_meant(one.message, one.hint) for one in found))  # the executor searches other pairs
     return found
+
+
+def _member(path: FieldPath, present: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    """Return a function that reads a member of an object as ``present(path(value))`` does, in a third of the time."""
+    decoder, decode, name = path.decode, path.decode.__call__, path.steps[0]
+
+    def member(value: Any) -> Any:
+        if type(value) is Json and type(row := decoder.decoded if value is decoder.last else decode(value)) is dict:
+            kind = type(found := row.get(name))
+            if kind is str or (kind is int and -(2**63) <= found < 2**63):
+                path.found = True
+                return found
+        return present(path(value))
+
+    return member
 
 
 class Code:
@@ -215,6 +232,9 @@ class Code:
             tell = f"notices = {self.bind(_absent)}({self.bind(builders[0])})" if self.is_query else "raise Unusual"
             after.append(f"if {' or '.join(absent)}: {tell}")
         after += [f"{name}.last = {name}.decoded = None" for name in map(self.bind, {p.decode: 0 for p in paths})]
+        for path in [path for path in paths if [*map(type, path.steps)] == [str]]:
+            self.lines = [line.replace(f"present({path.name}(", f"({path.name}m(") for line in self.lines]
+            self.variables[path.name + "m"] = _member(path, present)
         self.variables["present"] = present
         return before, after
 

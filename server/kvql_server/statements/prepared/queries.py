@@ -10,12 +10,14 @@ from typing import Any, Final
 
 from kvql.codec import decode_values, encode_values
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog.records import Index, Namespace
+from kvql.values.sql_types import named
+from kvql_server.catalog.records import PRIMARY_KEY, Index, Namespace
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import AFTER_NULL, Search
 from kvql_server.request.context import step
 from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions.access_path import Path
+from kvql_server.sql.expressions.constants import EVERYWHERE
 from kvql_server.sql.expressions.library.aggregates import make
 from kvql_server.sql.expressions.library.ordering import Descending, group_key, order_key
 from kvql_server.sql.expressions.trees import Slot
@@ -31,6 +33,7 @@ from kvql_server.sql.operators.windows import Window
 from kvql_server.sql.planning import access
 from kvql_server.sql.reading import index_choice, indexed
 from kvql_server.sql.reading.index_choice import Lookup
+from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements.prepared.code import Code, need
 from kvql_server.transaction.direct import Pairs, Reader
 
@@ -64,6 +67,8 @@ class Loops:
         """For a scan that reads an index in order: the list of the rows that have reached the sort."""
         self._joined: dict[Operator, str] = {}
         """For a scan that finds the partners of a row by an index: the code of the look-up."""
+        self._partner: dict[Operator, str] = {}
+        """The same if this index is the primary key: the code of the partner's key."""
         code.variables.update(Enough=Enough, Descending=Descending, group_key=group_key, order_key=order_key)
 
     def each(self, operator: Operator) -> list[Slot]:
@@ -154,8 +159,9 @@ class Loops:
     def _scan(self, scan: Scan) -> list[Slot]:
         code, storage, key, entry = self._code, self._storage(scan), scan.keys.variable, scan.entries.variable
         need(scan.table.is_current and scan.pushed is None)
-        if scan.chosen is None and (single := access.single_key(scan.keys_to_read)) is not None:
-            code.open(f"if ({entry} := io.get({storage}, {key} := {single.name})) is not None:")
+        single = access.single_key(scan.keys_to_read) if scan.chosen is None else None
+        if found := self._partner.get(scan) or (single and single.name):
+            code.open(f"if ({entry} := io.get({storage}, {key} := {found})) is not None:")
             return [scan.keys, scan.entries]
         path, wanted = code.known(scan.keys_to_read), self._wanted.get(scan)
         if scan.chosen is not None:
@@ -166,8 +172,9 @@ class Loops:
                 f"{code.bind(_in_order)}(io, {storage}, {path}, {self._lookup(scan)}, {self._sorted[scan]}, {wanted})"
             )
         elif scan.lookup is not None:
+            is_declared = scan.lookup.declared.paths[0] in [(one.name,) for one in scan.table.record.fields]
             lookup = self._joined.get(scan) or self._lookup(scan)
-            pairs = f"{code.bind(_found)}(io, {storage}, {path}, {lookup}, {scan.order!r})"
+            pairs = f"{code.bind(_found)}(io, {storage}, {path}, {lookup}, {scan.order!r}, {is_declared})"
         else:
             need(not scan.is_whole or scan.may_stop or scan.table.size <= self._pairs_max)
             pairs = f"{code.bind(_read)}(io, {storage}, {path}, {scan.order!r}{f', {wanted}' if wanted else ''})"
@@ -235,6 +242,14 @@ class Loops:
         if join.indexed is not None:
             scan, index, values = join.indexed
             self._joined[scan] = f"{code.bind(index_choice.for_values)}({code.bind(index)}, ({values.variable},))"
+            record, name = scan.table.record, values.variable
+            kinds = [
+                index_choice.PLAIN.get(named(one.type).name) for one in record.fields if ((one.name,),) == index.paths
+            ]
+            is_all = scan.keys_to_read is EVERYWHERE and scan.chosen is None
+            if record.keyed and index.constraint == PRIMARY_KEY and is_all and any(kinds):
+                code.unless(f"type({name}) is not {code.bind(kinds[0])}")
+                self._partner[scan] = f"{code.bind(key_of)}(({name},))"
             slots = self.each(join.inputs[1])
             code.open(f"if {self._key(left)} == {self._key(right)}:")
             return slots
@@ -412,7 +427,7 @@ def _check_others(io: Reader, storage: str, lookup: Lookup) -> None:
     need(not others or not (others.keys or others.changed))
 
 
-def _found(io: Reader, storage: str, path: Path, lookup: Lookup, order: str) -> Pairs:
+def _found(io: Reader, storage: str, path: Path, lookup: Lookup, order: str, is_declared: bool = False) -> Pairs:
     """Return the pairs that ``indexed.read`` yields."""
     if path.keys is not None:
         raise Unusual
@@ -420,7 +435,7 @@ def _found(io: Reader, storage: str, path: Path, lookup: Lookup, order: str) -> 
     keys = sorted({*found.keys, *found.changed} if found.changed else found.keys, reverse=order == "reverse")
     if lookup.others:
         _check_others(io, storage, lookup)
-    if not keys:  # if no pair has the field, a notice suggests another name
+    if not (keys or is_declared):  # if no pair has the field, a notice suggests another name
         need(io.look(storage, Search(lookup.declared, _AFTER_ALL, 1, "first")).keys)
     elif path.start or path.end is not None:
         keys = list(filter(path.holds, keys))
@@ -430,12 +445,14 @@ def _found(io: Reader, storage: str, path: Path, lookup: Lookup, order: str) -> 
 def _in_order(io: Reader, storage: str, path: Path, lookup: Lookup, rows: list[Any], wanted: int) -> Pairs:
     """Yield the pairs that ``indexed.read`` does, until the sort has ``wanted`` rows."""
     need(path.keys is None and wanted <= io.left)
-    _check_others(io, storage, lookup)
+    if lookup.others:
+        _check_others(io, storage, lookup)
     search = indexed.first_round(lookup, wanted, io.is_block)
     while True:
         found = io.find(storage, search)
         need(not found.changed)
-        yield from io.by_keys(storage, list(filter(path.holds, found.keys)), io.look_up)
+        keys = list(filter(path.holds, found.keys)) if path.start or path.end is not None else found.keys
+        yield from io.by_keys(storage, keys, io.look_up)
         if found.rest is None or (len(rows) >= wanted and index_choice.is_ordered(found.rest)):
             return
         io.left -= 1
