@@ -20,6 +20,7 @@ LATER = """
     kvql_server.statements.admin.truncating kvql_server.statements.admin.users kvql_server.statements.admin.vacuum
     kvql_server.statements.constraints.checking kvql_server.statements.constraints.modes
     kvql_server.statements.constraints.rows kvql_server.statements.constraints.rules
+    kvql_server.statements.constraints.screen
     kvql_server.statements.constraints.violations kvql_server.statements.lists kvql_server.statements.prepared.kept
     kvql_server.statements.prepared.sql kvql_server.statements.read.assertions kvql_server.statements.read.described
     kvql_server.statements.read.watch kvql_server.statements.write.arbiters

@@ -490,13 +490,16 @@ class Transaction(IndexUse):
 
     # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────
 
-    def put(self, namespace: str, key: str, value: Any, expires_at: int | None) -> None:
+    def put(self, namespace: str, key: str, value: Any, expires_at: int | None, is_checked: bool = False) -> None:
+        """Write a pair. ``is_checked`` says that it satisfies the constraints and unique indexes."""
         self._check_writable(namespace, key)
         namespace = self._storages.get(namespace, namespace)
         own = self.writes.of(namespace).get(key)
         is_new = own is not None and (isinstance(own, PutNew) or not self._lives(own))
         put = (PutNew if is_new else Put)(namespace, key, value, expires_at)
         self.writes.add(put, encoded_size(value))
+        if is_checked:
+            return
         if self._checks is not None and namespace in self._checks.tables:
             self._checks.touched.setdefault(namespace, {}).setdefault(key, own)
         elif self.is_block and self._engine.indexes.enforced:
@@ -604,6 +607,13 @@ class Transaction(IndexUse):
         if work is not None and work.yields and self.is_large:
             return await self._outcome(self._commit_large(space, work), work)
         return await self._outcome(self._commit_at_once(at_once, space), work)
+
+    async def commit_apart(self, guard: Guard, write: Put) -> bool:
+        """Commit a write at once, outside this transaction. Return False if its guard fails, or the disk is full."""
+        try:
+            return type((await self._engine.commit_many([base.Transaction((guard,), (write,), self.user)]))[0]) is int
+        except base.StoreFull:
+            return False
 
     async def _commit_at_once(self, at_once: bool, space: Space | None) -> base.CommitOutcome:
         writes = list(chain.from_iterable(self.writes.pages()))

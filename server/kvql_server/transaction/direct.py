@@ -9,15 +9,26 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 from weakref import proxy
 
 from kvql.errors import Error
 from kvql.stepping import step
 from kvql.values import Json
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, EngineError, Entry, Order, Put, WholeEntry, at_once
+from kvql_server.engines.base import (
+    SYSTEM_NAMESPACE,
+    Delete,
+    EngineError,
+    Entry,
+    IndexUnchanged,
+    Order,
+    Put,
+    Unchanged,
+    WholeEntry,
+    at_once,
+)
 from kvql_server.engines.errors import Unusual
-from kvql_server.engines.index_entries import Found, Search
+from kvql_server.engines.index_entries import Definition, Found, Search, key_of
 from kvql_server.model.key_ranges import Reach
 
 if TYPE_CHECKING:
@@ -60,6 +71,8 @@ class Reader:
         self.is_block = False
         self.taken: dict[str, int] = {}
         """The numbers that the last statement took from sequences."""
+        self.counters: list[tuple[Unchanged, Put]] = []
+        """Its changes of counters inside BEGIN … COMMIT. Each needs a commit of its own."""
 
     def enter(self, relied: Relied, opened: Sequence[tuple[str, str, Reach | None]]) -> bool:
         """Return whether the catalog is as it was when a statement was prepared."""
@@ -110,6 +123,20 @@ class Reader:
         if found is None:
             raise TooMany
         return found
+
+    def lacks(
+        self, storage: str, index: Definition, start: str, end: str | None, but: str = "", *, guards: bool = False
+    ) -> bool:
+        """Return True only if no pair ``but`` this one has an entry in a range, whatever rights the user has."""
+        found = self.direct.find(storage, Search(index.name, ((start, end),), 1))
+        return found is not None and not found.changed and found.keys in ([], [but])
+
+    def advance(self, counter: str, following: Callable[[int], int], writes: list[Put]) -> int:
+        """Change a counter in the system namespace, and return its new number."""
+        if (entry := self.get(SYSTEM_NAMESPACE, counter)) is None:
+            raise Unusual
+        writes.append(Put(SYSTEM_NAMESPACE, counter, number := following(cast(int, entry.value))))
+        return number
 
     def count(self, storage: str) -> int:
         return self.direct.count(storage)
@@ -175,6 +202,29 @@ class TransactionReader(Reader):
             raise Unusual
         return found
 
+    def lacks(
+        self, storage: str, index: Definition, start: str, end: str | None, but: str = "", *, guards: bool = False
+    ) -> bool:
+        transaction = self._transaction
+        if guards:
+            transaction.uses.guards.add(IndexUnchanged(storage, index.name, start, end, transaction.revision))
+        if storage in transaction.writes.writes:
+            own = transaction.own_index(storage, index)
+            if own.advance() or [*map(key_of, own.entries.page(start, end, 2))] not in ([], [but]):
+                return False
+        return Reader.lacks(self, storage, index, start, end, but)
+
+    def advance(self, counter: str, following: Callable[[int], int], writes: list[Put]) -> int:
+        if not self.is_block or self._transaction.writes.write(SYSTEM_NAMESPACE, counter) is not None:
+            return super().advance(counter, following, writes)
+        if self.counters or (entry := self.direct.newest().get(SYSTEM_NAMESPACE, counter)) is None:
+            raise Unusual
+        number = following(cast(int, entry.value))
+        self.counters.append(
+            (Unchanged(SYSTEM_NAMESPACE, counter, entry.revision), Put(SYSTEM_NAMESPACE, counter, number))
+        )
+        return number
+
     def count(self, storage: str) -> int:
         transaction = self._transaction
         name = transaction.name(storage)
@@ -184,37 +234,38 @@ class TransactionReader(Reader):
         return super().count(storage)
 
     def apply(
-        self, shield: AbstractContextManager[Any], table: str = "", check: Callable[[], Any] | None = None
+        self, shield: AbstractContextManager[Any], table: str, check: Callable[[], Any] | None = None, *, is_table: bool
     ) -> bool:
-        """Add ``writes`` to the transaction. If it refuses one, add none, and return False. ``table`` is their
-        namespace if it has constraints. Then pass their ``check``, unless the executor ends the statement."""
-        transaction, writes = self._transaction, self.writes
+        """Add ``writes`` to the transaction. If it refuses one, add none, and return False. ``is_table`` says that their
+        namespace has constraints, and ``table`` is its name if these must be checked. Then pass their ``check``, unless
+        the executor ends the statement."""
+        transaction, writes, is_checked = self._transaction, self.writes, is_table and not table
         if table:
             transaction.constrain(table)
-        elif transaction.is_block and writes and transaction.has_unique(writes[-1].namespace):
+        elif not is_table and transaction.is_block and writes and transaction.has_unique(writes[-1].namespace):
             check = partial(transaction.check_unique, at_once)
-        mark = transaction.writes.mark() if check or len(writes) > 1 else None
+        mark, is_done = transaction.writes.mark() if check or self.counters or len(writes) > 1 else None, False
         try:
-            for one in writes:
-                if type(one) is Put:
-                    transaction.put(transaction.name(one.namespace), one.key, one.value, one.expires_at)
-                else:
-                    transaction.delete(transaction.name(one.namespace), one.key)
-            if transaction.has_checks and not table:
-                transaction.checks.forget()
-            if check:
-                with shield:
-                    step(check())
-        except (Error, EngineError):
-            if table:
-                transaction.checks.forget()
-            for _ in () if mark is None else transaction.writes.back_to(mark):
-                pass
-            return False
+            try:
+                for one in writes:
+                    if type(one) is Put:
+                        transaction.put(transaction.name(one.namespace), one.key, one.value, one.expires_at, is_checked)
+                    else:
+                        transaction.delete(transaction.name(one.namespace), one.key)
+                if check:
+                    with shield:
+                        step(check())
+            except (Error, EngineError):
+                return False
+            is_done = not self.counters or step(transaction.commit_apart(*self.counters[0]))
+            return is_done
         finally:
+            if transaction.has_checks and not (table and is_done):
+                transaction.checks.forget()
             if mark is not None:
+                for _ in () if is_done else transaction.writes.back_to(mark):
+                    pass
                 transaction.writes.forget()
-        return True
 
 
 def reader_of(

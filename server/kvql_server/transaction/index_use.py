@@ -97,7 +97,7 @@ class IndexUse:
         found = found and self.with_own(storage, search, found)
         return found and self.found(namespace, search, found)
 
-    def _own_index(self, storage: str, definition: Definition) -> OwnIndex:
+    def own_index(self, storage: str, definition: Definition) -> OwnIndex:
         if (own := self.uses.own.get((storage, definition.form))) is None:
             from kvql_server.transaction.own_index import OwnIndex
 
@@ -108,7 +108,7 @@ class IndexUse:
         if len(self.writes.of(storage)) <= _OWN_FEW:
             return None
         index = self._engine.indexes.named(storage).get(search.name)
-        return None if index is None else self._own_index(storage, index.definition)
+        return None if index is None else self.own_index(storage, index.definition)
 
     def with_own(self, storage: str, search: Search, found: Found) -> Found | None:
         """Add the transaction's writes to the result of a search. Return None if they are too many, or if ``complete``
@@ -144,7 +144,7 @@ class IndexUse:
         return [*keys, *map(key_of, (await self._own_entries(storage, definition, turn)).page_reverse("", None, 1))]
 
     async def _own_entries(self, storage: str, definition: Definition, turn: base.Pause) -> SortedTexts:
-        index = self._own_index(storage, definition)
+        index = self.own_index(storage, definition)
         while index.advance():
             await turn()
         return index.entries

@@ -71,7 +71,7 @@ class Repeating:
         if transaction is not None:
             if transaction.failed or transaction.writes.cleared or (template.writes and transaction.read_only):
                 return None
-            if io is not None and self._reader_of is transaction and not shared.lock.takers:
+            if io is not None and self._reader_of is transaction and not (shared.lock.takers or statement.counts):
                 with shared.lock.plain:
                     result, has_run = self._inside(transaction, io, template, statement, values, shield), True
         elif (
@@ -85,8 +85,6 @@ class Repeating:
                         self._check_catalog(io)
                     result = statement.run(io, values)
         if result is None:
-            if transaction is None and statement.last is not None and statement.last.table:
-                return None
             if not (has_run or statement.variants):
                 statement.missed()
             if not statement.variants:
@@ -97,6 +95,8 @@ class Repeating:
                 result = self._fully(namespace, template, statement, values, shield)
             if result is None:
                 return None
+        if template.writes and self._reader is not None:
+            self._lane.taken |= self._reader.taken
         if statement.may_have_intervals:
             result.rows = without_months(cast("list[Any]", result.rows))
         self._executor.meter.repeated(template.command, begun_s)
@@ -119,14 +119,18 @@ class Repeating:
             result, io.epoch = statement.run(io, values), epoch
         if result is None or not template.writes or statement.last is None:
             return result
-        reader, shield = cast("TransactionReader", io), shield or _NO_SHIELD
-        if not (table := statement.last.table):
-            return result if reader.apply(shield) else None
+        reader, shield, table = cast("TransactionReader", io), shield or _NO_SHIELD, statement.last.unchecked(io)
+        if io.counters:  # their commit needs the steps of ``_fully``
+            was_known, statement.counts, sharing = statement.counts, True, self._shared.sharing
+            if not (was_known and (sharing is None or sharing.holds)):
+                return None
+        if not table:
+            return result if reader.apply(shield, "", is_table=bool(statement.last.passes)) else None
         from kvql_server.statements.constraints.checking import check
 
         checked = partial(check, transaction, template.command, base.at_once)
         with shield:
-            return result if reader.apply(_NO_SHIELD, table, checked) else None
+            return result if reader.apply(_NO_SHIELD, table, checked, is_table=True) else None
 
     def _check_catalog(self, io: Reader) -> None:
         self._checked_at, changed = io.direct.revision, io.direct.changed(SYSTEM_NAMESPACE)
@@ -154,17 +158,19 @@ class Repeating:
             if (io := self._new_reader(transaction, shield or _NO_SHIELD, work.begun_s)) is None:
                 return None
             if transaction is not None:
+                if statement.counts and shared.sharing is not None:
+                    shared.sharing.try_hold()
                 return self._inside(transaction, io, template, statement, values, shield)
             result = statement.run(io, values)
             if result is None or not template.writes:
                 return result
-            if statement.last is not None and statement.last.table:
+            if statement.last is not None and statement.last.unchecked(io):
                 return None  # the check of constraints needs a transaction
             if shield is not None and (shield.cancelled or shield.pending is not None):
                 work.cancel()
             work.check()
             return self._commit(io, result)
-        except Later:
+        except (Later, base.EngineError):
             return None
         finally:
             shared.unlock()

@@ -15,6 +15,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions import text as sql
+from kvql_server.sql.expressions.constants import Constants
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.partial import decoded
 
@@ -33,7 +34,7 @@ def is_word(expression: pb.Expression) -> bool:
 def encoded(expression: pb.Expression, now: int) -> str:
     """Check a default, and return it as the catalog stores it. For DEFAULT NULL, this is an empty text."""
     if len(expression.steps) <= _STEPS_MAX and expression.ByteSize() <= _BYTES_MAX:
-        _compiled(expression, now)
+        translated(expression, now, None, "")
         text = sql.text(expression)
         if len(text) <= sql.TEXT_MAX:  # DESCRIBE and EXPORT need the whole text
             return "" if text == "NULL" else b64encode(expression.SerializeToString(deterministic=True)).decode()
@@ -63,13 +64,17 @@ def _may_read_time(default: str) -> bool:
 
 @lru_cache(maxsize=1024)
 def _function(field: Field, now: int, zone: str) -> Callable[..., Any]:
-    return _compiled(decoded(field.default), now, field, zone)
+    builder, code = translated(decoded(field.default), now, field, zone)
+    function: Callable[..., Any] = builder.run(f"def value(k, e):\n return {code}\n", "value")
+    return function
 
 
-def _compiled(expression: pb.Expression, now: int, field: Field | None = None, zone: str = "") -> Callable[..., Any]:
-    builder = Builder(Scope(hint="a default cannot refer to columns; write text in single quotes"), now, _STEPS_MAX)
+def translated(
+    expression: pb.Expression, now: int, field: Field | None, zone: str, constants: Constants | None = None
+) -> tuple[Builder, str]:
+    """Return the Python code of a default, and its builder."""
+    scope = Scope(hint="a default cannot refer to columns; write text in single quotes")
+    builder = Builder(scope, now, _STEPS_MAX, shared=constants)
     builder.clause, builder.rules = "DEFAULT expressions", Rules(field is not None and field.postgres, zone)
     item = builder.program(expression)
-    item = item if field is None else builder.for_field(item, field)
-    function: Callable[..., Any] = builder.run(f"def value(k, e):\n return {item.code}\n", "value")
-    return function
+    return builder, (item if field is None else builder.for_field(item, field)).code

@@ -58,7 +58,7 @@ class Table:
     async def referring(self, transaction: Transaction, key: Constraint, values: Values, turn: Turn) -> list[str]:
         """Return the keys of the rows that have these values in a foreign key of this table."""
         known = self.definitions[self.record.index_of(key).name]
-        return await transaction.holders(self.storage, known, known.term("", _row(key.columns, values)) or "", turn)
+        return await transaction.holders(self.storage, known, known.term("", row_of(key.columns, values)) or "", turn)
 
     async def lacking(
         self, transaction: Transaction, columns: Sequence[str], wanted: Sequence[Values], turn: Turn
@@ -70,10 +70,10 @@ class Table:
             return [values for values, exists in zip(wanted, exist, strict=True) if not exists]
         if (index := self.record.unique_index(columns)) is None:
             return list(wanted)
-        return [one for one in wanted if not await self.holders(transaction, index, "", _row(columns, one), turn)]
+        return [one for one in wanted if not await self.holders(transaction, index, "", row_of(columns, one), turn)]
 
 
-def _row(columns: Sequence[str], values: Values) -> Json:
+def row_of(columns: Sequence[str], values: Values) -> Json:
     pieces = [json_python(one) if type(one) is Json else one for one in values]
     return Json.dump(dict(zip(columns, pieces, strict=True)))
 

@@ -65,14 +65,23 @@ class Prepared:
     may_have_intervals: bool
     table: str
     """The namespace that the statement changes, if its constraints must be checked against other rows."""
+    passes: Callable[[Reader], bool] | None
+    """For a table with constraints: returns whether the writes of an execution need no check."""
     epoch: object = None
     """The ``epoch`` of the last reader for which ``relied`` was checked."""
+
+    def unchecked(self, io: Reader) -> str:
+        """Return ``table`` if the writes that the function has just made must be checked."""
+        try:
+            return "" if not self.table or (self.passes is not None and self.passes(io)) else self.table
+        except (Unusual, base.EngineError):
+            return self.table
 
 
 class Statement:
     """The functions of one statement, and when to prepare another."""
 
-    __slots__ = ("_credit", "_pause", "_wait", "last", "may_have_intervals", "variants")
+    __slots__ = ("_credit", "_pause", "_wait", "counts", "last", "may_have_intervals", "variants")
 
     def __init__(self) -> None:
         self.variants: list[Prepared] = []
@@ -80,6 +89,8 @@ class Statement:
         """The function that has returned the last result."""
         self._wait = self._pause = AFTER
         self._credit = 0
+        self.counts = False
+        """Whether an execution inside BEGIN … COMMIT has changed a counter."""
         self.may_have_intervals = False
 
     @property
@@ -98,6 +109,8 @@ class Statement:
                         break
                     prepared.epoch = io.epoch
                 io.left = prepared.pairs_max
+                if io.taken or io.counters:
+                    io.taken, io.counters = {}, []
                 result = prepared.function(io, *values)
                 if result is not None:
                     self.last = prepared
@@ -199,6 +212,7 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
             frozenset[str]().union(*[builder.columns for builder in builders]),
             bool(builders) and any(column.type in (None, Type.INTERVAL) for column in code.columns or ()),
             statements.table,
+            statements.passes,
         )
 
 
@@ -292,8 +306,10 @@ class Kept:
         if not COMMANDS[command].writes:
             return result
         call.work.check_reply(list(result.rows))
+        if not io.apply(_NO_SHIELD, statement.last.unchecked(io), is_table=bool(statement.last.passes)):
+            return None
         call.lane.taken |= io.taken
-        return result if io.apply(_NO_SHIELD, statement.last.table) else None
+        return result
 
     def statement(self, principal: Principal, shape: bytes) -> Statement:
         share = self._shares.get(principal.name)

@@ -8,15 +8,23 @@ from typing import Any, Final
 
 from kvql.codec import decode_values
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog.records import ON_NULL, SEQUENCE, Field, Namespace, formula_in
+from kvql_server.catalog.records import NAMESPACE, ON_NULL, SEQUENCE, Field, Namespace, formula_in
 from kvql_server.engines.base import SYSTEM_NAMESPACE, WholeEntry
 from kvql_server.engines.errors import Unusual
+from kvql_server.engines.index_entries import Definition, entries_of, is_null
+from kvql_server.engines.index_entries import Search as IndexSearch
 from kvql_server.request.context import step
 from kvql_server.request.memory import weight
 from kvql_server.sql.expressions import Builder, Scope
+from kvql_server.sql.expressions.index_terms import definition
+from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.sql.expressions.library.glue import Glued
+from kvql_server.sql.expressions.library.storing import storer
+from kvql_server.sql.expressions.partial import decoded
 from kvql_server.sql.expressions.steps import steps_of
+from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements.constraints import defaults
+from kvql_server.statements.constraints.declared import assigned
 from kvql_server.statements.prepared.by_keys import KEYS_MAX, ByKeys, Ending
 from kvql_server.statements.prepared.code import need, only
 from kvql_server.statements.prepared.queries import Loops
@@ -27,12 +35,15 @@ from kvql_server.statements.write.returning import Returning
 from kvql_server.statements.write.runs import DEFAULT_TTL
 from kvql_server.statements.write.search import Search
 from kvql_server.statements.write.update_delete import Change
+from kvql_server.transaction.direct import Reader
 
 _RETURNED_BYTES_MAX: Final = 65_536
 
 
 class Statements(ByKeys):
     """Has a method for each command that can be prepared."""
+
+    _has_default = False
 
     def _value(self, expression: pb.Expression, namespace: str | None, record: Namespace) -> None:
         """Leave the pair to the executor if ``old_values`` has a notice or an error for it."""
@@ -67,7 +78,7 @@ class Statements(ByKeys):
             change = Change(search, command)
             need(search.is_alone)
             if change.assignments is not None and _spares_keys(change.assignments, search.record):
-                self.table = ""
+                self.table = ""  # no execution needs a check
             code.add("rows = []")
             made = self._assigning(change.assignments, search.builder)
             with code.block():
@@ -111,7 +122,18 @@ class Statements(ByKeys):
         return "rows" if returning.wanted else "()", count, 0
 
     def insert(self, command: pb.InsertCommand) -> Ending:
-        only(command, "namespace", "columns", "values", "width", "ttl_ms", "on_conflict", "returning", "alias")
+        only(
+            command,
+            "namespace",
+            "columns",
+            "values",
+            "width",
+            "ttl_ms",
+            "on_conflict",
+            "returning",
+            "alias",
+            "resolution",
+        )
         code, call, transaction = self._code, self._call, self._transaction
         namespace, record = self._open(command.namespace)
         need(not call.request.queries)
@@ -121,11 +143,7 @@ class Statements(ByKeys):
         code.translate()
         codes = [self._code_of(command, record, at, value) for at, value in enumerate(values)]
         conflicts = insert.Conflicts(transaction, call, namespace, record, 0, transaction.time)
-        need(
-            not conflicts.indexes
-            and not convert.reserved
-            and (convert.columns == convert.named or len(values) == width)
-        )
+        need(not convert.reserved and (len(values) == width or not (conflicts.indexes or convert.columns[width:])))
         codes += [
             self._number(namespace, record, one) for one in convert.counted if one.name in convert.columns[width:]
         ]
@@ -146,17 +164,21 @@ class Statements(ByKeys):
                 code.unless("type(k := row[0]) is not str")
                 code.add(f"v, ends = {code.bind(convert.admission.pair)}(k, row[1], now, True), default")
             else:
-                code.add(f"k, v, ends, is_timed = {code.bind(convert.row)}(1, row, now, start)")
-                code.add("if not is_timed: ends = default")
+                if not self._built(convert, record):
+                    code.add(f"k, v, ends, is_timed = {code.bind(convert.row)}(1, row, now, start)")
+                    code.add("if not is_timed: ends = default")
                 self._generated_key(
                     namespace, is_wanted=insert_rows.KEY not in convert.columns and len(rows) == 1 and not record.keyed
                 )
             if len(rows) > 1:
                 code.unless("k in seen or seen.add(k)")
-            with code.block(f"if (e := io.get({self._storage}, k)) is None:"):
+            code.add(f"e = io.get({self._storage}, k)")
+            if conflicts.indexes:
+                self._rival(namespace, conflicts)
+            with code.block(f"if e is None or {conflicts.replaces}:"):
                 code.unless("ends is not None and ends <= now")
                 code.add(f"writes.append(Put({self._storage}, k, v, ends))", "count += 1")
-                self._returning(returning, "None")
+                self._returning(returning, "e")
             if conflicts.updates is not None:
                 code.open("else:")
                 code.add(f"o = {code.bind(WholeEntry)}(v, 0, 1, now, now, io.user, '', ends)")
@@ -172,11 +194,57 @@ class Statements(ByKeys):
                 code.add("else: raise Unusual")
         return self._ending(returning, made, "count")
 
+    def _built(self, convert: insert_rows.Converter, record: Namespace) -> bool:
+        """Write the code that does the work of ``convert.row``, if the statement sets only declared fields and the key."""
+        code, rules, key = self._code, rules_of(self._call.statement), convert.primary_key
+        given = {name: f"row[{at}]" for at, name in enumerate(convert.columns)}
+        fields = [
+            one for one in record.fields if not one.generated and (one.name in given or one.not_null or one.default)
+        ]
+        names = {one.name for one in fields} | (set() if key else {insert_rows.KEY})
+        if not fields or not names.issuperset([*given, *(key.columns if key else ())]) or self._has_default:
+            return False
+        members = []
+        for one in fields:
+            field, store = code.bind(one), code.bind(storer(one.name, one.type, one.arguments, rules))
+            value = given.get(one.name) or self._default(one, rules.zone)
+            general = f"{code.bind(assigned)}({field}, v, {code.bind(rules)})"
+            members.append(f"{code.bind(one.name)}: type(v := {value}) in (str, int) and {store}(v) or {general}")
+        code.add(f"o = {{{', '.join(members)}}}")
+        code.add(f"v, ends = {code.bind(convert.admission.value)}(Json.dump(o), now, is_built=True), default")
+        if insert_rows.KEY in given:
+            code.unless(f"type(k := {given[insert_rows.KEY]}) is not str or {code.bind(convert.admission.key)}(k)")
+        else:
+            code.add(f"k = {code.bind(key_of)}(map(o.get, {code.bind(key.columns)}))" if key else "k = None")
+        return True
+
+    def _default(self, field: Field, zone: str) -> str:
+        steps = (default := decoded(field.default)).steps
+        need(steps and not any(one.arity for one in steps if one.op == pb.OP_CONSTANT))  # it would name a parameter
+        return defaults.translated(
+            default, self._transaction.time, field, zone * field.postgres, self._code.translate()
+        )[1]
+
+    def _rival(self, namespace: str, conflicts: insert.Conflicts) -> None:
+        """Set ``k`` and ``e`` to the pair that a row conflicts with in a unique index, if there is one."""
+        code, transaction = self._code, self._transaction
+        need(
+            transaction.reach(namespace) is None
+            and not transaction.writes.write(SYSTEM_NAMESPACE, NAMESPACE + namespace)
+        )
+        find = partial(_rivals, [definition(one, conflicts.record.fields) for one in conflicts.indexes])
+        code.add(
+            f"rivals = [k] * (e is not None and {conflicts.by_key}) + {code.bind(find)}(io, {self._storage}, k, v)"
+        )
+        code.unless("{*rivals} - {k}" if conflicts.replaces else "len({*rivals}) > 1 or (e is not None and not rivals)")
+        code.add(f"if rivals: e = io.get({self._storage}, k := rivals[0])")
+
     def _code_of(self, command: pb.InsertCommand, record: Namespace, at: int, value: Any) -> str:
         """Return the code for one of the values after VALUES."""
         if type(value) is not pb.Expression:
             return self._code.hole(command, "values", at)
         if record.fields and defaults.is_word(value):
+            self._has_default = True
             return self._code.bind(defaults.DEFAULT)
         return insert_rows.translated(
             self._call, self._transaction.time, value, 0, insert_rows.field_at(command, record, at)
@@ -190,7 +258,8 @@ class Statements(ByKeys):
         if sequence is None or (sequence.table, sequence.column) != (namespace, field.name):
             raise Unusual
         need(self._transaction.reach(namespace) is None)
-        take = partial(sequences.take_directly, field.sequence, sequence, sequences.followed_index(sequence, record))
+        index = sequences.followed_index(sequence, record)
+        take = partial(sequences.take_directly, field.sequence, sequence, index and definition(index, record.fields))
         code.add(f"{(number := code.name('t'))} = {code.bind(take)}(io, {self._storage}, writes)")
         return number
 
@@ -204,6 +273,17 @@ class Statements(ByKeys):
         code.unless(f"io.is_block or (e := io.get({system}, {place})) is None")
         code.unless(f"io.get({self._storage}, k := f'{{e.value + 1:0{insert.GENERATED_DIGITS}d}}') is not None")
         code.add(f"writes.append(Put({system}, {place}, e.value + 1))")
+
+
+def _rivals(indexes: list[Definition], io: Reader, storage: str, key: str, value: Any) -> list[str]:
+    """Return what ``Conflicts.rivals`` does."""
+    keys: list[str] = []
+    for index in indexes:
+        if (term := index.term(key, value)) is not None and not is_null(term):
+            found = io.find(storage, IndexSearch(index.name, (entries_of(term),), KEYS_MAX))
+            pairs = io.by_keys(storage, found.keys + found.changed, io.look_up)
+            keys += [other for other, entry in pairs if index.term(other, entry.value) == term]
+    return keys
 
 
 def _spares_keys(assignments: Assignments, record: Namespace) -> bool:

@@ -19,7 +19,7 @@ from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Index, Namespace, Sequence
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put
 from kvql_server.engines.errors import Unusual
-from kvql_server.engines.index_entries import Search
+from kvql_server.engines.index_entries import Definition
 from kvql_server.request.context import Call, Pages, pages_of
 from kvql_server.request.memory import Memory
 from kvql_server.sql.expressions.index_terms import part
@@ -121,16 +121,12 @@ async def fill(transaction: Transaction, call: Call, name: str, column: list[Any
 
 
 def take_directly(
-    name: str, sequence: Sequence, index: Index | None, io: Reader, storage: str, writes: list[Put]
+    name: str, sequence: Sequence, index: Definition | None, io: Reader, storage: str, writes: list[Put]
 ) -> int:
-    """Take one number for a prepared statement, which can do so only outside BEGIN … COMMIT."""
-    entry: Any = None if io.is_block else io.get(SYSTEM_NAMESPACE, sequence.counter)
-    if entry is None:
+    """Take one number for a prepared statement. ``index`` is that of ``followed_index``."""
+    number = io.advance(sequence.counter, lambda last: Counter(name, sequence, last=last).take(1)[0], writes)
+    if index is not None and not io.lacks(storage, index, part(number), None):
         raise Unusual
-    [number] = Counter(name, sequence, last=entry.value).take(1)
-    if index is not None and io.look(storage, Search(index, ((part(number), None),), 1, "first")).keys:
-        raise Unusual
-    writes.append(Put(SYSTEM_NAMESPACE, sequence.counter, number))
     io.taken[name] = io.taken[""] = number
     return number
 
