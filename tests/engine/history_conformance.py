@@ -95,7 +95,7 @@ class RandomStore:
 
     async def check(self) -> None:
         """Compare every revision that can be read with the remembered state, using each way of reading."""
-        oldest = self.engine.oldest("a")
+        oldest = (await self.engine.find_oldest("a"))[0]
         for revision, model in self.states.items():
             if revision < oldest:
                 with pytest.raises(base.Compacted):
@@ -182,9 +182,9 @@ class HistoryConformance:
             await engine.commit_many([Transaction((), [Put("b", "k", n)])])
             clock.advance(10)
         for time, revision in at:
-            assert engine.revision_at("a", time) == revision
-            assert engine.revision_at("a", time + 9 * SECOND) == revision
-        earlier = engine.revision_at("a", at[0][0] - 10 * SECOND)
+            assert await engine.find_revision("a", time) == revision
+            assert await engine.find_revision("a", time + 9 * SECOND) == revision
+        earlier = await engine.find_revision("a", at[0][0] - 10 * SECOND)
         assert earlier < at[0][1] and await state_at(engine, earlier) == {}, "there was nothing before the first change"
 
     async def test_a_namespace_is_readable_before_its_first_change(self, engine: Any, clock: ManualClock) -> None:
@@ -213,13 +213,15 @@ class HistoryConformance:
         clock.advance(59.5 - (clock.now() - store.times[middle]) / SECOND)
         engine.tick()
         await store.note()
-        assert 0 < engine.oldest("a") <= middle
+        assert 0 < (await engine.find_oldest("a"))[0] <= middle
         await store.check()
         assert all(row[1] <= max(store.states) for row in await history_of(engine))
         clock.advance(120)
         engine.tick()
         await store.note()
-        assert engine.oldest("a") >= max(r for r, t in store.times.items() if t < clock.now() - 60 * SECOND)
+        assert (await engine.find_oldest("a"))[0] >= max(
+            r for r, t in store.times.items() if t < clock.now() - 60 * SECOND
+        )
         newest = await state_at(engine, max(store.states))
         assert {row[0]: row[2] for row in await history_of(engine)} == {key: state[0] for key, state in newest.items()}
 
@@ -229,14 +231,14 @@ class HistoryConformance:
             await engine.commit_many([Transaction((), [Put("a", f"k{n % 7}", "x" * 20_000)])])
         assert engine.status()["history"]["a"]["bytes"] < 2.1 * (1 << 20)
         newest = engine.snapshot().revision
-        assert newest - 120 < engine.oldest("a") < newest - 80
-        assert len(await state_at(engine, engine.oldest("a"))) == 7
+        assert newest - 120 < (await engine.find_oldest("a"))[0] < newest - 80
+        assert len(await state_at(engine, (await engine.find_oldest("a"))[0])) == 7
 
     async def test_no_history(self, engine: Any, clock: ManualClock) -> None:
         engine.keep_history("a", 0, 1 << 20)
         (first,) = await engine.commit_many([Transaction((), [Put("a", "k", 1)])])
         (second,) = await engine.commit_many([Transaction((), [Put("a", "k", 2)])])
-        assert engine.oldest("a") == second
+        assert (await engine.find_oldest("a"))[0] == second
         with pytest.raises(base.Compacted):
             await state_at(engine, first)
         assert await history_of(engine) == [("k", second, 2)]

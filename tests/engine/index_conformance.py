@@ -232,7 +232,7 @@ class IndexConformance(Conformance):
                 found = await self.find(engine, snapshot, entries_of(letter))
                 wanted = {key for key, value in seen.items() if term(key, value) == letter}
                 assert found is None or wanted <= set(found)
-                if snapshot.revision == engine.revision_at("a", 2**60):
+                if snapshot.revision == await engine.find_revision("a", 2**60):
                     assert found is not None and set(found) == wanted
         for snapshot, _ in opened:
             snapshot.close()

@@ -49,7 +49,7 @@ class _Meta(msgspec.Struct, frozen=True, gc=False):
     comment: str
 
 
-class OracleSnapshot(base.WholeSnapshot):
+class OracleSnapshot(base.Snapshot):
     """The pairs of a :class:`Oracle` as they were at one revision."""
 
     def __init__(self, engine: Oracle, revision: int, time: int, now: int) -> None:
@@ -200,6 +200,14 @@ class Oracle:
         journal.give_up(PAGE_PAIRS)
         if space is not None:
             space.forget(min(self._oldest_open(), journal.oldest(self._clock.now(), self._revision)))
+
+    async def find_oldest(self, namespace: str) -> tuple[int, int | None]:
+        journal = self._journal(namespace)
+        return journal.oldest(self._clock.now(), self._revision), journal.floor_time
+
+    async def find_revision(self, namespace: str, time: int) -> int:
+        self._check()
+        return self._journal(namespace).find_revision(time, self._clock.now(), self._revision)()
 
     def oldest(self, namespace: str) -> int:
         return self._journal(namespace).oldest(self._clock.now(), self._revision)

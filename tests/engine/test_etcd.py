@@ -242,7 +242,7 @@ def test_a_standby_keeps_as_much_history_as_the_leader(monkeypatch: pytest.Monke
     standby.join(WAIT_S)
     (new,) = engines
     step(retention.begin(new, Catalog()))
-    assert (new.oldest("a"), new.oldest("purged")) == (0, 1)
+    assert (step(new.find_oldest("a"))[0], step(new.find_oldest("purged"))[0]) == (0, 1)
     new.close_now()
 
 

@@ -105,9 +105,9 @@ async def test_every_time_can_be_read_after_openings(tmp_path: Path, seed: int) 
         engine = store.engine = reopen(engine, clock, tmp_path)
         last = {time: revision for revision, time in sorted(store.times.items())}
         for time, revision in last.items():
-            found = engine.revision_at("a", time)
+            found = await engine.find_revision("a", time)
             assert found <= revision and await state_at(engine, found) == store.states[revision]
-        assert await state_at(engine, engine.revision_at("a", min(store.times.values()) - 1)) == {}
+        assert await state_at(engine, await engine.find_revision("a", min(store.times.values()) - 1)) == {}
     engine.close_now()
 
 
@@ -126,7 +126,7 @@ async def test_an_empty_namespace_has_history_too(tmp_path: Path) -> None:
     await commit(engine, Put("a", "k", 1))
     for earlier in range(1, revision + 1):
         assert await state_at(engine, earlier) == {}
-    assert await state_at(engine, engine.revision_at("a", begun)) == {}
+    assert await state_at(engine, await engine.find_revision("a", begun)) == {}
     engine.close_now()
 
 
@@ -168,7 +168,7 @@ async def test_an_opening_deletes_no_history_before_the_settings_are_known(tmp_p
         engine.checkpoint()
     engine = reopen(engine, clock, tmp_path)
     engine.tick()
-    assert engine.oldest("a") == second, "nobody said anything, and the default is an hour"
+    assert (await engine.find_oldest("a"))[0] == second, "nobody said anything, and the default is an hour"
     engine.close_now()
 
 
@@ -257,12 +257,12 @@ async def test_a_checkpoint_of_the_release_before(tmp_path: Path, monkeypatch: p
         older.setattr("kvql_server.engines.hashtable.checkpoint_job.Job._write_history", lambda self, writer: None)
         engine.checkpoint()
     engine = reopen(engine, clock, tmp_path)
-    assert engine.oldest("a") == engine.oldest("unknown") == revision
+    assert (await engine.find_oldest("a"))[0] == (await engine.find_oldest("unknown"))[0] == revision
     await commit(engine, Put("a", "k", 3))
     await commit(engine, Put("unknown", "k", 3))
-    assert engine.oldest("a") == engine.oldest("unknown") == revision
+    assert (await engine.find_oldest("a"))[0] == (await engine.find_oldest("unknown"))[0] == revision
     with pytest.raises(base.Compacted):
-        engine.revision_at("unknown", begun)
+        await engine.find_revision("unknown", begun)
     assert (await state_at(engine, revision))["k"][0] == 2
     engine.close_now()
 

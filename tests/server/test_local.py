@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.engines.base import WholeSnapshot
+from kvql_server.engines.base import Snapshot
 from kvql_server.engines.disk.os_files import OsFile
 from kvql_server.frontends.local import open_folder
 from kvql_server.frontends.local.session import LocalSession
@@ -123,7 +123,7 @@ def test_count_reads_only_its_own_namespace() -> None:
         engine = store._shared.engine
         original = engine.snapshot
 
-        class Watching(WholeSnapshot):
+        class Watching(Snapshot):
             def __init__(self) -> None:
                 self._inner = original()
                 self.revision, self.time = self._inner.revision, self._inner.time

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from kvql_server.engines import base
+from kvql_server.executor import step
 
 import kvql
 from kvql.v1 import kvql_pb2 as pb
@@ -39,7 +40,7 @@ def kept_s(store: TimedStore, namespace: str = "s") -> int:
     for until in (0, 1, 599, 600, 1799, HOUR - 1, HOUR, 2 * HOUR - 1, 2 * HOUR):
         store.clock.advance(until - age)
         age = until
-        if store.engine.oldest(store.storage(namespace)) > first:
+        if step(store.engine.find_oldest(store.storage(namespace)))[0] > first:
             return age
     raise AssertionError("longer than any of these tests says")
 
@@ -104,10 +105,10 @@ def test_a_recreated_namespace_has_the_default_history(store: TimedStore, create
 
 def test_a_purged_namespace_keeps_nothing(store: TimedStore) -> None:
     store("USE s; PUT a 1; UPDATE a 2; DROP NAMESPACE s PURGE")
-    assert store.engine.oldest("s") == store.revision
+    assert step(store.engine.find_oldest("s"))[0] == store.revision
     snapshot = store.engine.snapshot(store.revision - 1)
     with pytest.raises(base.Compacted):
-        store.engine.revision_at("s", store.clock.now() - 1)
+        step(store.engine.find_revision("s", store.clock.now() - 1))
     snapshot.close()
 
 
@@ -192,7 +193,6 @@ def test_default_ttl(store: TimedStore, statement: str, ttl: str, inside: bool) 
 
 
 def test_default_ttl_in_a_run_and_a_load(store: TimedStore) -> None:
-    from kvql_server.executor import step
 
     store("CREATE NAMESPACE s WITH (default_ttl = '5m'); USE s")
     pairs = [(f"k{n}", n) for n in range(100)]
@@ -220,7 +220,6 @@ def test_default_ttl_applies_to_new_pairs_only(store: TimedStore) -> None:
 
 def test_alter_keeps_the_identity_of_a_namespace(store: TimedStore) -> None:
     """A changed namespace keeps its ``since``, by which watches and readers of history identify it."""
-    from kvql_server.executor import step
     from kvql_server.transaction import Transaction
 
     def since() -> int:

@@ -95,12 +95,6 @@ class InTurns:
 
     expire_due = tick
 
-    def oldest(self, namespace):
-        return self._wait(self._engines[0].find_oldest(namespace))[0]
-
-    def revision_at(self, namespace, time):
-        return self._wait(self._engines[0].find_revision(namespace, time))
-
     def keep_history(self, *arguments):
         for engine in self._engines:
             engine.keep_history(*arguments)

@@ -313,14 +313,16 @@ class Snapshot(Protocol):
 
     Close each snapshot: the engine keeps old entries in memory for the open ones. A method raises :class:`Compacted` if
     the history of the namespace no longer reaches back to ``revision``.
+
+    A subclass needs ``get_many``, ``scan``, ``history`` and ``close``. The other methods have slower defaults.
     """
 
-    @property
-    def revision(self) -> int: ...
-    @property
-    def time(self) -> int: ...
+    __slots__ = ()
+    revision: int
+    time: int
 
-    async def get(self, namespace: str, key: str) -> Entry | None: ...
+    async def get(self, namespace: str, key: str) -> Entry | None:
+        return (await self.get_many(namespace, (key,)))[0]
 
     async def get_many(self, namespace: str, keys: Sequence[str]) -> list[Entry | None]:
         """Return the value and metadata of each key, in the order of ``keys``; None for a missing key."""
@@ -337,17 +339,21 @@ class Snapshot(Protocol):
     def lacks(self, namespace: str, keys: Sequence[str], *, remembers: bool) -> bool:
         """Return True if it is quickly seen that none of these keys exists. ``remembers`` says that they will be
         written in an ordinary commit."""
+        return False
 
     def changed(self, namespace: str) -> int | None:
         """Return the revision of the last commit that changed the namespace, or None if it is not known. Two snapshots
         with the same number show the same pairs, apart from those that have expired."""
+        return None
 
     async def count(self, namespace: str, pause: Pause = at_once) -> int:
         """Return the number of pairs in the namespace. This is fast if none of its pairs expires."""
+        return await counted(self.scan(namespace, order="entries"), pause)
 
     async def find(self, namespace: str, search: Search) -> Found | None:
         """Find pairs by an index. Return None if the index cannot tell, or if there are too many. Then scan the
         namespace."""
+        return None
 
     def history(self, namespace: str, start: str = "", end: str | None = None) -> AsyncIterator[Page]:
         """Return the present and earlier entries of all keys in [start, end), ordered by key, then revision.
@@ -358,46 +364,29 @@ class Snapshot(Protocol):
     def frame(self, namespace: str, start: str = "", end: str | None = None, *, always: bool = False) -> Frame | None:
         """Return the rows of the namespace for a scan of [start, end) on columns, or None if it must read the pairs.
         With ``always``, the scan may be small. Raises ``NotLoaded`` if there will soon be a frame."""
+        return None
 
     async def view(self, frame: Frame, others: Mapping[str, Any], pause: Pause) -> View | None:
         """Return the rows of a frame that are the pairs of this snapshot, or None if it is faster to read the pairs.
         ``others`` has other entries for some keys, and None for pairs to leave out."""
+        return None
 
     def direct(self, shield: AbstractContextManager[Any]) -> Direct | None:
         """Return the same pairs for prepared statements, or None if the engine cannot read them without waiting."""
+        return None
 
     def will_read(self, columns: Collection[str], notes: list[Notice] | None) -> None:
         """Say which columns of pairs the statement reads, besides those of earlier calls; the engine may leave out the
         others. Without a call, these are the value and the time of expiry. ``notes`` gets notices about pairs that
         could not be read."""
+        return
 
     def choose(self, namespace: str, pairs: Sequence[tuple[str, Entry, Any]], *, commits: bool) -> None:
         """Say that the statement changes these pairs, so later reads must return them as they were read. The third part
         of each tuple is ignored. If the statement ``commits``, raises 53400 if they are too many for one commit."""
+        return
 
     def close(self) -> None: ...
-
-
-class WholeSnapshot:
-    """A base for snapshots that show one moment and always return whole pairs."""
-
-    __slots__ = ()
-
-    def lacks(self, namespace: str, keys: Sequence[str], *, remembers: bool) -> bool:
-        return False
-
-    def frame(self, namespace: str, start: str = "", end: str | None = None, *, always: bool = False) -> Frame | None:
-        return None
-
-    async def view(self, frame: Frame, others: Mapping[str, Any], pause: Pause) -> View | None:
-        return None
-
-    def direct(self, shield: AbstractContextManager[Any]) -> Direct | None:
-        return None
-
-    def will_read(self, columns: Collection[str], notes: list[Notice] | None) -> None: ...
-
-    def choose(self, namespace: str, pairs: Sequence[tuple[str, Entry, Any]], *, commits: bool) -> None: ...
 
 
 # ── the engine ────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -175,45 +175,27 @@ class Index:
                 self.duplicates += 1
                 self.twice = term
 
-    def add_run(self, terms: Sequence[str | None], keys: Sequence[str], revision: int) -> int:
-        """Add new pairs, each written by a commit of its own; ``revision`` is that of the last one. Return by how many
-        bytes the index has grown."""
-        size, add, recent = self.bytes, self.entries.add, self._recent
-        noted: dict[str, int] = {}
-        for number, (term, key) in enumerate(zip(terms, keys, strict=True), revision - len(keys) + 1):
-            if term is not None:
-                entry = term + END + key
-                noted[entry] = number
-                if self.unique and not self.enforced:
-                    self.add(term, key)
-                elif add(entry):
-                    self.bytes += ENTRY_BYTES + len(entry)
-        for entry in recent.keys() & noted.keys():
-            del recent[entry]  # so that the entries stay in the order of their last changes
-        recent.update(noted)
-        self._noted = revision
-        while len(recent) > RECENT_MAX:
-            _, self._forgotten = recent.popitem(last=False)
-        return self.bytes - size
-
     def add_new(self, terms: Sequence[str | None], keys: Sequence[str], revision: int) -> int:
-        """Add the new pairs of one commit. Return by how many bytes the index has grown."""
-        size, entries = (
-            self.bytes,
-            [f"{term}\0{key}" for term, key in zip(terms, keys, strict=True) if term is not None],
-        )
+        """Add the new pairs of the newest commit, or of a run that ends at ``revision``: no transaction begins inside a
+        run. Return by how many bytes the index has grown."""
+        size, recent = self.bytes, self._recent
+        entries = [f"{term}\0{key}" for term, key in zip(terms, keys, strict=True) if term is not None]
         if self.unique and not self.enforced:
             for entry in entries:
                 self.add(term_of(entry), key_of(entry))
         else:
             added = self.entries.add_many(entries)
             self.bytes += ENTRY_BYTES * len(added) + sum(map(len, added))
+        self._noted = revision
         if len(entries) > RECENT_MAX:
-            self._recent.clear()
-            self._forgotten = self._noted = max(revision, self._noted)
+            recent.clear()
+            self._forgotten = revision
         else:
-            for entry in entries:
-                self._note(entry, revision)
+            for entry in recent.keys() & entries:
+                del recent[entry]  # so that the entries stay in the order of their last changes
+            recent.update(dict.fromkeys(entries, revision))
+            while len(recent) > RECENT_MAX:
+                _, self._forgotten = recent.popitem(last=False)
         return self.bytes - size
 
     def _remove(self, term: str, key: str) -> None:

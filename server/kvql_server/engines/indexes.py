@@ -239,7 +239,7 @@ class Indexes:
 
     def forbids(self, run: base.PutRun) -> bool:
         """Return whether a unique index forbids one of many new pairs that are committed one by one. If not, call
-        ``add_run`` before the next commit."""
+        ``add_new`` before the next commit."""
         self._checked.clear()
         self._checked_run = run
         for index in self.of(run.namespace).values():
@@ -252,19 +252,11 @@ class Indexes:
                     return True
         return False
 
-    def add_run(self, run: base.PutRun, revision: int) -> None:
-        """Record that many new pairs were put, each by a commit of its own. ``revision`` is that of the last one."""
-        if run is not self._checked_run:  # another program has written this run
-            self._checked.clear()
-        size = 0
-        for index in self._of[run.namespace].values():
-            terms = self._checked.pop(index, None) or list(map(index.term, run.keys, run.values))
-            size += index.add_run(terms, run.keys, revision)
-        self.pairs.add_bytes(run.namespace, size)
-
-    def add_new(self, writes: Sequence[Write], keys: Sequence[str], values: Sequence[Any], revision: int) -> None:
-        """Record that one commit has put many new pairs into one namespace."""
-        checked, namespace = self._checked if writes is self._checked_run else {}, writes[0].namespace
+    def add_new(
+        self, source: object, namespace: str, keys: Sequence[str], values: Sequence[Any], revision: int
+    ) -> None:
+        """Record that many new pairs were put. Their ``source`` is the writes of one commit, or a run."""
+        checked = self._checked if source is self._checked_run else {}  # another program may have checked them
         self._checked, self._checked_run = {}, None
         for index in self._of[namespace].values():
             terms = checked.get(index) or list(map(index.term, keys, values))

@@ -409,14 +409,11 @@ class Journal:
             at = last
         return out
 
-    def check_kept(self, after: int) -> None:
-        """Raise :class:`base.Compacted` if the journal no longer has all changes after the revision ``after``."""
-        if after < self.floor:
-            raise base.Compacted(
-                f"revision {after} has been compacted: the history of namespace {self.namespace} begins at revision "
-                f"{self.floor}",
-                self.floor,
-            )
+    def check_kept(self, after: int, oldest: int = 0) -> None:
+        """Raise :class:`base.Compacted` if the revision ``after`` is before ``floor``, or before ``oldest``."""
+        if after < (oldest := max(oldest, self.floor)):
+            begins = f"the history of namespace {self.namespace} begins at revision {oldest}"
+            raise base.Compacted(f"revision {after} has been compacted: {begins}", oldest)
 
     async def recalled(self, after: int, read: Read) -> None:
         """Read all that :meth:`commits` needs of files and tables, while other requests run."""

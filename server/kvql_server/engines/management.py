@@ -24,13 +24,11 @@ class History(Protocol):
     def forget(self, namespace: str) -> None:
         """Free all memory of a namespace that is empty and no longer used. To cancel this, call ``keep_history``."""
 
-    def oldest(self, namespace: str) -> int:
-        """Return the oldest revision at which the namespace can be read. Without history, this is the newest one."""
+    async def find_oldest(self, namespace: str) -> tuple[int, int | None]:
+        """Return the oldest revision at which the namespace can be read, and its time. Without history, this is the
+        newest revision. The time is None if no history was removed."""
 
-    def oldest_time(self, namespace: str) -> int | None:
-        """Return the time of the revision that :meth:`oldest` has just returned, or None if no history was removed."""
-
-    def revision_at(self, namespace: str, time: int) -> int:
+    async def find_revision(self, namespace: str, time: int) -> int:
         """Return a revision that shows the namespace as it was at ``time``. This is usually the revision of the last
         change before that time.
 
@@ -99,12 +97,6 @@ class FileReading(Protocol):
 
     def blocking(self) -> AbstractContextManager[None]:
         """Return a context in which reads do not let other requests run. Use it around ``together``."""
-
-    async def find_oldest(self, namespace: str) -> tuple[int, int | None]:
-        """Return ``oldest`` and ``oldest_time``."""
-
-    async def find_revision(self, namespace: str, time: int) -> int:
-        """Return ``revision_at``."""
 
 
 def file_reading(engine: Engine) -> FileReading | None:

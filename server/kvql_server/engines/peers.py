@@ -5,7 +5,7 @@ Such an engine has ``abilities.is_only_server`` false, and differs from the rule
 - ``snapshot`` shows the newest revision that this server has learnt of. Await ``current`` first.
 - Every coroutine can suspend, and can raise ``Unreachable``. A commit is durable when it returns.
 - ``OutcomeUnknown`` does not stop the engine.
-- The methods below replace ``together``, ``expire_due``, ``oldest``, ``oldest_time`` and ``revision_at``.
+- The methods below replace ``together`` and ``expire_due``.
 """
 
 from __future__ import annotations
@@ -95,12 +95,6 @@ class PeerEngine(ManagedEngine, Protocol):
 
     async def expire(self) -> None:
         """Commit the removal of the pairs that have expired, or of many of them."""
-
-    async def find_oldest(self, namespace: str) -> tuple[int, int | None]:
-        """Return ``oldest`` and ``oldest_time``."""
-
-    async def find_revision(self, namespace: str, time: int) -> int:
-        """Return ``revision_at``."""
 
     async def find_duplicate(
         self, puts: Sequence[Put], written: Callable[[str, str], Write | None], claimed: dict[str, str]

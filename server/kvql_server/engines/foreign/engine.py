@@ -20,7 +20,6 @@ from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Clear, Conflict, Entry, Order, Page, Unchanged
 from kvql_server.engines.foreign import EXPIRES_AT, PARTS, VALUE, ForeignStore
 from kvql_server.engines.hashtable.memory import MemoryEngine
-from kvql_server.engines.index_entries import Found, Search
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.system.clock import Clock
 
@@ -30,21 +29,18 @@ answers nobody else meanwhile."""
 _DEFAULT: Final = frozenset((VALUE, EXPIRES_AT))
 
 
-class ForeignSnapshot(base.WholeSnapshot):
+class ForeignSnapshot(base.Snapshot):
     """Reads the pairs of a foreign store for one statement."""
 
     def __init__(self, store: ForeignStore, own: base.Snapshot) -> None:
         """``own`` reads the system namespace."""
         self._store, self._own = store, own
-        self.revision, self.time, self.close = own.revision, own.time, own.close
+        self.revision, self.time = own.revision, own.time
         self._columns: list[Collection[str]] = []
         self._notes: list[Notice] | None = None
         self._known: dict[tuple[str, str], Entry | None] = {}
         """Pairs that every later read returns as they were. Otherwise a statement could compute a new value from one
         state of a pair, and be committed because a later state has not changed."""
-
-    def lacks(self, namespace: str, keys: Sequence[str], *, remembers: bool) -> bool:
-        return False
 
     def will_read(self, columns: Collection[str], notes: list[Notice] | None) -> None:
         self._columns.append(columns)
@@ -99,11 +95,11 @@ class ForeignSnapshot(base.WholeSnapshot):
     def changed(self, namespace: str) -> int | None:
         return self._own.changed(namespace) if namespace == SYSTEM_NAMESPACE else None
 
-    async def find(self, namespace: str, search: Search) -> Found | None:
-        return None
-
     def history(self, namespace: str, start: str = "", end: str | None = None) -> AsyncIterator[Page]:
         return self._own.history(namespace, start, end)
+
+    def close(self) -> None:
+        self._own.close()
 
 
 class ForeignEngine(MemoryEngine):

@@ -161,6 +161,20 @@ class HashTableEngine:
     def forget(self, namespace: str) -> None:
         self._store.forget(namespace)
 
+    async def find_oldest(self, namespace: str) -> tuple[int, int | None]:
+        journal = self._store.journal_of(namespace)
+        if journal.keep_us:
+            await journal.fetched(0, self._store.threads.read)
+        return journal.oldest(self._clock.now(), self._store.revision), journal.floor_time
+
+    async def find_revision(self, namespace: str, time: int) -> int:
+        self._check()
+        await self.find_oldest(namespace)  # this reads the history from the layers
+        store = self._store
+        return await store.threads.read(
+            store.journal_of(namespace).find_revision(time, self._clock.now(), store.revision)
+        )
+
     def oldest(self, namespace: str) -> int:
         return self._store.journal_of(namespace).oldest(self._clock.now(), self._store.revision)
 

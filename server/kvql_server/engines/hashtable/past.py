@@ -17,7 +17,6 @@ from kvql_server.engines.base import Order, Page
 from kvql_server.engines.hashtable.order import KeyOrder
 from kvql_server.engines.hashtable.snapshots import KEYED_PAGE_PAIRS, Snapshot
 from kvql_server.engines.hashtable.table import ALWAYS
-from kvql_server.engines.index_entries import Found, Search
 from kvql_server.engines.journal_records import Puts
 from kvql_server.engines.undo import PAGE_CHANGES, Wanted, undo, within
 
@@ -66,7 +65,7 @@ class _Removed:
         return Page.of(sorted(pairs, key=_key, reverse=self._reverse))
 
 
-class PastSnapshot(base.WholeSnapshot):
+class PastSnapshot(base.Snapshot):
     """The pairs as they were at an earlier revision.
 
     They are computed from ``newest``, a snapshot of the newest revision, which is closed together with this one.
@@ -92,22 +91,14 @@ class PastSnapshot(base.WholeSnapshot):
         if known is None:
             journal, known = self._store.journal_of(namespace), {}
             await journal.fetched(0, self._store.threads.read)
-            self._check(namespace, journal.oldest(self._now, self._store.revision))
+            journal.check_kept(self.revision, journal.oldest(self._now, self._store.revision))
             for _ in undo(journal.records(self.revision, self.newest.revision), known, wanted):
                 await self._pause()
                 # the memory of pairs that were removed together may be freed when the journal forgets them
-                self._check(namespace, journal.floor)
+                journal.check_kept(self.revision)
             if wanted is None:
                 self._undo[namespace] = known
         return known
-
-    def _check(self, namespace: str, oldest: int) -> None:
-        if self.revision < oldest:
-            raise base.Compacted(
-                f"revision {self.revision} has been compacted: the history of namespace {namespace} begins at "
-                f"revision {oldest}",
-                oldest,
-            )
 
     def _live(self, state: Any) -> base.Entry | None:
         if state is None or state.revision > self.revision:
@@ -117,21 +108,11 @@ class PastSnapshot(base.WholeSnapshot):
         entry: base.Entry = state
         return entry
 
-    async def get(self, namespace: str, key: str) -> base.Entry | None:
-        return (await self.get_many(namespace, [key]))[0]
-
     async def get_many(self, namespace: str, keys: Sequence[str]) -> list[base.Entry | None]:
         await self._store.settled(namespace)
         before = await self._before(namespace, set(keys).__contains__ if len(keys) <= _FEW else None)
         entries = await self.newest.get_many(namespace, keys)
-        for at, key in enumerate(keys):
-            if key in before:
-                entries[at] = self._live(before[key])
-            else:
-                entry = entries[at]
-                if entry is not None and entry.revision > self.revision:
-                    entries[at] = None
-        return entries
+        return list(map(self._live, map(before.get, keys, entries)))
 
     async def scan(
         self, namespace: str, start: str = "", end: str | None = None, order: Order = "key"
@@ -187,12 +168,6 @@ class PastSnapshot(base.WholeSnapshot):
             for state in states
         ]
 
-    async def find(self, namespace: str, search: Search) -> Found | None:
-        return None  # indexes remember only a few changes, so an earlier state is read without them
-
-    def changed(self, namespace: str) -> int | None:
-        return None
-
     async def view(self, frame: Frame, others: Mapping[str, Any], pause: base.Pause) -> View | None:
         namespace, states = frame.table.name, dict[str, Any]()
         await self._store.settled(namespace)
@@ -212,9 +187,6 @@ class PastSnapshot(base.WholeSnapshot):
                 await pause()
                 await self.newest.fetch(frame, "revision")
         return view
-
-    async def count(self, namespace: str, pause: base.Pause = base.at_once) -> int:
-        return await base.counted(self.scan(namespace, order="any"), pause)
 
     async def history(self, namespace: str, start: str = "", end: str | None = None) -> AsyncIterator[Page]:
         async for page in self.newest.history(namespace, start, end):

@@ -39,7 +39,7 @@ _OTHERS_FREE: Final = 1000
 """A view may differ from its frame in so many pairs, and in a quarter of all. Else it is faster to read the pairs."""
 
 
-class Snapshot(base.WholeSnapshot):
+class Snapshot(base.Snapshot):
     """The pairs as they were when the snapshot was opened."""
 
     __slots__ = ("_open", "_store", "revision", "time")
@@ -209,7 +209,7 @@ class Snapshot(base.WholeSnapshot):
         may_hide = table.expiring and (wheel.earliest <= self.time or namespace in wheel.unreadable)
         if table.changed <= self.revision and not may_hide:
             return table.live
-        return await base.counted(self.scan(namespace, order="entries"), pause)
+        return await super().count(namespace, pause)
 
     async def history(self, namespace: str, start: str = "", end: str | None = None) -> AsyncIterator[Page]:
         # an expired pair belongs to the history, also if no program has removed it yet

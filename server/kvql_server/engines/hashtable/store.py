@@ -135,26 +135,27 @@ class Store:
             return False
         values = [write.value for write in writes]
         entries = list(map(Entry, values, repeat(revision), repeat(meta)))
-        self._insert(table, keys, values, entries)
-        table.changed = revision
-        if table.indexes:
-            self.indexes.add_new(writes, keys, values, revision)
+        self._insert(writes, table, keys, values, entries)
         table.journal.add_new(list(map(Step, repeat(revision), repeat(meta), keys, entries, repeat(None))))
         return True
 
-    def _insert(self, table: Table, keys: Sequence[str], values: Sequence[Any], entries: list[Entry]) -> None:
-        """Add new pairs to a table, but not to its indexes and its journal."""
+    def _insert(
+        self, source: object, table: Table, keys: Sequence[str], values: Sequence[Any], entries: list[Entry]
+    ) -> None:
+        """Add new pairs to a table and its indexes, but not to its journal. ``source`` is their writes or their run."""
+        table.changed = revision = entries[-1].revision
         # convert the new pairs to a dict first, because ``update`` is faster with a dict
         table.entries.update(dict(zip(keys, entries, strict=True)))
         table.order.add_many(keys)
         table.note(values)
         self.grow(table, run_bytes(keys, values))
-        if table.unsaved is not None and entries:
-            table.unsaved_runs.append((keys, entries[-1].revision))
-            if table.indexes:  # an index in layers looks its keys up
-                table.all_unsaved()
-        if table.frame is not None and entries:
-            table.frame.note(keys, entries[-1].revision)
+        if table.unsaved is not None:
+            table.unsaved_runs.append((keys, revision))
+        if table.frame is not None:
+            table.frame.note(keys, revision)
+        if table.indexes:
+            table.all_unsaved()  # an index in layers looks its keys up
+            self.indexes.add_new(source, table.name, keys, values, revision)
 
     def begin(self, commit: Backlog, meta: Meta, revision: int) -> None:
         """Begin to apply a large commit. Then call ``commit.carry_out`` until all its writes are in the tables."""
@@ -208,10 +209,8 @@ class Store:
         table = self.tables.get(run.namespace) or self.table(run.namespace)
         entries = list(map(Entry, run.values, range(first, last + 1), repeat(meta)))
         whole = len(table.entries) + len(run.keys)
-        self._insert(table, run.keys, run.values, entries)
-        table.changed = self.revision = last
-        if table.indexes:
-            self.indexes.add_run(run, last)
+        self._insert(run, table, run.keys, run.values, entries)
+        self.revision = last
         table.journal.add(Puts(last, meta, run.keys, entries))
         return len(table.entries) == whole
 

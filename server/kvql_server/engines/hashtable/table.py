@@ -15,7 +15,7 @@ from kvql.values import Json
 from kvql_server.engines.base import Order, Page, Write
 from kvql_server.engines.entries import Entry, Meta, Tombstone, part, visible
 from kvql_server.engines.hashtable.layers.file import Damaged, Layer, Part, Run
-from kvql_server.engines.hashtable.layers.stack import LayerPairs, Source, merged, sources_of, without_removed
+from kvql_server.engines.hashtable.layers.stack import LayerPairs, Source, merged, sources_of, stored_pages
 from kvql_server.engines.hashtable.order import KeyOrder
 from kvql_server.engines.index_entries import Index
 from kvql_server.engines.journal import Journal
@@ -305,27 +305,12 @@ class Table:
                 return True
         return False
 
-    def count(self, revision: int) -> int | None:
-        """Return the number of pairs that a snapshot of ``revision`` sees, or None if a scan must count them."""
-        if self.changed <= revision and not self.expiring:
-            return self.live
-        return None
-
     def free(self, limit: int) -> bool:
         """Free up to ``limit`` pairs of a table that nobody reads any more. Return whether there are more of them."""
         self.in_layers = None
         for _ in range(min(limit, len(self.entries))):
             part(self.entries.popitem()[1])
         return bool(self.entries)
-
-
-def stored_pages(layers: list[tuple[Layer, list[Part]]]) -> Iterator[tuple[list[str], list[Entry]]]:
-    """Yield the keys and entries of all pairs in these layers, in order."""
-    sources = sources_of(layers)
-    start: str | None = ""
-    while start is not None:
-        keys, entries, start = merged(sources, start, None, 2 * _PAGE_PAIRS)
-        yield without_removed(keys, entries)
 
 
 def seen(page: Page, revision: int, time: int) -> Page:

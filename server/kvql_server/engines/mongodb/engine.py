@@ -10,7 +10,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, suppress
 from contextvars import ContextVar
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, TypeVar
 
 from kvql import errors
 from kvql_server.engines import base
@@ -423,14 +423,9 @@ class MongoEngine:
     async def vacuum(self, pause: base.Pause) -> None:
         raise NotImplementedError("MongoDB has the files")
 
-    def _replaced(self, *arguments: object) -> NoReturn:
-        raise NotImplementedError("use the method of engines.peers")
-
-    oldest = oldest_time = revision_at = _replaced
-
     @property
     def together(self) -> AbstractContextManager[None]:
-        self._replaced()
+        raise NotImplementedError("use as_group")
 
     async def close(self) -> None:
         if self._is_closed:

@@ -19,7 +19,7 @@ from kvql_server.engines.peers import Grouping, Test
 _HISTORY_KEYS: Final = 256
 
 
-class Snapshot(base.WholeSnapshot):
+class Snapshot(base.Snapshot):
     __slots__ = ("_due", "_indexes", "_oldest", "_reader", "revision", "time")
 
     def __init__(
@@ -84,7 +84,7 @@ class Snapshot(base.WholeSnapshot):
         size = self._reader.window.size(namespace, self.revision)
         if size is not None and (not size[2] or self.time < self._due):
             return size[0]
-        return await base.counted(self.scan(namespace), pause)
+        return await super().count(namespace, pause)
 
     async def find(self, namespace: str, search: Search) -> Found | None:
         index = self._indexes.declared.get(namespace, {}).get(search.name)

@@ -114,18 +114,6 @@ class ServedEngine(LayeredEngine):
 
         return await super().commit_large(transaction, fetched(), pause)
 
-    # ── the history ───────────────────────────────────────────────────────────────────────────────────────────
-
-    async def find_oldest(self, namespace: str) -> tuple[int, int | None]:
-        await self._store.journal_of(namespace).fetched(0, self._store.threads.read)
-        return self.oldest(namespace), self.oldest_time(namespace)
-
-    async def find_revision(self, namespace: str, time: int) -> int:
-        journal, read = self._store.journal_of(namespace), self._store.threads.read
-        await journal.fetched(0, read)
-        self._check()
-        return await read(journal.find_revision(time, self._clock.now(), self._store.revision))
-
     # ── choosing the next job ─────────────────────────────────────────────────────────────────────────────────
 
     def upkeep(self) -> Iterator[None]:
