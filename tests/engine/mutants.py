@@ -394,6 +394,8 @@ MUTANTS: Final = (
            "", "layers"),
     Mutant("a save has commits that came while it was written", "hashtable.layers.saving", "_TableChanges._pages",
            "table.changed > revision", "0", "served"),
+    Mutant("a layer lacks the new keys of a load", "hashtable.layers.saving", "_TableChanges.write",
+           "for run in self._runs:", "for run in ():", "layers"),
     Mutant("a pair of a layer never expires", "hashtable.layers.writer", "_OpenPart.add", "if may_expire:", "if 0:",
            "layers"),
     Mutant("the checksum of a piece is not checked", "hashtable.layers.file", "Pieces.piece",
