@@ -101,3 +101,36 @@ def test_texts_beside_times(con: Any) -> None:
                 query = f"SELECT count(*) FROM calls WHERE {condition}"
                 time = start + timedelta(days=day - 1)
                 assert con.execute(query, [f"2026-01-{day:02}"]).fetchall() == con.execute(query, [time]).fetchall()
+
+
+@pytest.mark.parametrize("column", ["key", "value.n"])
+def test_an_index_tells_columns_called_key_and_value_from_those_of_the_pair(con: Any, column: str) -> None:
+    con.execute("CREATE TABLE t (id int PRIMARY KEY, key text, value jsonb, n int)")
+    con.execute("""INSERT INTO t VALUES (1, 'a', '{"n": 5}', 7), (2, 'b', '{"n": 7}', 5)""")
+    con.execute(f"CREATE INDEX ON t ({column})")
+    for where, found in (("key.key < 'a'", [1, 2]), ("key = 'b'", [2]), ("value.n = 5", [1]), ("key.value.n = 5", [2])):
+        assert [number for (number,) in con.execute(f"SELECT id FROM t WHERE {where}")] == found
+
+
+def test_the_name_of_a_source_means_its_row_before_many_other_arguments(con: Any) -> None:
+    con.execute("""INSERT INTO main VALUES ('a', {"n": 1})""")
+    others = ", 'other', 1" * 30
+    [(built,)] = con.execute(f"SELECT jsonb_build_object('row', m{others}) FROM main m")
+    assert built["row"] == {"key": "a", "n": 1}
+
+
+@pytest.mark.parametrize(
+    ("statement", "stored"),
+    [
+        ("UPDATE main SET value = '[1]' || ' item'", "[1] item"),
+        ("UPDATE main SET value = coalesce('[1]', 'x')", "[1]"),
+        (
+            "INSERT INTO main VALUES ('a', 'z') ON CONFLICT (key) DO UPDATE SET value = 'x' || 'y' || excluded.value",
+            "xyz",
+        ),
+    ],
+)
+def test_set_stores_a_text_that_is_computed_from_constants(con: Any, statement: str, stored: str) -> None:
+    con.execute("INSERT INTO main VALUES ('a', 'old')")
+    con.execute(statement)
+    assert con.get("a") == stored

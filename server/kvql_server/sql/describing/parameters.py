@@ -12,12 +12,12 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType, named
 from kvql_server.sql.describing import Column
-from kvql_server.sql.expressions.items import FILTER, HAS_ELSE, HAS_OPERAND, Item
+from kvql_server.sql.expressions.items import FILTER, HAS_OPERAND, Item
 from kvql_server.sql.expressions.library import signatures
 from kvql_server.sql.expressions.library.functions import FUNCTIONS
 from kvql_server.sql.expressions.library.origins import common, of_type
 from kvql_server.sql.expressions.library.readings import Types
-from kvql_server.sql.expressions.trees import SUBQUERY, Node, Nodes, applied, of_slot, translated, upwards
+from kvql_server.sql.expressions.trees import SUBQUERY, Node, Nodes, of_slot, reduced
 from kvql_server.sql.expressions.weights import COMPARISONS
 from kvql_server.sql.operators.base import Context
 
@@ -84,22 +84,22 @@ class Parameters:
             elif node.op == pb.OP_JSON_ARRAY:
                 waiting += [(one, wanted.element) for one in node.children]
             elif node.op == pb.OP_CASE:
-                waiting += [(node.children[at], wanted) for at in _results(node)]
+                waiting += [(node.children[at], wanted) for at in node.results]
             elif node.name in _CHOICES or node.op in _ARITHMETIC or node.op == pb.OP_NEGATE:
                 waiting += [(one, wanted) for one in node.children]
 
     def infer(self, context: Context, root: Node) -> SqlType | None:
         """Type the parameters in an expression of a finished plan, and return its own type."""
-        items: dict[Node, Item] = {}
-        for node, count in upwards(root, lambda one: not one.kind & SUBQUERY):
-            children = node.children[:count]
-            if count and None in self.types:
-                operands = [type_of(items[one].types) for one in children]
-                for child, sql in zip(children, _wanted(node, operands), strict=False):
+
+        def item_of(node: Node, items: list[Item]) -> Item:
+            if items and None in self.types:
+                for child, sql in zip(node.children, _wanted(node, [type_of(i.types) for i in items]), strict=False):
                     self.expect(child, sql)
-                items |= {one: self._item(context, one, []) for one in children if one.identity < 0}
-            items[node] = self._item(context, node, [items[one] for one in children])
-        return type_of(items[root].types)
+                both = zip(node.children, items, strict=True)
+                items = [self._item(context, child, []) if child.identity < 0 else item for child, item in both]
+            return self._item(context, node, items)
+
+        return type_of(reduced(root, item_of, lambda one: not one.kind & SUBQUERY).types)
 
     def _item(self, context: Context, node: Node, operands: list[Item]) -> Item:
         builder, slot = context.builder, context.results.get(node.identity)
@@ -110,7 +110,7 @@ class Parameters:
         try:
             if slot is not None:
                 return of_slot(builder, slot, slot.code)
-            return applied(node, builder, operands) if operands else translated(builder, node)
+            return builder.applied(node, operands) if operands else builder.translate(node)
         except Error:  # the planning has reported what is wrong; this node is a clause, or only a plan computes it
             return Item("None")
 
@@ -126,11 +126,6 @@ def _common(operands: Operands) -> SqlType | None:
     return TEXT if sql is not None and sql.name == "varchar" else sql
 
 
-def _results(case: Node) -> list[int]:
-    first, count = bool(case.step.flags & HAS_OPERAND), len(case.children)
-    return [*range(first + 1, count, 2), *[count - 1] * bool(case.step.flags & HAS_ELSE)]
-
-
 def _wanted(node: Node, operands: Operands) -> Operands:
     """Return the types that the first operands of an operator have if they are parameters."""
     op, count, alike = node.op, len(operands), _common(operands)
@@ -143,7 +138,7 @@ def _wanted(node: Node, operands: Operands) -> Operands:
     if op == pb.OP_ANY:
         return [operands[-1] and operands[-1].element, (_common(operands[:1]) or TEXT).array]
     if op == pb.OP_CASE:
-        results = _results(node)
+        results = node.results
         result, test = (
             _common([one for at, one in enumerate(operands) if (at in results) is own]) for own in (True, False)
         )

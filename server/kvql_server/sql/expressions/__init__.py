@@ -1,8 +1,8 @@
 """Compile the expressions of a statement to Python functions.
 
 A client sends an expression as a flat list of steps. A step is an operand or an operator, and the operands come before
-their operator: ``1 + 2`` is sent as 1, 2, +. The class ``Builder`` translates one step after the other to Python code.
-It keeps the results on a stack, from which each operator takes its operands. A result is an ``Item``: a piece of Python
+their operator: ``1 + 2`` is sent as 1, 2, +. The module ``trees`` checks the steps and makes a tree of them. The class
+``Builder`` translates each node after its operands to Python code. A result is an ``Item``: a piece of Python
 code, and what is known about its value before any row is read, such as its type. The class ``Scope`` finds out which
 column or field a name means.
 

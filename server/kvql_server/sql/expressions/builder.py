@@ -19,7 +19,6 @@ from functools import partial
 from typing import Any, Final
 
 from kvql import errors
-from kvql.codec import decode_values
 from kvql.errors import Error
 from kvql.names import ROW_FUNCTIONS, SESSION_NAMES
 from kvql.result import Notice
@@ -37,12 +36,10 @@ from kvql_server.sql.expressions.items import (
     DEPTH_MAX,
     DISTINCT,
     FILTER,
-    OR_FIELD,
     PIECE,
     SOURCE_MAX,
     Item,
     malformed,
-    names_of,
 )
 from kvql_server.sql.expressions.library import functions, glue, operators
 from kvql_server.sql.expressions.library.aggregates import AGGREGATES
@@ -50,7 +47,8 @@ from kvql_server.sql.expressions.library.environment import OWN, Rules, rules_of
 from kvql_server.sql.expressions.library.origins import Date, JsonNull, Listed, Local, Member, Origin, of_type
 from kvql_server.sql.expressions.library.readings import OF_FIELD, OF_VALUE
 from kvql_server.sql.expressions.scope import ARRAY, Columns, Found, Scope, source_of
-from kvql_server.sql.expressions.steps import QUERIES, WINDOW_FUNCTIONS, negated_steps, operands, result_steps
+from kvql_server.sql.expressions.steps import QUERIES, WINDOW_FUNCTIONS
+from kvql_server.sql.expressions.trees import Node, Reference, Slot, blamed, mark_negated, nodes_of, of_slot, reduced
 from kvql_server.sql.expressions.weights import COMPARISONS, is_heavy, long
 
 Handler = Callable[["Builder", pb.Step, list[Item]], Item]
@@ -130,8 +128,6 @@ class Builder:
         is 0 if errors do not refer to positions."""
         self.columns: set[str] = set()
         """The columns of pairs that the statement reads, such as ``key.ttl``."""
-        self.reads_keys = False
-        """Whether the generated code reads the keys of the pairs. If not, the keys need not be passed to it."""
         self.searched = ""
         """The last text search of the statement, in a form that also searches values of other types, such as
         ``value::text LIKE 'a%'``. A hint suggests this form."""
@@ -153,14 +149,13 @@ class Builder:
         """The ``Item.is_special`` of the operator that is being translated."""
         self.has_glue = False
         """Whether an argument of a function may be a text that ``||`` has made of JSON."""
-        self._stored_texts: list[Item] = []
         self.user = user
         """The name that ``current_user`` stands for. It is empty if the expression belongs to no session."""
         self.shows_notices = True
         """Whether the user gets notices. If not, a condition that can never be TRUE is an error."""
         self.is_lenient = False
         """Whether a constant that cannot be converted stays as it is. Otherwise the statement fails."""
-        self._new_values: frozenset[int] = frozenset()
+        self._new_values: set[Node] = set()
         self.is_new_value = False
         """Whether the operand that is being translated can become the value that SET stores."""
         self.notes: list[Notice] = []
@@ -178,8 +173,6 @@ class Builder:
         their names."""
         self.seen: dict[tuple[str, ...], frozenset[Type] | None] = {}
         """For SET under PostgreSQL's rules: the types of the fields in the documents, by their paths."""
-        self.base = 0
-        """The number of operators and operands in the statement before the expression that is being translated."""
         self._decode: dict[str, Decoder] = {}
         self.now = now
         self._steps_left = steps_max
@@ -219,7 +212,7 @@ class Builder:
         ``kind`` is ignored."""
         return self.known(Known("", value), kind)
 
-    def written(self, step: pb.Step, value: Any) -> Item:
+    def _written(self, step: pb.Step, value: Any) -> Item:
         """Return the Python code for a literal or parameter of the statement."""
         item = self.known(self.constants.given(step.arity, value))
         item.is_given = True
@@ -304,20 +297,23 @@ class Builder:
     def new_value(self, expression: pb.Expression, base: int, *, converts: Field | bool | None = None) -> Item:
         """Translate the right side of an assignment. Its result can be ``Glued``. ``converts`` is the declared
         field, which reads a text as its own type."""
-        self._new_values = result_steps(expression) if len(expression.steps) <= self._steps_left else frozenset()
-        self.has_glue, self._stored_texts = False, []
+        root, items = self._tree(expression, base), dict[Node, Item]()
+        results = _results(root)
+        self._new_values, self.has_glue = set(results), False
         try:
-            item = self.program(expression, base)
+            item = self._whole(root, items)
         finally:
-            self._new_values, self.is_new_value = frozenset(), False
+            self._new_values, self.is_new_value = set(), False
+        texts = [items[node] for node in results if _is_written_text(items[node])]
         if isinstance(converts, Field):
             item = self.for_field(item, converts)
         item = traps.stored(self, item)
-        texts, self._stored_texts = self._stored_texts, []
         known = [text.known for text in texts if text.known is not None]
         may_spell = len(known) < len(texts) or (known and self.constants.derive(glue.spells_json, *known).value)
         if may_spell and not converts:
-            item = Item(f"{self.bind(glue.spelt)}({self.spread([one.code for one in (item, *texts)])})", item.depth + 1)
+            # ``folded`` may have removed the variable of a constant
+            codes = [text.code if text.known is None else self.variable(text.known) for text in texts]
+            item = Item(f"{self.bind(glue.spelt)}({self.spread([item.code, *codes])})", item.depth + 1)
         if self.has_glue and Type.JSON in item.types:
             item = Item(f"{self.bind(glue.built)}({item.code})", item.depth + 1)
         return item
@@ -326,54 +322,54 @@ class Builder:
         """Translate an expression to Python code, and return this code. Raise error 22023 if the expression is
         malformed, and 54001 if it is too long. ``base`` is the number of operators and operands before it in the
         statement, or None if errors do not refer to positions."""
-        if base is not None:
-            self.base = base
-        steps = expression.steps
-        self.steps += len(steps)
-        self._steps_left -= len(steps)
+        return self._whole(self._tree(expression, base))
+
+    def _tree(self, expression: pb.Expression, base: int | None) -> Node:
+        self._steps_left -= len(expression.steps)
         if self._steps_left < 0:
             raise errors.error(errors.TOO_COMPLEX, "the expression is too long", hint="split the statement")
-        constants = decode_values(expression.constants, intervals=True)
-        negated: frozenset[int] = frozenset()
+        nodes = nodes_of(expression, base)
         if self.writes or self.clause in ("SET", "ON CONFLICT"):
-            negated, reads_constants = negated_steps(expression, constants)
-            self.constants.is_reusable &= not reads_constants
-        stack: list[Item] = []
-        at = 0
-        try:
-            for at, step in enumerate(steps):
-                self.step = 0 if base is None else base + at + 1
-                self.is_new_value, self.is_negated = at in self._new_values, at in negated
-                item = self.translate(step, expression.names, constants, stack)
-                if self.is_new_value and _is_written_text(item):
-                    self._stored_texts.append(item)
-                if base is not None and item.code:
-                    self.remember(item, base + at + 1)
-                stack.append(item)
-        except Error as e:
-            if base is not None and not e.item and e.span is None:
-                e.item, e.part = base + at + 1, pb.PART_STEP
-            raise
-        if self.clause in ("SET", "ON CONFLICT") and len(steps) == 1:
-            self._may_be_text(stack)
-        item = self.result_of(stack)
+            self.constants.is_reusable &= not mark_negated(nodes)
+        return nodes[-1]
+
+    def _whole(self, root: Node, items: dict[Node, Item] | None = None) -> Item:
+        item = self.translate(root, items=items)
+        if self.clause in ("SET", "ON CONFLICT") and not root.children:
+            self._may_be_text([item])
         return self.placed(item, "bool") if self.clause == "WHERE" else item
 
-    def result_of(self, stack: list[Item]) -> Item:
-        """Return the result of an expression after its last step."""
-        if len(stack) != 1:
-            raise malformed("it does not leave one value")
-        if stack[0].is_star or stack[0].rows:
+    def translate(self, root: Node, keys: Slot | None = None, items: dict[Node, Item] | None = None) -> Item:
+        """Translate a tree without aggregates to Python code. The result knows for which values of the slot ``keys`` it
+        can be TRUE. ``items`` gets the code of each node."""
+
+        def item_of(node: Node, children: list[Item]) -> Item:
+            self.step, self.steps = node.at, self.steps + 1
+            self.is_negated, self.is_new_value = node.is_negated, node in self._new_values
+            try:
+                item = self.applied(node, children)
+            except Error as e:
+                raise blamed(e, node) from None
+            if keys is not None and node.plain is keys:
+                item.is_key = True
+            if node.at and item.code:
+                self._remember(item, node.at)
+            if items is not None:
+                items[node] = item
+            return item
+
+        item = reduced(root, item_of)
+        if item.is_star or item.rows:
             raise malformed("* is not a value")
-        self.settle(stack[0])
-        return stack[0]
+        self.settle(item)
+        return item
 
     def _may_be_text(self, items: Sequence[Item]) -> None:
         for item in items:
             if item.is_bare and item.location is not None:
                 self.paths[item.location].may_be_text = True
 
-    def remember(self, item: Item, step: int) -> None:
+    def _remember(self, item: Item, step: int) -> None:
         """Remember the position of an operand in the statement. If the operand cannot be computed for a row, the error
         refers to this position."""
         if item.code[-1:] == ")":
@@ -387,43 +383,35 @@ class Builder:
             if self.clause in _CONDITIONS:
                 self._in_conditions.add(test)
 
-    def translate(self, step: pb.Step, names: Sequence[str], constants: list[Any], stack: list[Item]) -> Item:
-        """Translate a step, and remove its operands from the stack."""
-        count = operands(step)
-        if count > len(stack):
-            raise malformed("an operand is missing")
-        children = stack[len(stack) - count :]
-        del stack[len(stack) - count :]
-        op, before, self.needs_rows = step.op, len(self.functions), False
+    def applied(self, node: Node, children: list[Item]) -> Item:
+        """Translate one node, whose operands are ``children``."""
+        step, op = node.step, node.op
+        if op == pb.OP_COLUMN:
+            return self._column(node.parts) if node.reference is None else self._resolved(node.reference)
+        if op == pb.OP_CONSTANT:
+            return self._written(step, node.value)
+        before, self.needs_rows = len(self.functions), False
         for position, child in enumerate(children):
             if not child.code and not child.is_star and (position or op not in values.ARITHMETIC):
                 self.settle(child)
-        if op == pb.OP_CONSTANT:
-            if step.argument >= len(constants):
-                raise malformed("a constant is missing")
-            item = self.written(step, constants[step.argument])
-        elif op in QUERIES:
+        if op in QUERIES:
             if (op, step.argument) not in self.given:
                 hint = "compute its value with a statement of its own"
                 raise errors.error(errors.NOT_SUPPORTED, f"a subquery is not supported in {self.clause}", hint=hint)
             item = copy(self.given[op, step.argument])
         elif any(child.rows for child in (children[:-1] if op == pb.OP_ANY else children)):
             raise malformed("the rows of a subquery are not a value")
-        elif op == pb.OP_COLUMN:
-            item = self._column(names_of(names, step.argument, step.arity or 1))
         elif op == pb.OP_CALL:
-            name = names_of(names, step.argument, 1)[0].lower()
             if has_labels := any(child.label for child in children):
-                children = values.in_order(self, name, children)
-            item = self._by_rules(step, name, children, partial(self._call, name, step))
+                children = values.in_order(self, node.name, children)
+            item = self._by_rules(step, node.name, children, partial(self._call, node.name, step))
             self.needs_rows |= has_labels
         else:
             if any(child.is_star for child in children):
                 raise malformed("* is not a value")
             if op in _BESIDE_TEXT:
                 self._may_be_text(children[1:])
-            name = names_of(names, step.argument, 1)[0] if op == pb.OP_CAST else ""
-            item = self._by_rules(step, name, children, partial(self._operator, step, names))
+            item = self._by_rules(step, node.name, children, partial(self._operator, node))
         self.heavy = self.heavy or is_heavy(op, item, children)
         item = self._shallow(item)
         item.needs_rows = self.needs_rows
@@ -445,21 +433,19 @@ class Builder:
 
         return translated(self, step, name, children, plain)
 
-    def _operator(self, step: pb.Step, names: Sequence[str], children: list[Item]) -> Item:
-        op = step.op
+    def _operator(self, node: Node, children: list[Item]) -> Item:
+        step, op = node.step, node.op
         if op == pb.OP_STAR:
             return Item("", is_star=True)
         if op == pb.OP_CAST:
-            return self.folded(values.cast(self, names_of(names, step.argument, 1)[0], children), children)
+            return self.folded(values.cast(self, node.name, children), children)
         if op == pb.OP_FIELD:
-            return values.index(self, children[0], self.constant(names_of(names, step.argument, 1)[0]))
+            return values.index(self, children[0], self.constant(node.name))
         if op in (pb.OP_SORT, pb.OP_WINDOW, pb.OP_FRAME_END):
             message = f"aggregates and window functions are not allowed in {self.clause}"
             raise errors.error(errors.WINDOWING, message, hint="compute them in a subquery, and use its columns")
-        if op == pb.OP_JSON_ARRAY and step.flags & OR_FIELD and len(children) == 1:
-            field = self._array_field(names_of(names, step.argument, 1))
-            if field is not None:
-                return (values.array_or_item if field.column == ARRAY else values.index)(self, field, children[0])
+        if op == pb.OP_JSON_ARRAY and node.parts and (field := self._array_field(node.parts)) is not None:
+            return (values.array_or_item if field.column == ARRAY else values.index)(self, field, children[0])
         handler = _HANDLERS.get(op)
         if handler is None:
             raise malformed(f"unknown operator {op}")
@@ -481,8 +467,7 @@ class Builder:
                 hint="pass the result as a parameter",
             )
         try:
-            function = self.run(f"def folded(k, e, o=None):\n return {item.raw or item.code}\n", "folded")
-            value = function(None, None)
+            value = self.compiled(item.raw or item.code)(None, None)
         except Error:
             self.constants.is_reusable = False
             return item
@@ -501,6 +486,11 @@ class Builder:
         folded.may_be = JsonNull() if value is None and item.raw and type(item.may_be) is Member else item.may_be
         folded.raw = "MISSING" if value is MISSING else ""
         return folded
+
+    def compiled(self, code: str) -> Callable[[Any, Any], Any]:
+        """Return a function that computes the Python code of an operand from the key and the entry of a pair."""
+        function: Callable[[Any, Any], Any] = self.run(f"def value(k, e, o=None):\n return {code}\n", "value")
+        return function
 
     def run(self, source: str, name: str) -> Any:
         """Execute generated Python code that defines a function called ``name``, and return this function. The code can
@@ -526,7 +516,18 @@ class Builder:
 
     # ── columns ───────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _column(self, parts: list[str]) -> Item:
+    def _resolved(self, reference: Reference) -> Item:
+        slot, found, columns, parts = reference
+        if columns is not None:
+            item = self.column(found, columns, is_bare=len(parts) == 1)
+            if found.declared is not None:
+                self.paths[reference.location].found = True  # no notice: it always exists
+            return item
+        if found.clock:
+            return self.field_or(slot.code, found, self.meaning(found.clock))
+        return self.path_item(slot.code, found.path) if found.path else of_slot(self, slot, slot.code)
+
+    def _column(self, parts: Sequence[str]) -> Item:
         if self.given and (given := self.given.get(tuple(parts))) is not None:
             return copy(given)
         found = self.scope.find(parts)
@@ -534,7 +535,7 @@ class Builder:
             found = found._replace(seen=self.seen.get(found.path))
         return self.column(found, self.scope.columns, is_bare=len(parts) == 1)
 
-    def _array_field(self, word: list[str]) -> Item | None:
+    def _array_field(self, word: Sequence[str]) -> Item | None:
         """Return what the word in ``array[x]`` can mean as a name, or None if it has no such meaning."""
         scope = self.scope
         if scope.declares(word[0]):
@@ -647,6 +648,18 @@ class Builder:
 def _is_foreign(item: Item) -> bool:
     sql = item.may_be.sql if isinstance(item.may_be, Origin) else None
     return sql is not None and sql.name in _FOREIGN
+
+
+def _results(root: Node) -> list[Node]:
+    """Return the nodes whose value can become the result of an expression, or a part of its text. They are connected
+    with the root by nothing but ``||``, ``coalesce`` and the results of CASE."""
+    found = [root]
+    for node in found:  # the list grows
+        if node.op == pb.OP_CASE:
+            found += [node.children[at] for at in node.results]
+        elif node.op == pb.OP_CONCAT or (node.op == pb.OP_CALL and node.name == "coalesce"):
+            found += node.children
+    return found
 
 
 def _is_written_text(item: Item) -> bool:

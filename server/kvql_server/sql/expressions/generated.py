@@ -1,9 +1,8 @@
 """Create Python functions from the Python code into which expressions were translated. These functions process many
-pairs or groups at once, or compute a single row."""
+pairs at once."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 from itertools import islice
@@ -87,27 +86,15 @@ def cells(builder: Builder, items: Iterable[Item]) -> str:
 def page_function(builder: Builder, row: str, condition: str = "") -> PageFunction:
     """Create a function that takes a page (a list of pairs), and computes a result for each pair that satisfies a
     condition. ``row`` is the Python code of the result, and ``condition`` that of the condition."""
-    made: PageFunction = builder.run(f"def rows(page):\n return [{_loop(builder, row, condition)}]\n", "rows")
+    rows = f"{row} for k, e in page if {condition or True}"
+    made: PageFunction = builder.run(f"def rows(page):\n return [{rows}]\n", "rows")
     return made
-
-
-def _loop(builder: Builder, row: str, condition: str) -> str:
-    keys = _names_key(row) or _names_key(condition) or bool(builder.functions)
-    builder.reads_keys = builder.reads_keys or keys
-    tail = f" if {condition}" if condition else ""
-    return f"{row} for {'k, e in page' if keys else 'e in page.entries'}{tail}"
 
 
 def test_function(builder: Builder, condition: str) -> Callable[[Page], list[bool]]:
     """Create a function that takes a page (a list of pairs), and returns a list of booleans: for each pair, whether it
     satisfies the condition. ``condition`` is the Python code of the condition."""
-    source = f"def tests(page):\n return [True if {condition} else False for k, e in page]\n"
-    return builder.run(source, "tests")  # type: ignore[no-any-return]  # the code defines this type of function
-
-
-def _names_key(source: str) -> bool:
-    """Return whether a piece of generated Python code reads the keys of pairs. It then contains the variable ``k``."""
-    return re.search(r"(?<![\w.'\"])k(?!\w)", source) is not None
+    return page_function(builder, f"True if {condition} else False")
 
 
 def change_function(builder: Builder, row: str) -> Callable[[Iterable[tuple[str, Any, Any]]], Rows]:

@@ -10,14 +10,13 @@ out which of the results TRUE, FALSE and NULL would have an effect.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from kvql.codec import decode_values
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.sql.expressions.items import NEGATED, PLACE, names_of
+from kvql_server.sql.expressions.items import NEGATED, PLACE
 from kvql_server.sql.expressions.library.functions import TAKE_NULL
-from kvql_server.sql.expressions.steps import operands
+from kvql_server.sql.expressions.trees import Node, nodes_of
 
 TRUE, FALSE, NULL = 1, 2, 4
 """The possible results of an operand. Each is one bit, so that a single integer can hold several of them. A value such
@@ -51,25 +50,21 @@ class Mention(NamedTuple):
 def mentions(expression: pb.Expression, wanted: int) -> Iterator[Mention]:
     """Yield every name in an expression, beginning with the last one. ``wanted`` says which results of the expression
     (TRUE, FALSE, NULL) have an effect."""
-    constants = decode_values(expression.constants, intervals=True)
-    steps, names = expression.steps, expression.names
     waiting: list[tuple[int, tuple[str | int, ...]]] = [(wanted, ())]
-    for at in range(len(steps) - 1, -1, -1):
-        step = steps[at]
+    for node in reversed(nodes_of(expression, 0) if expression.steps else []):
         wanted, inside = waiting.pop()
-        if step.op == pb.OP_COLUMN:
-            yield Mention(tuple(names_of(names, step.argument, step.arity or 1)), inside, at, bool(wanted & NULL))
-        elif step.op == pb.OP_FIELD:
-            waiting.append((_strict(wanted), (names[step.argument], *inside)))
-        elif step.op == pb.OP_INDEX:
+        if node.op == pb.OP_COLUMN:
+            yield Mention(tuple(node.parts), inside, node.at - 1, bool(wanted & NULL))
+        elif node.op == pb.OP_FIELD:
+            waiting.append((_strict(wanted), (node.name, *inside)))
+        elif node.op == pb.OP_INDEX:
             # A constant index, as in tags[0], belongs to the path of the field. A computed index does not, because it
             # can differ from row to row.
-            is_named = steps[at - 1].op == pb.OP_CONSTANT and not step.flags & PLACE
-            member = constants[steps[at - 1].argument] if is_named else None
+            member = None if node.step.flags & PLACE else node.children[1].value
             within = (member, *inside) if isinstance(member, str | int) else ()
             waiting += [(_strict(wanted), within), (_strict(wanted), ())]
         else:
-            waiting += [(_of_operand(step, names, wanted), ())] * operands(step)
+            waiting += [(_of_operand(node, wanted), ())] * len(node.children)
 
 
 def _strict(wanted: int) -> int:
@@ -78,10 +73,10 @@ def _strict(wanted: int) -> int:
     return TRUE | FALSE | wanted & NULL if wanted else 0
 
 
-def _of_operand(step: pb.Step, names: Sequence[str], wanted: int) -> int:
-    """Return which results of an operand (TRUE, FALSE, NULL) matter. ``step`` is the operator to which the operand
+def _of_operand(node: Node, wanted: int) -> int:
+    """Return which results of an operand (TRUE, FALSE, NULL) matter. ``node`` is the operator to which the operand
     belongs, and ``wanted`` says which results of this operator matter."""
-    op = step.op
+    op = node.op
     if op == pb.OP_IS_MISSING or not wanted:
         return 0  # ignore names in IS MISSING, because the user expects that such a field may be absent
     if op in (pb.OP_AND, pb.OP_OR):
@@ -89,8 +84,8 @@ def _of_operand(step: pb.Step, names: Sequence[str], wanted: int) -> int:
     if op == pb.OP_NOT:
         return wanted & NULL | (TRUE if wanted & FALSE else 0) | (FALSE if wanted & TRUE else 0)
     if op == pb.OP_IS_NULL:
-        of_null, of_others = (FALSE, TRUE) if step.flags & NEGATED else (TRUE, FALSE)
+        of_null, of_others = (FALSE, TRUE) if node.step.flags & NEGATED else (TRUE, FALSE)
         return (NULL if wanted & of_null else 0) | (TRUE | FALSE if wanted & of_others else 0)
-    if op in _TAKE_NULL or (op == pb.OP_CALL and names[step.argument].lower() in TAKE_NULL):
+    if op in _TAKE_NULL or (op == pb.OP_CALL and node.name in TAKE_NULL):
         return ANY
     return _strict(wanted)

@@ -11,11 +11,10 @@ from base64 import b64decode, b64encode
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from datetime import timedelta
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any, Final, TypeAlias
 
 from kvql import errors
-from kvql.codec import decode_values
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import to_interval_micros
@@ -25,11 +24,11 @@ from kvql_server.sql.expressions.builder import Builder
 from kvql_server.sql.expressions.items import AS_WRITTEN, NEGATED, names_of
 from kvql_server.sql.expressions.library.arrays import texts_in
 from kvql_server.sql.expressions.library.casts import TRUTHS
-from kvql_server.sql.expressions.library.environment import Rules
+from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.ordering import group_key
-from kvql_server.sql.expressions.restrictions import MIRRORED, Restriction
+from kvql_server.sql.expressions.restrictions import MIRRORED, Condition, Restriction
 from kvql_server.sql.expressions.scope import Scope
-from kvql_server.sql.expressions.steps import reduced
+from kvql_server.sql.expressions.trees import Node, nodes_of, reduced
 
 STEPS_MAX: Final = 100
 _ALLOWED: Final = frozenset({
@@ -114,7 +113,7 @@ def test(condition: str, fields: Sequence[Field], *, postgres: bool = False) -> 
     truth = builder.program(decoded(condition), 0).truth
     for path in builder.paths.values():
         path.found = True  # otherwise, it would collect the names of similar fields
-    function = builder.run(f"def holds(k, e):\n return {truth}\n", "holds")
+    function = builder.compiled(truth)
 
     def holds(key: str, value: Any) -> bool:
         try:
@@ -128,7 +127,7 @@ def test(condition: str, fields: Sequence[Field], *, postgres: bool = False) -> 
 def computed(formula: str, fields: Sequence[Field], *, postgres: bool) -> Callable[[Any], Any]:
     """Return the function that computes an expression of an index from a row. After an error, it returns None."""
     builder = Builder(Scope("", fields), 0, STEPS_MAX, rules=Rules(postgres))
-    function = builder.run(f"def value(k, e):\n return {builder.program(decoded(formula)).code}\n", "value")
+    function = builder.compiled(builder.program(decoded(formula)).code)
 
     def of_row(value: Any) -> Any:
         try:
@@ -143,56 +142,44 @@ def computed(formula: str, fields: Sequence[Field], *, postgres: bool) -> Callab
 # ── which queries can use it ──────────────────────────────────────────────────────────────────────────────────────
 
 
-def terms(where: pb.Expression, scope: Scope, found: Sequence[Restriction]) -> frozenset[Term]:
+def terms(where: pb.Expression | Condition, scope: Scope, found: Sequence[Restriction] = ()) -> frozenset[Term]:
     """Return the terms that are TRUE for each pair that satisfies a condition. ``found`` are the restrictions in it: a
     field that is compared with a constant is not NULL."""
+    condition = where if isinstance(where, Condition) else Condition.of(nodes_of(where)[-1:])
     implied = [(pb.OP_IS_NULL, NEGATED, ("value", one.path)) for one in found]
-    return _terms(where, scope) | frozenset(implied)
+    return frozenset([*implied, *[reduced(one, partial(_term, condition, scope)) for one in condition.terms]])
 
 
-def holds(condition: str, scope: Scope, known: frozenset[Term]) -> bool:
+def holds(condition: str, scope: Scope, known: frozenset[Term], rules: Rules = OWN) -> bool:
     """Return whether a query with the terms ``known`` needs only pairs that belong to the partial index."""
-    texts = (
-        decoded(condition).constants.texts if scope.rules.zone or (scope.rules.postgres and not scope.fields) else ()
-    )
+    texts = decoded(condition).constants.texts if rules.zone or (rules.postgres and not scope.fields) else ()
     if any(text.lower() in TRUTHS or any(map(str.isdigit, text)) for text in texts):
         return False  # the query may read this text in its zone, or as the type that it has seen, unlike the index
     if reads_array_text(condition) and not decoded(condition).steps[-1].flags & AS_WRITTEN:
         return False  # release 0.2 has declared it, and MongoDB still has the entries of its meaning then
-    return _terms(decoded(condition), replace(scope, has_clocks=False)) <= known
+    return terms(decoded(condition), replace(scope, has_clocks=False)) <= known
 
 
-def _terms(where: pb.Expression, scope: Scope) -> frozenset[Term]:
-    constants = decode_values(where.constants, intervals=True)
-    top: Term = reduced(where, lambda step, children: _term(step, where.names, constants, children, scope))
-    return frozenset(top[2:] if top[0] == pb.OP_AND else (top,))
-
-
-def _is_text(term: Term, constants: Sequence[Any], scope: Scope) -> bool:
+def _is_text(term: Term, scope: Scope) -> bool:
     """Return whether a term is a constant or a column that a cast to text leaves as it is."""
     columns = [("value", (field.name,)) for field in scope.fields if field.type in _TEXTS]
-    return term in [*columns, *[("constant", group_key(one)) for one in constants[:STEPS_MAX] if type(one) is str]]
+    return term in columns or (term[0] == "constant" and type(term[1]) is str)
 
 
-def _term(step: pb.Step, names: Sequence[str], constants: Sequence[Any], children: list[Term], scope: Scope) -> Term:
-    op: int = step.op
+def _term(where: Condition, scope: Scope, node: Node, children: list[Term]) -> Term:
+    step, op = node.step, node.op
     if op == pb.OP_CONSTANT:
-        return "constant", group_key(constants[step.argument])
+        return "constant", group_key(where.constants[where.places[node]])
     if op == pb.OP_COLUMN:
-        parts = names_of(names, step.argument, step.arity or 1)
-        found = scope.find(parts)
+        found = scope.find(node.parts) if node.reference is None else node.reference.found
         return ("other",) if found.clock else (found.column, found.path)
     if op == pb.OP_FIELD and children[0][0] == "value":
-        return "value", (*children[0][1], names[step.argument])
+        return "value", (*children[0][1], node.name)
     if op not in _IN_TABLES:
         return ("other",)
     if op == pb.OP_CAST:
-        is_plain = len(children) == 1 and names[step.argument].lower() in _TEXTS
-        return (
-            children[0]
-            if is_plain and _is_text(children[0], constants, scope)
-            else (op, names[step.argument], *children)
-        )
+        is_plain = len(children) == 1 and node.name.lower() in _TEXTS and _is_text(children[0], scope)
+        return children[0] if is_plain else (op, node.name, *children)
     if op == pb.OP_ANY:
         return op, step.flags & ~AS_WRITTEN, step.argument, *children
     if op in MIRRORED and children[0][0] == "constant":

@@ -6,28 +6,27 @@ constants, such as ``email = 'ann@example.com'``.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from decimal import Decimal
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
-from kvql.codec import decode_values
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.sql_types import SqlType, named
-from kvql_server.sql.expressions.items import EVERY, HAS_ESCAPE, INSENSITIVE, NEGATED, names_of
+from kvql_server.sql.expressions.items import EVERY, HAS_ESCAPE, INSENSITIVE, NEGATED
 from kvql_server.sql.expressions.library import arrays, casts, origins, readings, twins
 from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.operators import compare
 from kvql_server.sql.expressions.library.readings import Quoted, Types
 from kvql_server.sql.expressions.runtime import compiled_like
-from kvql_server.sql.expressions.scope import Scope
-from kvql_server.sql.expressions.steps import reduced
+from kvql_server.sql.expressions.trees import Node, terms_of, walk
 
 MIRRORED: Final[dict[int, int]] = {
     pb.OP_EQ: pb.OP_EQ, pb.OP_LT: pb.OP_GT, pb.OP_LE: pb.OP_GE, pb.OP_GT: pb.OP_LT, pb.OP_GE: pb.OP_LE,
 }  # fmt: skip
 _COMPARISONS: Final = frozenset({*MIRRORED, pb.OP_BETWEEN, pb.OP_IN})
+_RESTRICTING: Final = _COMPARISONS | {pb.OP_ANY, pb.OP_LIKE, pb.OP_STARTS_WITH}
 _RANGES: Final = _COMPARISONS - {pb.OP_EQ, pb.OP_IN}
 _COMPARABLE: Final = frozenset({int, float, Decimal, str, bool, bytes, datetime, Json, Quoted})
 
@@ -68,93 +67,78 @@ class _Field(NamedTuple):
     types: Types = readings.OF_FIELD
 
 
-class _Cast(NamedTuple):
-    place: int
-    sql: SqlType
+class Condition(NamedTuple):
+    """The condition on the pairs of one namespace. A prepared statement replaces its ``constants``."""
+
+    terms: Sequence[Node]
+    """The parts that AND joins."""
+    written: Sequence[Written | None]
+    """For each term: its comparison of a field with constants, or None if it is something else."""
+    places: Mapping[Node, int]
+    """For the node of each constant: the index of its value in ``constants``."""
+    constants: Sequence[Any]
+    rules: Rules
+
+    @classmethod
+    def of(cls, nodes: Sequence[Node], rules: Rules = OWN) -> Condition:
+        """Join conditions with AND. They must have been translated before, because this does not check them."""
+        terms = [term for node in nodes for term in terms_of(node)]
+        constants = dict.fromkeys([node for node in walk(terms, bool) if node.op == pb.OP_CONSTANT])
+        places = {node: at for at, node in enumerate(constants)}
+        return cls(
+            terms, [_written(term, places, rules) for term in terms], places, [one.value for one in places], rules
+        )
+
+    def restrictions(self) -> list[Restriction]:
+        return [one for written in self.written if written for one in restricted(written, self.constants)]
 
 
-_Node: TypeAlias = _Field | _Cast | int | list[Written | None]
-"""An operand of the condition: a field, the index of a constant, or the parts that AND joins."""
+def _field(node: Node) -> _Field | None:
+    inside: list[str] = []
+    while node.op == pb.OP_FIELD:
+        inside.append(node.name)
+        [node] = node.children
+    found = node.field
+    return found and _Field((*found.path, *reversed(inside)), readings.OF_FIELD if inside else found.types)
 
 
-def restrictions(where: pb.Expression, scope: Scope) -> list[Restriction]:
-    """Return the restrictions that a condition contains. The condition must have been compiled before, because this
-    function does not check it."""
-    constants = decode_values(where.constants, intervals=True)
-    return [one for written in _parts(where, scope) if written for one in restricted(written, constants)]
+def _uncast(node: Node) -> tuple[Node, SqlType | None]:
+    """Return an operand without its cast, and the type of this. Inner casts that change nothing are removed too."""
+    types: list[SqlType] = []
+    while node.op == pb.OP_CAST and len(node.children) == 1 and not (sql := named(node.name)).name.startswith("reg"):
+        if types and not (sql == types[-1] or sql.stored is types[-1].stored is Type.INTEGER or sql.category == "S"):
+            break
+        types.append(sql)
+        [node] = node.children
+    return node, types[0] if types else None
 
 
-class Comparison(NamedTuple):
-    """A comparison of a field with constants as it is written, but with the field on the left."""
-
-    path: tuple[str, ...]
-    types: Types
-    operator: int
-    constants: tuple[Any, ...]
-
-
-def comparisons(where: pb.Expression, scope: Scope) -> list[Comparison | None]:
-    """Return the operands of the outer ANDs of a compiled condition, in order. None stands for any other operand."""
-    constants = decode_values(where.constants, intervals=True)
-    return [
-        Comparison(*one.field, one.operator, tuple(values))
-        if one and one.operator in _COMPARISONS and (values := _values(one, constants))
-        else None
-        for one in _parts(where, scope)
-    ]
-
-
-def _parts(where: pb.Expression, scope: Scope) -> list[Written | None]:
-    """Return the operands of the outer ANDs. None stands for one that does not compare a field with constants."""
-    top: _Node = reduced(where, lambda step, children: _node(step, where.names, children, scope))
-    return top if isinstance(top, list) else [None]
-
-
-def _node(step: pb.Step, names: Sequence[str], children: list[_Node], scope: Scope) -> _Node:
-    op: int = step.op
-    if op == pb.OP_CONSTANT:
-        return step.argument
-    if op == pb.OP_COLUMN:
-        found = scope.find(names_of(names, step.argument, step.arity or 1))
-        types = (scope.seen and scope.seen.get(found.path)) or found.types
-        return _Field(found.path, types) if found.is_plain_field else [None]
-    if op == pb.OP_FIELD:
-        [base] = children
-        return _Field((*base.path, names[step.argument])) if isinstance(base, _Field) else [None]
-    if op == pb.OP_CAST and len(children) == 1:
-        sql, [inner] = named(names[step.argument]), children
-        if isinstance(inner, _Cast) and (
-            inner.sql == sql or inner.sql.stored is sql.stored is Type.INTEGER or inner.sql.category == "S"
-        ):
-            inner = inner.place
-        return _Cast(inner, sql) if isinstance(inner, int) and not sql.name.startswith("reg") else [None]
-    if op == pb.OP_AND:
-        return [one for child in children for one in (child if isinstance(child, list) else [None])]
-    if step.flags & (NEGATED | INSENSITIVE | HAS_ESCAPE):
-        return [None]
-    if op in MIRRORED and isinstance(children[0], int | _Cast):
+def _written(term: Node, constants: Mapping[Node, int], rules: Rules) -> Written | None:
+    step, op, children = term.step, term.op, term.children
+    if op not in _RESTRICTING or step.flags & (NEGATED | INSENSITIVE | HAS_ESCAPE):
+        return None
+    if op in MIRRORED and not children[0].slots:
         op, children = MIRRORED[op], children[::-1]
-    field, *others = children or [[]]
-    places = [other if isinstance(other, int) else other.place for other in others if isinstance(other, int | _Cast)]
-    if not isinstance(field, _Field) or len(places) < len(others):
-        return [None]
-    own, cast = origins.sql_type(field.types), [one.sql if isinstance(one, _Cast) else None for one in others]
+    if (field := _field(children[0])) is None:
+        return None
+    others, cast = zip(*map(_uncast, children[1:]), strict=True)
+    if any(other not in constants for other in others):
+        return None
+    own, places = origins.sql_type(field.types), [constants[other] for other in others]
     if op == pb.OP_ANY:
         if own is None or own.name not in _LISTED or step.argument != pb.OP_EQ or step.flags & EVERY:
-            return [None]
-        is_typed = (
-            scope.rules.postgres and len(cast) == 1 and ((cast[0] and cast[0].element) or own).stored is own.stored
-        )
-        return [Written(op, field, places, cast, scope.rules) if is_typed else None]
+            return None
+        is_typed = rules.postgres and len(cast) == 1 and ((cast[0] and cast[0].element) or own).stored is own.stored
+        return Written(op, field, places, cast, rules) if is_typed else None
     if own is None or own.name in ("json", "jsonb"):
-        return [None if any(cast) or (own and scope.rules.postgres) else Written(op, field, places)]
+        return None if any(cast) or (own and rules.postgres) else Written(op, field, places)
     if own.name.startswith("reg") or any(sql and sql.stored is not own.stored for sql in cast):
-        return [None]
-    converts = any(cast) or own.name in casts.SPELT or (scope.rules.postgres and own.name not in ("text", "varchar"))
-    return [Written(op, field, places, cast if converts else (), scope.rules)]
+        return None
+    converts = any(cast) or own.name in casts.SPELT or (rules.postgres and own.name not in ("text", "varchar"))
+    return Written(op, field, places, cast if converts else (), rules)
 
 
-def _values(written: Written, constants: Sequence[Any]) -> list[Any]:
+def values_of(written: Written, constants: Sequence[Any]) -> list[Any]:
     """Return the constants of a comparison after their casts. Return none if only the builder can convert one."""
     values, rules = [constants[at] for at in written.places], written.rules
     if written.operator == pb.OP_ANY:
@@ -192,7 +176,7 @@ def _values(written: Written, constants: Sequence[Any]) -> list[Any]:
 def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
     """Return the restriction of one comparison, if it has one with these constants of the condition."""
     op, field = pb.OP_IN if written.operator == pb.OP_ANY else written.operator, written.field
-    values = _values(written, constants)
+    values = values_of(written, constants)
     if not values:
         return []
     if op in _COMPARISONS:

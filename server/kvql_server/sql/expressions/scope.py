@@ -1,11 +1,10 @@
-"""Find out what a name in a statement means: the key, the value, metadata such as ``key.ttl``, a declared field, a
-field of a JSON value, or an alias.
+"""Find out what a name in a statement means: the key, the value, metadata such as ``key.ttl``, a declared field, or a
+field of a JSON value.
 
 A name can mean several things. These are tried in order: a qualifier (``old``, ``new``, ``excluded``); ``key``, its
-metadata or ``value``, in upper or lower case; the name of the namespace as a qualifier; a declared field; an alias. If
-the namespace declares no fields, any other name is a field of the JSON value, and upper and lower case differ. In ORDER
-BY, aliases are tried first. Declared fields called ``key`` and ``value`` hide those of the pair, which are always
-``key.key`` and ``key.value``.
+metadata or ``value``, in upper or lower case; the name of the namespace as a qualifier; a declared field. If the
+namespace declares no fields, any other name is a field of the JSON value, and upper and lower case differ. Declared
+fields called ``key`` and ``value`` hide those of the pair, which are always ``key.key`` and ``key.value``.
 """
 
 from __future__ import annotations
@@ -23,7 +22,6 @@ from kvql.values import Type
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions.items import names_of
-from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.origins import of_type
 from kvql_server.sql.expressions.library.readings import OF_FIELD, OF_VALUE, Types
 from kvql_server.sql.expressions.steps import STARS
@@ -126,12 +124,6 @@ class Found(NamedTuple):
         return OF_FIELD if self.path else OF_VALUE
 
 
-def _reads(expression: pb.Expression, name: str) -> bool:
-    """Return whether an expression reads the field ``name``."""
-    columns = [step.argument for step in expression.steps if step.op == pb.OP_COLUMN and step.arity <= 1]
-    return any(names.exact(expression.names[at]) == name for at in columns)
-
-
 @dataclass(slots=True)
 class Scope:
     """Knows which names an expression can use, and what they mean. ``namespace`` is None if the statement reads no
@@ -142,11 +134,6 @@ class Scope:
     qualifiers: Mapping[str, tuple[str, bool]] = field(default_factory=dict)
     """For each qualifier, such as ``old`` in ``old.value``: the variable in the generated Python code that holds this
     state of the pair, and whether the pair may not exist in this state."""
-    aliases: Mapping[str, pb.Expression] = field(default_factory=dict)
-    aliases_first: bool = False
-    aliases_always: bool = False
-    """Whether an alias also counts if its expression reads a field of the same name, as in ``lower(city) AS city``. In
-    WHERE, such a name means the field."""
     strangers: frozenset[str] = frozenset()
     """Qualifiers such as ``excluded`` that are allowed only in other clauses of a statement. In this expression they
     cause an error, even if a field has the same name."""
@@ -162,11 +149,6 @@ class Scope:
     """Whether names such as ``current_date`` can mean the current time."""
     elsewhere: dict[str, str] = field(default_factory=dict)
     """For a name that was read as a field of a pair, but may have been meant for another source: how to write that."""
-    rules: Rules = OWN
-    """The rules by which constants are read for an index."""
-    seen: Mapping[tuple[str, ...], Types | None] | None = None
-    """For an index: the ``Found.seen`` of fields, by their paths."""
-    _folded: tuple[object, dict[str, pb.Expression]] = (None, {})
     _fields: dict[str, Field] = field(init=False)
 
     def __post_init__(self) -> None:
@@ -180,29 +162,7 @@ class Scope:
         OF)."""
         return HISTORY_COLUMNS if self.history else COLUMNS
 
-    def alias(self, parts: list[str]) -> pb.Expression | None:
-        """Return the expression for which an alias (``AS name``) stands. Return None if the name is not an alias, or if
-        it means a column here."""
-        if len(parts) > 1 or not self.aliases:
-            return None
-        name = parts[0]
-        if (
-            not self.aliases_first
-            and self.namespace is not None
-            and (name.lower() in RESERVED or self._field(names.exact(name)))
-        ):
-            return None
-        name = names.exact(name)
-        alias = self.aliases.get(name)
-        if alias is None:
-            if self._folded[0] is not self.aliases:
-                self._folded = self.aliases, {alias.lower(): self.aliases[alias] for alias in reversed([*self.aliases])}
-            alias = self._folded[1].get(name.lower())
-        if alias is None or self.aliases_first or self.aliases_always or not _reads(alias, name):
-            return alias
-        return None
-
-    def find(self, parts: list[str]) -> Found:
+    def find(self, parts: Sequence[str]) -> Found:
         """Return the column or field that a name refers to. Raise error 42703 if it does not exist."""
         shown = short(".".join(parts))
         entry, nullable = "e", self.nullable

@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from kvql import errors
-from kvql.codec import decode_values
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, literal
 from kvql_server.sql.expressions.items import (
@@ -23,11 +22,10 @@ from kvql_server.sql.expressions.items import (
     NEGATED,
     NULLS_FIRST,
     NULLS_LAST,
-    OR_FIELD,
     WITHIN_GROUP,
 )
 from kvql_server.sql.expressions.library.arrays import is_array, items_of
-from kvql_server.sql.expressions.steps import reduced
+from kvql_server.sql.expressions.trees import Node, nodes_of, reduced
 
 TEXT_MAX: Final = 1_000
 """The maximum length, in characters, of an expression that is shown to the user. Longer text is cut."""
@@ -48,7 +46,7 @@ strongly than ``+``, for example. This decides whether the part needs brackets."
 
 
 def text(
-    expression: pb.Expression,
+    expression: pb.Expression | Node,
     subqueries: Sequence[pb.SelectCommand] = (),
     *,
     with_values: bool = True,
@@ -56,16 +54,22 @@ def text(
 ) -> str:
     """Return an expression as KVQL text, and cut it if it is long. ``subqueries`` are the subqueries that it
     contains. Without ``with_values``, each constant is a question mark."""
-    constants = decode_values(expression.constants, intervals=True) if with_values else None
+    if isinstance(expression, pb.Expression):
+        if not expression.steps:
+            return ""
+        expression = nodes_of(expression, with_values=with_values)[-1]
 
-    def part(step: pb.Step, children: list[_Part]) -> _Part:
+    def part(node: Node, children: list[_Part]) -> _Part:
+        step = node.step
+        if step.op == pb.OP_CONSTANT and not with_values:
+            return "?", _ATOM
         if step.op not in _QUERIES:
-            return _cut(_step(step, expression.names, constants, children), most)
+            return _cut(_step(node, children), most)
         query = _select(subqueries[step.argument]) if subqueries else f"subquery {step.argument + 1}"
         return _cut((f"{_QUERIES[step.op]}({query})", _ATOM))
 
     try:
-        return reduced(expression, part)[0] if expression.steps else ""
+        return reduced(expression, part, lambda node: node.step.op not in _QUERIES)[0]
     except (IndexError, ValueError):
         raise errors.error(errors.INVALID, "malformed expression: an operand is missing") from None
 
@@ -108,19 +112,19 @@ def _within(part: _Part, binding: int) -> str:
     return part[0] if part[1] >= binding else f"({part[0]})"
 
 
-def _step(step: pb.Step, names: Sequence[str], constants: list[Any] | None, parts: list[_Part]) -> _Part:
-    op, flags = step.op, step.flags
+def _step(node: Node, parts: list[_Part]) -> _Part:
+    op, flags = node.op, node.step.flags
     negated = "NOT " if flags & NEGATED else ""
-    if op == pb.OP_CONSTANT and flags & AS_WRITTEN and constants and is_array(constants[step.argument]):
-        return f"ARRAY[{', '.join(map(literal, items_of(constants[step.argument]) or ()))}]", _ATOM
+    if op == pb.OP_CONSTANT and flags & AS_WRITTEN and is_array(node.value):
+        return f"ARRAY[{', '.join(map(literal, items_of(node.value) or ()))}]", _ATOM
     if op == pb.OP_CONSTANT:
-        return "?" if constants is None else literal(constants[step.argument]), _ATOM
+        return literal(node.value), _ATOM
     if op == pb.OP_COLUMN:
-        return ".".join(names[step.argument : step.argument + (step.arity or 1)]), _ATOM
+        return ".".join(node.parts), _ATOM
     if op == pb.OP_STAR:
         return "*", _ATOM
     if op == pb.OP_STAR_OF:
-        return f"{names[step.argument]}.*", _ATOM
+        return f"{node.parts[0]}.*", _ATOM
     if op in _INFIX:
         sign, binding = _INFIX[op]
         return f" {sign} ".join(_within(p, binding + (i > 0)) for i, p in enumerate(parts)), binding
@@ -131,11 +135,11 @@ def _step(step: pb.Step, names: Sequence[str], constants: list[Any] | None, part
         return f"{_within(parts[0], _IS)} IS {negated}{what}", _IS
     if op == pb.OP_DISTINCT:
         return f"{_within(parts[0], _IS + 1)} IS {negated}DISTINCT FROM {_within(parts[1], _IS + 1)}", _IS
-    return _further(step, names, parts, negated)
+    return _further(node, parts, negated)
 
 
-def _further(step: pb.Step, names: Sequence[str], parts: list[_Part], negated: str) -> _Part:
-    op, flags = step.op, step.flags
+def _further(node: Node, parts: list[_Part], negated: str) -> _Part:
+    step, op, flags = node.step, node.op, node.step.flags
     tight = [_within(p, _LIKE + 1) for p in parts]
     if op == pb.OP_MATCH:
         return f"{tight[0]} {'!' if negated else ''}~{'*' if flags & INSENSITIVE else ''} {tight[1]}", _LIKE
@@ -150,24 +154,24 @@ def _further(step: pb.Step, names: Sequence[str], parts: list[_Part], negated: s
         return f"{'-' if op == pb.OP_NEGATE else '+'} {_within(parts[0], _UNARY)}", _UNARY
     if op == pb.OP_CAST:
         arguments = f"({', '.join(p for p, _ in parts[1:])})" if len(parts) > 1 else ""
-        return f"{_within(parts[0], _POSTFIX)}::{names[step.argument]}{arguments}", _POSTFIX
+        return f"{_within(parts[0], _POSTFIX)}::{node.name}{arguments}", _POSTFIX
     if op == pb.OP_INDEX:
         return f"{_within(parts[0], _POSTFIX)}[{parts[1][0]}]", _POSTFIX
     if op == pb.OP_FIELD:
-        return f"{_within(parts[0], _POSTFIX)}.{names[step.argument]}", _POSTFIX
-    if op == pb.OP_CALL and not (sign := names[step.argument]).isidentifier() and len(parts) in (1, 2):
+        return f"{_within(parts[0], _POSTFIX)}.{node.name}", _POSTFIX
+    if op == pb.OP_CALL and not (sign := node.name).isidentifier() and len(parts) in (1, 2):
         if sign == "=>":
             return f"{parts[0][0][1:-1]} => {parts[-1][0]}", _ATOM
         *before, last = [_within(p, _POSTFIX) for p in parts]
         return " ".join([*before, sign, last]), _LIKE
     if op == pb.OP_CALL:
-        return _call(step, names, parts), _ATOM
+        return _call(node, parts), _ATOM
     if op == pb.OP_ANY:
         left = parts[0] if len(parts) == 2 else (f"({', '.join(p for p, _ in parts[:-1])})", _ATOM)
         among = parts[-1][0] if parts[-1][0].startswith("(") else f"({parts[-1][0]})"
         right = f"{'ALL' if flags & EVERY else 'ANY'} {among}", _ATOM
         compared: Any = step.argument if step.argument != pb.OP_ANY else pb.OP_EQ
-        return _step(pb.Step(op=compared, flags=flags & (NEGATED | INSENSITIVE)), names, [], [left, right])
+        return _step(Node(pb.Step(op=compared, flags=flags & (NEGATED | INSENSITIVE))), [left, right])
     if op in (pb.OP_SORT, pb.OP_FRAME_END, pb.OP_WINDOW):
         return _clause(step, parts)
     if op == pb.OP_CASE:
@@ -175,7 +179,7 @@ def _further(step: pb.Step, names: Sequence[str], parts: list[_Part], negated: s
     # inside JSON, expressions stand in parentheses
     values = [f"({p})" for p, _ in parts]
     if op == pb.OP_JSON_ARRAY and flags & AS_WRITTEN:
-        word = names[step.argument] if flags & OR_FIELD else "ARRAY"
+        word = node.parts[0] if node.parts else "ARRAY"
         return f"{word}[{', '.join(p for p, _ in parts)}]", _ATOM
     if op == pb.OP_JSON_ARRAY:
         return f"[{', '.join(values)}]", _ATOM
@@ -200,13 +204,13 @@ def _clause(step: pb.Step, parts: list[_Part]) -> _Part:
     return f" OVER ({' '.join([f'{words} {text}' for words, text in clauses.items() if text])})", _OVER
 
 
-def _call(step: pb.Step, names: Sequence[str], parts: list[_Part]) -> str:
-    arguments = [text for text, kind in parts if kind < _SORT]
+def _call(node: Node, parts: list[_Part]) -> str:
+    step, arguments = node.step, [text for text, kind in parts if kind < _SORT]
     after = f" FILTER (WHERE {arguments.pop()})" if step.flags & FILTER else ""
     inside = ("DISTINCT " if step.flags & DISTINCT else "") + ", ".join(arguments)
     if order := ", ".join([text for text, kind in parts if kind == _SORT]):
         inside += f") WITHIN GROUP (ORDER BY {order}" if step.flags & WITHIN_GROUP else f" ORDER BY {order}"
-    return f"{names[step.argument]}({inside}){after}" + "".join([text for text, kind in parts if kind == _OVER])
+    return f"{node.name}({inside}){after}" + "".join([text for text, kind in parts if kind == _OVER])
 
 
 def _case(step: pb.Step, parts: list[str]) -> str:

@@ -1,6 +1,7 @@
-"""Hold expressions as trees whose names are resolved, so that a planner can take them apart and move the parts.
+"""Hold expressions as trees. ``nodes_of`` makes them from the steps that a client sends.
 
-A tree reads *slots*: the columns of the batches that pass between the operators of a query. In generated code, ``e`` is
+A planner resolves the names in a tree, so that it can take the tree apart and move the parts. Such a tree reads
+*slots*: the columns of the batches that pass between the operators of a query. In generated code, ``e`` is
 the number of a row in its batch, and ``s3[e]`` the value of a slot. Trees can be thousands of levels deep, so no
 function here uses recursion.
 """
@@ -9,19 +10,32 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
-from kvql.codec import encode_values
+from kvql.codec import decode_values
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
-from kvql_server.sql.expressions.builder import Builder
-from kvql_server.sql.expressions.items import Item, only
+from kvql_server.sql.expressions.items import (
+    EVERY,
+    HAS_ELSE,
+    HAS_OPERAND,
+    NEGATED,
+    OR_FIELD,
+    Item,
+    malformed,
+    names_of,
+    only,
+)
 from kvql_server.sql.expressions.library.readings import ANY, Types
 from kvql_server.sql.expressions.scope import ARRAY, Columns, Found, source_of
-from kvql_server.sql.expressions.steps import NAMED, QUERIES
+from kvql_server.sql.expressions.steps import NAMED, QUERIES, operands
 from kvql_server.sql.expressions.subquery_results import single
 
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.builder import Builder
+
+T = TypeVar("T")
 AGGREGATE, WINDOW, ROWS, SUBQUERY, VOLATILE = (1 << bit for bit in range(5))
 """Kinds of nodes that a planner treats specially. ROWS is a function that returns rows, and a VOLATILE function has
 another result each time."""
@@ -60,6 +74,11 @@ class Reference(NamedTuple):
     parts: Sequence[str] = ()
     """The name as it is written."""
 
+    @property
+    def location(self) -> tuple[str, tuple[str, ...]]:
+        """The key of a field in ``Builder.paths``."""
+        return self.slot.code if self.columns is None else source_of(self.columns, self.found)[0], self.found.path
+
 
 @dataclass(slots=True, eq=False)
 class Node:
@@ -82,6 +101,8 @@ class Node:
     """A number that is the same for equal expressions."""
     is_negated: bool = False
     """Whether the node stands under a negation in a write."""
+    parts: Sequence[str] = ()
+    """The name of a column as it is written. It can also be the name before ``.*``, or the word in ``ARRAY[x]``."""
 
     @property
     def op(self) -> int:
@@ -99,6 +120,74 @@ class Node:
         if one is None or one.found.path or one.found.clock or one.slot.is_checked:
             return None
         return one.slot if one.columns is None or one.found.column == "key" else None
+
+    @property
+    def field(self) -> Found | None:
+        """The meaning of a resolved name, if it is the value of a pair or one of its fields in every row."""
+        one = self.reference
+        return one.found if one is not None and one.found.column == "value" and not one.found.clock else None
+
+    @property
+    def results(self) -> list[int]:
+        """For CASE: the indexes of the children after THEN and ELSE."""
+        flags, count = self.step.flags, len(self.children)
+        return [*range(bool(flags & HAS_OPERAND) + 1, count, 2), *[count - 1] * bool(flags & HAS_ELSE)]
+
+
+def nodes_of(expression: pb.Expression, base: int | None = None, *, with_values: bool = True) -> list[Node]:
+    """Return a node for each step of an expression. Each comes after its children, so the last one is the root. Raise
+    22023 if the expression is malformed.
+
+    ``base`` is the number of steps before the expression in the statement, or None if errors have no positions."""
+    constants, names = decode_values(expression.constants, intervals=True) if with_values else (), expression.names
+    nodes: list[Node] = []
+    stack: list[Node] = []
+    for at, step in enumerate(expression.steps, 1):
+        op, first = step.op, len(stack) - operands(step)
+        node = Node(step, stack[first:], 0 if base is None else base + at)
+        try:
+            if first < 0:
+                raise malformed("an operand is missing")
+            if op == pb.OP_CONSTANT and with_values:
+                if step.argument >= len(constants):
+                    raise malformed("a constant is missing")
+                node.value = constants[step.argument]
+            elif op == pb.OP_COLUMN:
+                node.parts = names_of(names, step.argument, step.arity or 1)
+            elif op in NAMED:
+                [name] = names_of(names, step.argument, 1)
+                node.name = name.lower() if op == pb.OP_CALL else name
+            elif op == pb.OP_STAR_OF or (op == pb.OP_JSON_ARRAY and step.flags & OR_FIELD and step.arity == 1):
+                node.parts = names_of(names, step.argument, 1)
+        except Error as e:
+            raise blamed(e, node) from None
+        stack[first:] = [node]
+        nodes.append(node)
+    if len(stack) != 1:
+        raise malformed("it does not leave one value")
+    return nodes
+
+
+def mark_negated(nodes: Sequence[Node]) -> bool:
+    """Set ``is_negated`` in the nodes of ``nodes_of`` under an odd number of negations, such as NOT, ``<>``,
+    ``IS FALSE`` and ``(SELECT count(*) …) = 0``. Return whether this depends on the values of the constants."""
+    reads_constants = False
+    for node in [one for one in reversed(nodes) if one.children]:
+        step, children, op, is_not = node.step, node.children, node.op, bool(node.step.flags & NEGATED)
+        is_opposite = op in (pb.OP_NOT, pb.OP_NE) or (op == pb.OP_IN and is_not)
+        is_opposite |= op in (pb.OP_DISTINCT, pb.OP_IS_NULL) and not is_not
+        is_opposite |= op == pb.OP_ANY and step.argument == pb.OP_NE and bool(step.flags & EVERY)
+        is_opposite ^= op == pb.OP_IS_NULL and children[0].op == pb.OP_CALL and children[0].name == "nullif"
+        if op in (pb.OP_EQ, pb.OP_NE, pb.OP_DISTINCT):
+            left, right = children[0].op, children[1].value
+            if (type(right) is bool and left != pb.OP_COLUMN) or (type(right) is int and left == pb.OP_SUBQUERY):
+                is_opposite, reads_constants = is_opposite != (not right), True
+        for child in children:
+            child.is_negated = node.is_negated != is_opposite
+        for at in node.results[: step.arity] if op == pb.OP_CASE else ():
+            children[at - 1].is_negated ^= children[at].value is False  # a condition whose result is FALSE is negated
+            reads_constants |= type(children[at].value) is bool
+    return reads_constants
 
 
 class Nodes:
@@ -128,7 +217,7 @@ class Nodes:
         is_field = found.clock in ("", ARRAY)
         identity = self._identity((reference.slot, found.column, found.path) if is_field else found.clock)
         slots = frozenset(() if found.clock and not found.path else (reference.slot,))
-        return Node(_COLUMN, at=at, reference=reference, slots=slots, identity=identity)
+        return Node(_COLUMN, at=at, reference=reference, slots=slots, identity=identity, parts=reference.parts)
 
     def of_slot(self, slot: Slot, at: int = 0, parts: Sequence[str] = (), path: tuple[str, ...] = ()) -> Node:
         return self.named(Reference(slot, Found("", slot.code, False, path), None, parts or (slot.name,)), at)
@@ -164,75 +253,36 @@ def walk(roots: Iterable[Node], enters: Callable[[Node], object]) -> Iterator[No
             waiting += reversed(node.children)
 
 
-def upwards(root: Node, enters: Callable[[Node], object]) -> list[tuple[Node, int]]:
-    """Return each node after its children, with the number of these. It is 0 if ``enters`` is false for the node."""
-    out: list[tuple[Node, int]] = []
+def reduced(root: Node, combine: Callable[[Node, list[T]], T], enters: Callable[[Node], object] = bool) -> T:
+    """Call ``combine`` with each node and the results for its children, and return the result for the root. The
+    children of a node count only if ``enters`` is true for it."""
+    order: list[tuple[Node, int]] = []
     waiting = [root]
     while waiting:
         node = waiting.pop()
         children = node.children if node.children and enters(node) else ()
-        out.append((node, len(children)))
+        order.append((node, len(children)))
         waiting += children
-    return out[::-1]
+    stack: list[T] = []
+    for node, count in reversed(order):
+        first = len(stack) - count
+        stack[first:] = [combine(node, stack[first:])]
+    return stack[0]
 
 
 def rebuilt(root: Node, enters: Callable[[Node], object], change: Callable[[Node], Node]) -> Node:
     """Return a tree in which ``change`` has replaced each node, after its children. Nodes keep their identities."""
-    stack: list[Node] = []
-    for node, count in upwards(root, enters):
-        children = stack[len(stack) - count :]
-        del stack[len(stack) - count :]
+
+    def changed(node: Node, children: list[Node]) -> Node:
         is_same = all(new is old for new, old in zip(children, node.children, strict=False))
-        stack.append(change(node if is_same else _summed(replace(node, children=children))))
-    return stack[0]
+        return change(node if is_same else _summed(replace(node, children=children)))
+
+    return reduced(root, changed, enters)
 
 
 def terms_of(node: Node, op: int = pb.OP_AND) -> list[Node]:
     """Return the parts of a condition that are joined by ``op``."""
     return [one for one in walk([node], lambda one: one.op == op) if one.op != op]
-
-
-def translated(builder: Builder, root: Node, keys: Slot | None = None, items: dict[Node, Item] | None = None) -> Item:
-    """Translate a tree without subqueries and aggregates to Python code. The result knows for which values of the slot
-    ``keys`` it can be TRUE. ``items`` gets the code of each node."""
-    stack: list[Item] = []
-    for node, _ in upwards(root, bool):
-        builder.step, builder.steps, builder.is_negated = node.at, builder.steps + 1, node.is_negated
-        try:
-            if node.reference is not None:
-                item = _named(builder, node.reference)
-                item.is_key = keys is not None and node.plain is keys
-            elif node.op == pb.OP_CONSTANT:
-                item = builder.written(node.step, node.value)
-            else:
-                item = applied(node, builder, stack)
-        except Error as e:
-            raise blamed(e, node) from None
-        if node.at and item.code:
-            builder.remember(item, node.at)
-        if items is not None:
-            items[node] = item
-        stack.append(item)
-    return builder.result_of(stack)
-
-
-def applied(node: Node, builder: Builder, stack: list[Item]) -> Item:
-    """Translate the operator of a node, and remove its operands from the stack."""
-    return builder.translate(node.step, _Repeated(node.name), [], stack)
-
-
-def _named(builder: Builder, reference: Reference) -> Item:
-    slot, found, columns, parts = reference
-    if columns is not None:
-        item = builder.column(found, columns, is_bare=len(parts) == 1)
-        if found.declared is not None:
-            builder.paths[source_of(columns, found)[0], found.path].found = True  # no notice: it always exists
-        return item
-    if found.clock:
-        return builder.field_or(slot.code, found, builder.meaning(found.clock))
-    if found.path:
-        return builder.path_item(slot.code, found.path)
-    return of_slot(builder, slot, slot.code)
 
 
 def of_slot(builder: Builder, slot: Slot, code: str) -> Item:
@@ -243,38 +293,8 @@ def of_slot(builder: Builder, slot: Slot, code: str) -> Item:
     return Item(code, 1, slot.type or only(slot.types), may_be=slot.types, column=name, rows=rows)
 
 
-class _Repeated(Sequence[str]):
-    """A list of names that has the same name at every index."""
-
-    def __init__(self, name: str) -> None:
-        self._name = name
-
-    def __len__(self) -> int:
-        return 1 << 32
-
-    def __getitem__(self, at: Any) -> Any:
-        return [self._name] if isinstance(at, slice) else self._name
-
-
 def blamed(error: Error, node: Node) -> Error:
     """Add the position of a node to an error that has none."""
     if not error.item and error.span is None and node.at:
         error.item, error.part = node.at, pb.PART_STEP
     return error
-
-
-def flat(root: Node, parts_of: Callable[[Reference], Sequence[str]] = lambda one: one.parts) -> pb.Expression:
-    """Return a tree as a client would send it. ``parts_of`` writes the names."""
-    out, constants = pb.Expression(), list[Any]()
-    for node, _ in upwards(root, lambda one: not one.kind & SUBQUERY):
-        step = out.steps.add()
-        step.CopyFrom(node.step)
-        if node.op == pb.OP_CONSTANT:
-            step.argument = len(constants)
-            constants.append(node.value)
-        elif node.op in NAMED:
-            parts = [node.name] if node.reference is None else parts_of(node.reference)
-            step.argument, step.arity = len(out.names), step.arity if node.reference is None else len(parts)
-            out.names.extend(parts)
-    encode_values(constants, out.constants)
-    return out

@@ -284,8 +284,7 @@ def _value(transaction: Transaction, call: Call, program: pb.Expression, base: i
     scope = Scope(hint="AS OF cannot refer to columns")
     builder = Builder(scope, transaction.time, call.settings.expression_steps_max, call.places, check=call.work.check)
     builder.clause = "AS OF"
-    item = builder.program(program, base)
-    return builder.run(f"def moment(k, e):\n return {item.code}\n", "moment")(None, None)
+    return builder.compiled(builder.program(program, base).code)(None, None)
 
 
 async def _revision(transaction: Transaction, call: Call, namespace: str, record: Namespace, value: Any) -> int:

@@ -25,7 +25,7 @@ from kvql_server.sql.expressions.items import only
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.origins import united
 from kvql_server.sql.expressions.library.readings import ANY, Types
-from kvql_server.sql.expressions.trees import Node, Nodes, Slot, flat, translated
+from kvql_server.sql.expressions.trees import Node, Nodes, Slot
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.reading.explain import Stage
 from kvql_server.transaction import Transaction
@@ -141,7 +141,7 @@ class Context:
 
     def slot_for(self, node: Node) -> Slot:
         """Return a new slot for the values of a column."""
-        item = translated(self.builder, node)
+        item = self.builder.translate(node)
         return self.slot(item.types, item.type, name_of(item))
 
     def fields_of(self, slot: Slot, head: str) -> list[tuple[Any, ...]]:
@@ -152,7 +152,7 @@ class Context:
 
     def text(self, nodes: Iterable[Node], between: str = ", ") -> str:
         """Return expressions as text for EXPLAIN. For other statements, return an empty text."""
-        return between.join([sql.text(flat(node)) for node in nodes]) if self.explains else ""
+        return between.join([sql.text(node) for node in nodes]) if self.explains else ""
 
 
 class Operator(ABC):

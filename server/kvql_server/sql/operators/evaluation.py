@@ -15,7 +15,7 @@ from kvql_server.request.context import PIECE_ROWS
 from kvql_server.request.memory import weight
 from kvql_server.sql.expressions import Item
 from kvql_server.sql.expressions.generated import cells
-from kvql_server.sql.expressions.trees import Node, Slot, translated
+from kvql_server.sql.expressions.trees import Node, Slot
 from kvql_server.sql.operators import batches
 from kvql_server.sql.operators.base import Context, columnar
 from kvql_server.sql.operators.batches import BATCH_ROWS, Batch
@@ -54,7 +54,7 @@ class Evaluator:
         self._rules = builder.rules
         steps, extra, builder.heavy = builder.steps, builder.extra, False
         self._items: dict[Node, Item] = {}
-        self.items: list[Item] = [translated(builder, node, items=self._items) for node in nodes]
+        self.items: list[Item] = [builder.translate(node, items=self._items) for node in nodes]
         self.heavy, self.steps, self.extra = builder.heavy, builder.steps - steps, builder.extra - extra
         self.slots = frozenset[Slot]().union(*[node.slots for node in nodes])
         self.slow = Counter[str]()

@@ -26,7 +26,7 @@ from kvql_server.request.memory import Memory, Overflow
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.library.readings import time_in
 from kvql_server.sql.expressions.traps import searched
-from kvql_server.sql.expressions.trees import Node, Slot, blamed, flat
+from kvql_server.sql.expressions.trees import Node, Slot, blamed
 from kvql_server.sql.operators.base import Batches, Operator, chained, columnar, peeked
 from kvql_server.sql.operators.batches import BATCH_ROWS, Batch, with_nulls
 from kvql_server.sql.operators.rows import KEY_BYTES
@@ -468,7 +468,7 @@ class KeyJoin(Join):
         if not types:
             return
         self._others.update(types)
-        shown, notes = sql.text(flat(self._node)), self.context.builder.notes
+        shown, notes = sql.text(self._node), self.context.builder.notes
         hint = f"keys are TEXT; write CAST({shown} AS TEXT) = {self._source}.key"
         notes[:] = [notice for notice in notes if notice not in self._notices]
         self._notices = [
@@ -506,7 +506,7 @@ class Expand(Join):
             searched(arguments[0], arguments[1], self.context.builder.skipped)
         if rows is None:
             builder = self.context.builder
-            builder.compared.add(sql.text(flat(function.node.children[0])))
+            builder.compared.add(sql.text(function.node.children[0]))
             builder.skipped.note(arguments[0], object())
             return ()
         return zip(rows) if len(function.added) == 1 else rows

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
@@ -17,6 +18,8 @@ from kvql_server.sql.expressions import access_path
 from kvql_server.sql.expressions.constants import EVERYWHERE
 from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.library import twins
+from kvql_server.sql.expressions.restrictions import Condition
+from kvql_server.sql.expressions.scope import Found
 from kvql_server.sql.expressions.trees import Node, Slot
 from kvql_server.sql.history import as_of
 from kvql_server.sql.operators.base import Batches, Context, Operator, chained, columnar
@@ -76,6 +79,15 @@ class Scan(Operator):
         context.scans.append(self)
         reach = context.transaction.reach(table.namespace)
         context.hides_pairs |= reach is not None and reach.reads is not None
+
+    @cached_property
+    def where(self) -> Condition:
+        """The ``conditions``, for the choice of an index."""
+        return Condition.of(self.conditions, self.context.builder.rules)
+
+    def field_of(self, node: Node) -> Found | None:
+        """Return the meaning of an expression, if it names the value of these pairs or one of its fields."""
+        return node.field if self.entries in node.slots else None
 
     @property
     def is_whole(self) -> bool:

@@ -7,17 +7,16 @@ from functools import partial, reduce
 from operator import attrgetter
 from typing import Any, Final
 
-from kvql import names
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Index
-from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions.access_path import EMPTY, FULL, Path, compared, intersect
 from kvql_server.sql.expressions.constants import EVERYWHERE, Known
 from kvql_server.sql.expressions.items import EVERY, NEGATED
 from kvql_server.sql.expressions.library.origins import sql_type
-from kvql_server.sql.expressions.trees import SUBQUERY, Node, Reference, flat, translated, walk
+from kvql_server.sql.expressions.restrictions import Condition
+from kvql_server.sql.expressions.trees import SUBQUERY, Node
 from kvql_server.sql.operators.sources import Scan
 from kvql_server.sql.operators.subqueries import Subquery
 from kvql_server.sql.planning.flow import Flow, share
@@ -25,7 +24,6 @@ from kvql_server.sql.reading import index_choice, pushdown
 
 _AS_STORED: Final = frozenset({Type.INTEGER, Type.DECIMAL, Type.TEXT, Type.BOOLEAN})
 """The declared types whose values are read as JSON has them."""
-_AS_IN_KEYS: Final = {"int2": int, "int4": int, "int8": int, "text": str, "varchar": str}
 _CHOSEN_COST: Final = 50
 """The number of pairs that a scan reads in the time of one look-up in an index."""
 _EQUAL: Final = frozenset({pb.OP_EQ, pb.OP_IN, pb.OP_ANY})
@@ -39,10 +37,9 @@ COMPARISONS: Final = _EQUAL | _ENDS.keys()
 
 def distinct(scan: Scan, node: Node) -> float | None:
     """Estimate the number of different values of the key or a field. Return None for other expressions."""
-    one = node.reference
-    if one is None or one.slot is not scan.entries or one.found.column != "value" or one.found.clock:
+    if (field := scan.field_of(node)) is None:
         return max(1, scan.table.size) if node.plain is scan.keys else None
-    return scan.table.distinct(one.found.path)
+    return scan.table.distinct(field.path)
 
 
 def narrowed(scan: Scan, conditions: Sequence[Node]) -> tuple[float, float]:
@@ -83,7 +80,7 @@ def read(scan: Scan, conditions: Sequence[Node], *, asks_engine: bool) -> Flow:
     scan.conditions = plain
     constants, paths = context.builder.constants, list[Known[Path]]()
     for one in [one for one in plain if scan.keys in one.slots or not one.slots]:
-        item = translated(context.builder, one, scan.keys)
+        item = context.builder.translate(one, scan.keys)
         known = item.known if item.kind in (bool, type(None)) else None
         path = item.path if known is None else constants.derive(_all_or_none, known)
         if path is not EVERYWHERE:
@@ -102,20 +99,12 @@ def read(scan: Scan, conditions: Sequence[Node], *, asks_engine: bool) -> Flow:
     if subquery is not None:
         scan.chosen, scan.size = subquery, min(scan.size, subquery.last.size)
     flow.filter(conditions)  # this reports errors with their positions, so it comes before the choice of an index
-    if (
-        subquery is None
-        and plain
-        and scan.given is None
-        and table.is_current
-        and (table.record.indexes or table.can_push)
-    ):
-        scope = scope_of(scan)
-        lookup = index_choice.for_condition(condition_of(scan), scope, scan.path, table.record)
+    if subquery is None and plain and scan.given is None and table.is_current and scan.path.keys is None:
+        lookup = index_choice.for_condition(table.record, scan.where) if table.record.indexes else None
         if lookup and (not asks_engine or index_choice.finds_few(context.transaction, table.namespace, lookup)):
             scan.lookup, flow.last.size = lookup, min(flow.last.size, narrowed(scan, plain)[1])
-        left = [one for one in conditions if one in plain]
-        if left and scan.lookup is None and scan.path.keys is None and table.can_push:
-            scan.pushed = pushdown.of_condition(flat(context.nodes.joined(pb.OP_AND, left), _in_full), scope)
+        if scan.lookup is None and table.can_push and (left := [one for one in conditions if one in plain]):
+            scan.pushed = pushdown.of_condition(Condition.of(left, context.builder.rules))
     for column, values in compared_with if scan.is_whole and scan.pushed is None and scan.given is None else ():
         is_few = values.use == pb.OP_SUBQUERY or values.last.size * _CHOSEN_COST <= table.size
         if is_few and (index := index_for(scan, column)) is not None:
@@ -136,9 +125,9 @@ def _by_primary_key(scan: Scan, conditions: Sequence[Node]) -> tuple[Known[Path]
         for column, other in (one.children, one.children[::-1]):
             field = column.reference.found.declared if column.reference else None
             if field is not None and field.name in columns and not other.slots:
-                item, kind = translated(builder, other), _AS_IN_KEYS.get(named(field.type).name)
+                item, kind = builder.translate(other), index_choice.PLAIN.get(named(field.type).name)
                 sql = sql_type(item.types)
-                if item.known is not None and item.kind is kind and sql is not None and sql.name in _AS_IN_KEYS:
+                if item.known is not None and item.kind is kind and sql is not None and sql.name in index_choice.PLAIN:
                     found[field.name] = item.known, one
     if not found or len(found) < len(columns):
         return None
@@ -147,32 +136,19 @@ def _by_primary_key(scan: Scan, conditions: Sequence[Node]) -> tuple[Known[Path]
     return builder.constants.derive(partial(compared, "="), key), [one for _, one in found.values()]
 
 
-def scope_of(scan: Scan) -> Scope:
-    """Return the scope in which the constants of a scan's condition mean for an index what they mean for its rows."""
-    rules = scan.context.builder.rules
-    named = [node.reference for node in walk(scan.conditions, bool)] if rules.postgres else ()
-    seen = {one.found.path: one.found.seen for one in named if one and one.slot is scan.entries}
-    return Scope("", scan.table.record.fields, rules=rules, seen=seen)
-
-
 def _all_or_none(truth: bool | None) -> Path:
     return Path(exact=True) if truth else EMPTY
 
 
 def in_order(scan: Scan, nodes: Sequence[Node], count: int, *, descending: bool) -> bool:
     """Let a scan read an index in the order of these expressions, if there is one. The query needs ``count`` rows."""
-    record, references = scan.table.record, [node.reference for node in nodes]
+    record = scan.table.record
     if not (record.indexes and scan.table.is_current) or scan.path.keys is not None or scan.chosen is not None:
         return False
-    fields = [
-        one.found.path
-        for one in references
-        if one is not None and one.slot is scan.entries and one.found.column == "value" and not one.found.clock
-    ]
+    fields = [field.path for field in map(scan.field_of, nodes) if field is not None]
     if len(fields) < len(nodes) or count > index_choice.FOUND_MAX:
         return False
-    where, scope = condition_of(scan), scope_of(scan)
-    lookup = index_choice.for_order(record, where, scope, scan.lookup, fields, descending=descending)
+    lookup = index_choice.for_order(record, scan.where, scan.lookup, fields, descending=descending)
     if lookup is not None:
         scan.lookup, scan.pushed, scan.ordered_by = lookup, None, fields
     return lookup is not None
@@ -187,18 +163,11 @@ def is_never_null(scan: Scan, node: Node) -> bool:
 
 def index_for(scan: Scan, node: Node) -> Index | None:
     """Return an index that finds the pairs of a scan by their value of an expression, for a join."""
-    one = node.reference
-    if one is None or one.slot is not scan.entries or one.found.column != "value" or one.found.clock:
+    field = scan.field_of(node)
+    if field is None or not scan.table.is_current or (field.declared is not None and not field.types <= _AS_STORED):
         return None
-    if not scan.table.is_current or (one.found.declared is not None and not one.found.types <= _AS_STORED):
-        return None
-    usable = [index for index in scan.table.record.indexes if index.paths[0] == one.found.path and not index.condition]
+    usable = [index for index in scan.table.record.indexes if index.paths[0] == field.path and not index.condition]
     return min(usable, key=lambda index: len(index.paths), default=None)
-
-
-def condition_of(scan: Scan) -> pb.Expression:
-    """Return the conditions of a scan in the form in which an index has its own."""
-    return flat(scan.context.nodes.joined(pb.OP_AND, scan.conditions), _in_full) if scan.conditions else pb.Expression()
 
 
 def single_key(path: Known[Path]) -> Known[str] | None:
@@ -206,18 +175,6 @@ def single_key(path: Known[Path]) -> Known[str] | None:
     made_by = path.made_by
     is_equality = isinstance(made_by, partial) and (made_by.func, made_by.args) == (compared, ("=",))
     return path.operands[0] if is_equality and path.operands[0].kind is str else None
-
-
-def _in_full(reference: Reference) -> Sequence[str]:
-    """Return the name of a column without that of its source."""
-    found = reference.found
-    if found.clock:
-        return [found.clock]
-    return (
-        [names.part(found.declared.name)]
-        if found.declared
-        else [*found.column.split("."), *map(names.part, found.path)]
-    )
 
 
 def _with_subquery(condition: Node) -> list[tuple[Node, Subquery]]:

@@ -1,4 +1,4 @@
-"""Turn the steps of an expression into a tree in which each name is resolved and each subquery is planned."""
+"""Resolve each name in the tree of an expression, and plan each subquery."""
 
 from __future__ import annotations
 
@@ -8,17 +8,26 @@ from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
 from kvql import errors
-from kvql.codec import decode_values
 from kvql.errors import Error
-from kvql.names import ROW_FUNCTIONS
+from kvql.names import RESERVED, ROW_FUNCTIONS, exact
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.sql.expressions import Scope
-from kvql_server.sql.expressions.items import OR_FIELD, malformed, names_of
+from kvql_server.sql.expressions.items import OR_FIELD, malformed
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.aggregates import AGGREGATES
 from kvql_server.sql.expressions.scope import ARRAY
-from kvql_server.sql.expressions.steps import NAMED, QUERIES, inside_aggregates, negated_steps, operands
-from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, SUBQUERY, VOLATILE, WINDOW, Node, blamed, walk
+from kvql_server.sql.expressions.steps import QUERIES
+from kvql_server.sql.expressions.trees import (
+    AGGREGATE,
+    ROWS,
+    SUBQUERY,
+    VOLATILE,
+    WINDOW,
+    Node,
+    blamed,
+    mark_negated,
+    nodes_of,
+    walk,
+)
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.subqueries import Subquery
 from kvql_server.sql.planning.names import Names
@@ -33,7 +42,7 @@ _PARENTS: Final[dict[int, tuple[int, ...]]] = {
     pb.OP_FRAME_END: (pb.OP_WINDOW,),
 }
 _OF_ROWS: Final = ("to_json", "to_jsonb", "json_agg", "jsonb_agg", "_object_agg", "_build_object")
-"""The endings of the names of functions that make JSON."""
+"""The endings of the names of functions that make JSON. They are usually called with the name of a source."""
 _REFUSED: Final = {
     AGGREGATE: (errors.GROUPING, "aggregate functions"),
     WINDOW: (errors.WINDOWING, "window functions"),
@@ -98,48 +107,47 @@ class Binder:
         """Return the tree of an expression. ``base`` is the number of steps before it in the statement. With
         ``groups``, it refers to groups, except inside aggregates."""
         self.count(len(expression.steps))
-        constants = decode_values(expression.constants, intervals=True)
-        inside = inside_aggregates(expression) if groups else frozenset()
-        negated, reads_constants = negated_steps(expression, constants) if self._builder.writes else ((), False)
-        self._builder.constants.is_reusable &= not reads_constants
-        outside = self.is_negated
-        stack: list[Node] = []
+        nodes, outside = nodes_of(expression, base), self.is_negated
+        if self._builder.writes:
+            self._builder.constants.is_reusable &= not mark_negated(nodes)
+        inside: set[Node] = set()
+        for node in reversed(nodes) if groups else ():
+            if node in inside or (node.name in AGGREGATES and node.op == pb.OP_CALL):
+                inside.update(node.children)
+        rows = {
+            one for node in nodes if node.name.endswith(_OF_ROWS) and node.op == pb.OP_CALL for one in node.children
+        }
+        trees: dict[Node, Node] = {}
         self.bound.append(bound := Bound(expression, base, {}))
-        for at, step in enumerate(expression.steps):
-            count, position = operands(step), base + at + 1
-            self.is_negated = is_negated = outside != (at in negated)  # it also holds inside a subquery
+        for at, node in enumerate(nodes):
+            self.is_negated = node.is_negated = outside != node.is_negated  # it also holds inside a subquery
             try:
-                if count > len(stack):
-                    raise malformed("an operand is missing")
-                children = stack[len(stack) - count :]
-                del stack[len(stack) - count :]
-                if step.op == pb.OP_COLUMN:
-                    parts = names_of(expression.names, step.argument, step.arity or 1)
-                    node = aliases.find(parts, in_aggregate=at in inside) if aliases is not None else None
-                    self.has_used_alias |= node is not None
-                    if node is None and len(parts) == 1 and names.is_source(parts[0]) and _takes_row(expression, at):
-                        node = names.row(parts[0])
-                    if node is None:
-                        node = bound.names[at] = _column(parts, position, names, not groups or at in inside)
+                if node.op == pb.OP_COLUMN:
+                    parts = node.parts
+                    tree = aliases.find(parts, in_aggregate=node in inside) if aliases is not None else None
+                    self.has_used_alias |= tree is not None
+                    if tree is None and node in rows and len(parts) == 1 and names.is_source(parts[0]):
+                        tree = names.row(parts[0])
+                    if tree is None:
+                        tree = bound.names[at] = _column(parts, node.at, names, not groups or node in inside)
                 else:
-                    node = Node(step, children, position, is_negated=is_negated)
-                    if step.op == pb.OP_JSON_ARRAY and step.flags & OR_FIELD and len(children) == 1:
-                        self._array_or_item(node, names_of(expression.names, step.argument, 1), names, aliases)
-                    node = self._node(node, expression.names, constants, names)
-                    if step.op == pb.OP_CALL and node.name == "grouping" and not groups:
+                    node.children = [trees[child] for child in node.children]
+                    if node.parts and node.op == pb.OP_JSON_ARRAY:
+                        self._array_or_item(node, names, aliases)
+                    tree = self._node(node, names)
+                    if node.name == "grouping" and node.op == pb.OP_CALL and not groups:
                         raise errors.error(errors.GROUPING, "GROUPING is allowed only for the groups of GROUP BY")
             except Error as e:
-                raise blamed(e, Node(step, at=position)) from None
-            stack.append(node)
-        self.is_negated = outside
-        if len(stack) != 1:
-            raise malformed("it does not leave one value")
-        _check_places(pb.OP_UNSPECIFIED, stack)
-        self.roots.append(_not_all(stack[0], names))
+                raise blamed(e, node) from None
+            trees[node] = tree
+        self.is_negated, root = outside, trees[nodes[-1]]
+        _check_places(pb.OP_UNSPECIFIED, [root])
+        self.roots.append(_not_all(root, names))
         return self.roots[-1]
 
-    def _array_or_item(self, node: Node, word: list[str], names: Names, aliases: Aliases | None) -> None:
+    def _array_or_item(self, node: Node, names: Names, aliases: Aliases | None) -> None:
         """Turn the node of ``array[x]`` into a subscript if the word names a column, or can name a field."""
+        word, node.parts = node.parts, ()
         field = aliases.find(word) if aliases is not None else None
         node.step = pb.Step(op=pb.OP_JSON_ARRAY, arity=1, flags=node.step.flags & ~OR_FIELD)
         with suppress(Error):
@@ -154,41 +162,25 @@ class Binder:
         subquery, imports, own = self._plan(step, at, names)
         return self._nodes.made(Node(step, imports, at, value=subquery, kind=SUBQUERY), own)
 
-    def _node(self, node: Node, given: Sequence[str], constants: list[Any], names: Names) -> Node:
+    def _node(self, node: Node, names: Names) -> Node:
         step, children = node.step, node.children
         _check_places(step.op, children)
         if step.op in _SIGNS and children[0].step is _ALL.step:
             node.step, children = pb.Step(op=_SIGNS[step.op]), children[1:]
         node.children = [_not_all(child, names) for child in children]
         if step.op == pb.OP_CONSTANT:
-            if step.argument >= len(constants):
-                raise malformed("a constant is missing")
-            node.value = constants[step.argument]
             if self.parameter is not None and (parameter := self.parameter(node)) is not None:
                 return parameter
         elif step.op == pb.OP_STAR_OF:
-            [name] = names_of(given, step.argument, 1)
+            [name] = node.parts
             names.star(name)  # it has the error for an unknown name
             return names.row(name, is_star=True) or node
         elif step.op in QUERIES:
             return self.subquery(step, node.at, names)
-        elif step.op in NAMED:
-            node.name = names_of(given, step.argument, 1)[0]
-        if step.op == pb.OP_CALL:
-            node.name = node.name.lower()
+        elif step.op == pb.OP_CALL:
             node.kind = _kind(node)
             self.volatile += node.kind == VOLATILE
         return self._nodes.made(node)
-
-
-def _takes_row(expression: pb.Expression, at: int) -> bool:
-    """Return whether a step is the argument of a function that is usually called with the name of a source."""
-    depth = 1
-    for step in expression.steps[at + 1 : at + 50]:
-        if operands(step) >= depth:
-            return step.op == pb.OP_CALL and names_of(expression.names, step.argument, 1)[0].endswith(_OF_ROWS)
-        depth += 1 - operands(step)
-    return False
 
 
 def _check_places(parent: int, operands: Sequence[Node]) -> None:
@@ -198,7 +190,7 @@ def _check_places(parent: int, operands: Sequence[Node]) -> None:
             raise malformed(f"{pb.Op.Name(one.step.op)} is not a value")
 
 
-def _column(parts: list[str], position: int, names: Names, has_rows: bool) -> Node:
+def _column(parts: Sequence[str], position: int, names: Names, has_rows: bool) -> Node:
     try:
         return replace(names.find(parts, has_rows=has_rows), at=position)
     except Error as e:
@@ -236,27 +228,48 @@ def refuse(nodes: Sequence[Node], kinds: int, clause: str) -> None:
             raise blamed(errors.error(sqlstate, message, hint=hint), node)
 
 
-class Aliases(NamedTuple):
-    """The aliases of a SELECT list. ``scope`` knows when a name means one, and ``nodes`` has their trees by the ``id``
-    of their expressions in it. ``used`` gets each name that was read as an alias, with its tree."""
+class _Alias(NamedTuple):
+    node: Node
+    steps: int
+    reads: set[str]
+    """The single names in the expression, as they are written."""
 
-    scope: Scope
-    nodes: dict[int, Node]
-    charge: Callable[[int], None]
-    used: list[tuple[list[str], Node]]
-    is_column: Callable[[str], bool] | None = None
-    """Tells the names that never mean an alias."""
 
-    def find(self, parts: list[str], *, in_aggregate: bool = False) -> Node | None:
-        expression = self.scope.alias(parts)
-        if expression is None:
+class Aliases:
+    """The aliases of a SELECT list. ``columns`` are the names in lower case that hide an alias, as ``key`` and
+    ``value`` do; if it is None, no name does. ``is_column`` tells the names that never mean an alias."""
+
+    def __init__(self, binder: Binder, columns: set[str] | None, is_column: Callable[[str], bool] | None) -> None:
+        self._binder, self._columns, self._is_column = binder, columns, is_column
+        self._exact: dict[str, _Alias] = {}
+        self._folded: dict[str, _Alias] = {}
+        self.come_first = False
+        """Whether aliases are tried before ``columns``, as in ORDER BY."""
+        self.always = False
+        """Whether an alias also counts if its expression reads a field of the same name, as in
+        ``lower(city) AS city``. In WHERE, such a name means the field."""
+        self.used: list[tuple[Sequence[str], Node]] = []
+        """Each name that was read as an alias, with its tree."""
+
+    def add(self, name: str, expression: pb.Expression, node: Node) -> None:
+        reads = {expression.names[one.argument] for one in expression.steps if one.op == pb.OP_COLUMN and one.arity < 2}
+        self._folded.setdefault(name.lower(), self._exact.setdefault(name, _Alias(node, len(expression.steps), reads)))
+
+    def named(self, part: str) -> _Alias | None:
+        return self._exact.get(exact(part)) or self._folded.get(exact(part).lower())
+
+    def find(self, parts: Sequence[str], *, in_aggregate: bool = False) -> Node | None:
+        """Return the tree of an alias. Return None if the name is not an alias, or if it means a column here."""
+        if len(parts) > 1 or not self._exact or (alias := self.named(part := parts[0])) is None:
             return None
-        if self.is_column is not None or (in_aggregate and self.nodes[id(expression)].contains & AGGREGATE):
-            read = [
-                expression.names[one.argument] for one in expression.steps if one.op == pb.OP_COLUMN and one.arity < 2
-            ]
-            if parts[0] in read or (self.is_column is not None and self.is_column(parts[0])):
+        if not self.come_first:
+            is_hidden = self._columns is not None and (part.lower() in RESERVED or exact(part).lower() in self._columns)
+            if is_hidden or (not self.always and exact(part) in map(exact, alias.reads)):
                 return None
-        self.charge(len(expression.steps))
-        self.used.append((parts, self.nodes[id(expression)]))
-        return self.nodes[id(expression)]
+        if part in alias.reads and (self._is_column is not None or (in_aggregate and alias.node.contains & AGGREGATE)):
+            return None
+        if self._is_column is not None and self._is_column(part):
+            return None
+        self._binder.count(alias.steps)
+        self.used.append((parts, alias.node))
+        return alias.node

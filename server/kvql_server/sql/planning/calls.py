@@ -27,7 +27,7 @@ from kvql_server.sql.expressions.items import (
 from kvql_server.sql.expressions.library import casts, origins
 from kvql_server.sql.expressions.library.aggregates import AGGREGATES, SORTED, result_type
 from kvql_server.sql.expressions.steps import WINDOW_FUNCTIONS
-from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, WINDOW, Node, Slot, blamed, translated, walk
+from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, WINDOW, Node, Slot, blamed, walk
 from kvql_server.sql.operators import windows
 from kvql_server.sql.operators.aggregation import Aggregate, Call
 from kvql_server.sql.operators.base import Operator
@@ -139,9 +139,8 @@ def _push_down(source: Operator, keys: Sequence[Node], aggregate: Aggregate) -> 
         return
 
     def field(node: Node, *kinds: type) -> str | None:
-        found = node.reference.found if node.reference and node.reference.slot is scan.entries else None
-        is_known = found and found.column == "value" and not found.clock and is_copied(found.path, found.types, *kinds)
-        return found.path[0] if found and is_known else None
+        found = scan.field_of(node)
+        return found.path[0] if found and is_copied(found.path, found.types, *kinds) else None
 
     summed: list[str | None] = []
     for call in aggregate.calls:
@@ -336,7 +335,7 @@ def _offset(flow: Flow, end: Node, unit: int) -> Any:
     if not end.children:
         return None
     [node, *_] = end.children
-    item = None if node.slots or node.contains else translated(flow.context.builder, node)
+    item = None if node.slots or node.contains else flow.context.builder.translate(node)
     value = item.value if item is not None else None
     if unit == windows.RANGE and type(value) is str:
         value = casts.caster("interval", ())(value)

@@ -17,7 +17,7 @@ from kvql_server.engines.base import Page
 from kvql_server.sql.expressions.items import names_of
 from kvql_server.sql.expressions.library.readings import Types
 from kvql_server.sql.expressions.steps import QUERIES
-from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, WINDOW, Node, Slot, blamed
+from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, WINDOW, Node, Slot, blamed, nodes_of
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.rows import Distinct
 from kvql_server.sql.operators.sources import Scan
@@ -109,19 +109,19 @@ def _operands_in(planner: Planner, clause: Clause, names: Names, target: Pairs |
     expression, base, is_after = clause
     planner.binder.count(len(expression.steps))
     planner.binder.bound.append(bound := Bound(expression, base, {}))
-    for at, step in enumerate(expression.steps):
+    for at, written in enumerate(nodes_of(expression, base, with_values=False) if expression.steps else ()):
+        step, parts = written.step, written.parts
+        is_state = len(parts) > 1 and parts[0].lower() in ("old", "new") and not names.member(parts[0])
         try:
             if step.op in QUERIES:
-                node = out[step.op, step.argument] = planner.binder.subquery(step, base + at + 1, names)
+                node = out[step.op, step.argument] = planner.binder.subquery(step, written.at, names)
                 if is_after and target is not None and target.entries in node.slots:
                     message = "a subquery in RETURNING can read only the key of the changed pair"
                     raise errors.error(errors.NOT_SUPPORTED, message, hint="read the pairs with a SELECT afterwards")
-            elif step.op == pb.OP_COLUMN and target is not None and len(names.members) > 1:
-                parts = names_of(expression.names, step.argument, step.arity or 1)
-                if len(parts) == 1 or parts[0].lower() not in ("old", "new") or names.member(parts[0]):
-                    node = names.find(parts)
-                    if node.slots.isdisjoint(target.slots):
-                        out[tuple(parts)] = bound.names[at] = node
+            elif step.op == pb.OP_COLUMN and target is not None and len(names.members) > 1 and not is_state:
+                node = names.find(parts)
+                if node.slots.isdisjoint(target.slots):
+                    out[tuple(parts)] = bound.names[at] = node
         except Error as e:
-            raise blamed(e, Node(step, at=base + at + 1)) from None
+            raise blamed(e, written) from None
     return out

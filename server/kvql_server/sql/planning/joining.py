@@ -22,7 +22,7 @@ from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.sql.expressions.library.origins import sql_type
-from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Slot, terms_of, translated, walk
+from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Slot, terms_of, walk
 from kvql_server.sql.operators.base import Context, Operator
 from kvql_server.sql.operators.joins import Equality, HashJoin, Join, KeyJoin, Test
 from kvql_server.sql.operators.sources import Given, OneRow, Scan
@@ -155,7 +155,7 @@ class Joiner:
         context, sides = self._context, condition.children
         if condition.op != pb.OP_EQ or condition.contains & SUBQUERY or not all(one.slots for one in sides):
             return condition
-        names = {sql.name for one in sides if (sql := sql_type(translated(context.builder, one).types))}
+        names = {sql.name for one in sides if (sql := sql_type(context.builder.translate(one).types))}
         if "timestamptz" not in names or names.isdisjoint(("date", "timestamp")):
             return condition
         return context.nodes.operator(
@@ -252,7 +252,7 @@ class Joiner:
     def _check(self, condition: Node) -> None:
         """Translate a condition that a join replaces, for its errors and notices."""
         if not condition.contains & SUBQUERY:
-            translated(self._context.builder, condition)
+            self._context.builder.translate(condition)
 
     def _test(self, conditions: Sequence[Node]) -> Test | None:
         if not conditions:

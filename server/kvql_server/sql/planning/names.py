@@ -134,7 +134,7 @@ class Pairs(Member):
         return part.lower() in RESERVED or self.scope.declares(exact(part))
 
     def column(self, parts: Sequence[str], written: Sequence[str]) -> Node:
-        found = self.scope.find(list(parts))
+        found = self.scope.find(parts)
         if found.clock and len(written) > len(parts):  # after the name of a namespace, it is always a field
             found = self.scope.find(["key", "value", *parts])
         if self.is_typed and self.has_documents and found.column == "value" and not found.clock:

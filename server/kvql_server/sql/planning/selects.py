@@ -14,14 +14,12 @@ from kvql.names import CLOCKS, ROW_FUNCTIONS, exact, short
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import INTEGER_MAX
-from kvql_server.catalog.records import Field
 from kvql_server.request import expiry
-from kvql_server.sql.expressions import Scope, has_aggregate
+from kvql_server.sql.expressions import has_aggregate
 from kvql_server.sql.expressions.comparands import note
 from kvql_server.sql.expressions.items import PLACE, malformed, names_of
 from kvql_server.sql.expressions.library.aggregates import AGGREGATES
 from kvql_server.sql.expressions.library.origins import declared as declared_type
-from kvql_server.sql.expressions.scope import source_of
 from kvql_server.sql.expressions.steps import STARS, expressions_of, listed
 from kvql_server.sql.expressions.trees import (
     AGGREGATE,
@@ -33,7 +31,6 @@ from kvql_server.sql.expressions.trees import (
     Slot,
     blamed,
     terms_of,
-    translated,
     walk,
 )
 from kvql_server.sql.operators.rows import Compute, Distinct, Filter, Limit, Pass
@@ -129,7 +126,7 @@ class Select:
         has_having = command.HasField("having")
         having = [self._condition(command.having, self._having_at, "HAVING", groups=True)] if has_having else []
         refuse(having, WINDOW | ROWS, "HAVING")
-        self._aliases.scope.aliases_always = self._is_grouped
+        self._aliases.always = self._is_grouped
         qualify = (
             [self._bind(command.qualify, self._qualify_at, groups=self._is_grouped)]
             if command.HasField("qualify")
@@ -137,7 +134,7 @@ class Select:
         )
         refuse(qualify, ROWS, "QUALIFY")
         self._binder.conditions += [*self._group.conditions, *where, *having, *qualify]
-        self._aliases.scope.aliases_first = True
+        self._aliases.come_first = True
         sets, bounds = self._sets(keys or ()), self._bounds()
         command = self._command
         orders = [
@@ -176,12 +173,9 @@ class Select:
         flow.expand(later)
         flow.slots([node for node in values if node.contains & VOLATILE])  # ORDER BY must not call them again
         slots = flow.slots(later)
-        for _, found, own, _ in self._unless_missing:
-            self._context.builder.paths[source_of(own or {}, found)[0], found.path].found = True  # it need not exist
-        for one in filter(None, [node.reference for node in self._stars.fields]) if self._stars else ():
-            code = one.slot.code if one.columns is None else source_of(one.columns, one.found)[0]
-            if (path := self._context.builder.paths.get((code, one.found.path))) is not None:
-                path.found = True
+        for one in [*self._unless_missing, *[node.reference for node in (self._stars.fields if self._stars else ())]]:
+            if one is not None and (path := self._context.builder.paths.get(one.location)) is not None:
+                path.found = True  # it need not exist
         flow.last = Pass(flow.last, "project", self._context.text(values))
         columns, ordered, first = (
             slots[: len(values)],
@@ -239,7 +233,7 @@ class Select:
             if expression.steps:
                 node = self._binder.bind(expression, base, Names(self._nest, self._names.outer))
             refuse([node], _NOT_FOR_ROWS, name.upper())
-            item = None if node.slots or node.contains else translated(context.builder, node)
+            item = None if node.slots or node.contains else context.builder.translate(node)
             if item is None or not item.is_constant:
                 is_known = False
             elif (count := count_of(item.value, name.upper())) is not None:
@@ -320,15 +314,19 @@ class Select:
         return node
 
     def _bind_items(self) -> Aliases:
-        names, aliased, nodes = self._names, dict[str, pb.Expression](), dict[int, Node]()
+        names = self._names
+        members = [one for one in names.members if not (isinstance(one, Pairs) and one.has_documents)]
+        declared = {name.lower() for member in members for name in member.columns}
+        hiding = declared if names.members and not self._context.is_postgres else None
+        aliases = Aliases(self._binder, hiding, names.has if self._fields_first else None)
         for projection, base in zip(self._command.projections, self._items_at, strict=True):
             expression = projection.expression
             step = expression.steps[0] if len(expression.steps) == 1 else None
             if step is None or step.op not in STARS:
                 node = self._binder.bind(expression, base, names, groups=self._is_grouped)
                 self._items.append((projection.name, node))
-                if projection.aliased and aliased.setdefault(projection.name, expression) is expression:
-                    nodes[id(expression)] = node
+                if projection.aliased:
+                    aliases.add(projection.name, expression, node)
                 continue
             try:
                 columns = self._star(projection, step, base + 1)
@@ -337,12 +335,7 @@ class Select:
             self._binder.count(len(columns))
             self._items += [(name, replace(node, at=base + 1)) for name, node in columns]
         self._items = self._items if self._stars is None else self._stars.distinguished(self._items)
-        members = [
-            member for member in names.members if aliased and not (isinstance(member, Pairs) and member.has_documents)
-        ]
-        declared = [Field(name, "") for member in members for name in member.columns]
-        scope = Scope("" if names.members and not self._context.is_postgres else None, declared, aliases=aliased)
-        return Aliases(scope, nodes, self._binder.count, [], names.has if self._fields_first else None)
+        return aliases
 
     def _position(self, expression: pb.Expression, base: int, clause: str) -> Node | None:
         """Return the item of the SELECT list for a position such as the 2 in ``ORDER BY 2``."""
@@ -369,7 +362,7 @@ class Select:
 
     def _group_by(self) -> list[Node] | None:
         command = self._command
-        self._aliases.scope.aliases_always = True
+        self._aliases.always = True
         if not (command.group_by or command.group_all or command.grouping_sets):
             return None
         keys = [node for _, node in self._items if command.group_all and not node.contains & (AGGREGATE | WINDOW)]
@@ -393,7 +386,7 @@ class Select:
             len(members) != 1 or not isinstance(members[0], Pairs) or self._is_grouped or self._fields_first
         ):
             node = named
-        elif named is not None and self._aliases.scope.alias(list(expression.names)) is None:
+        elif named is not None and self._aliases.named(expression.names[0]) is None:
             if members[0].declares(expression.names[0]):
                 node = None
             elif command.distinct or not members[0].has_documents:

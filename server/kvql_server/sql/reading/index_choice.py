@@ -14,11 +14,10 @@ from kvql_server.catalog.records import Index, Namespace, formula_in
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import PART, Search, entries_of
 from kvql_server.sql.expressions import Scope, index_terms, partial
-from kvql_server.sql.expressions.access_path import Path
 from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.library import twins
 from kvql_server.sql.expressions.library.origins import Member
-from kvql_server.sql.expressions.restrictions import Restriction, Written, restricted, restrictions
+from kvql_server.sql.expressions.restrictions import Condition, Restriction, Written, restricted
 from kvql_server.transaction import Transaction
 
 FOUND_MAX: Final = 8192
@@ -52,15 +51,12 @@ class Lookup(NamedTuple):
         return f"index {namespace} ({fields}){order}"
 
 
-def for_condition(where: pb.Expression, scope: Scope, path: Path, record: Namespace) -> Lookup | None:
-    """Return the best way to find the pairs for a condition by an index, or None if no index helps. ``path`` has the
-    keys that can satisfy the condition."""
-    if not record.indexes or path.keys is not None:
-        return None
-    found = restrictions(where, scope)
+def for_condition(record: Namespace, where: Condition) -> Lookup | None:
+    """Return the best way to find the pairs for a condition by an index, or None if no index helps."""
+    found = where.restrictions()
     best: Lookup | None = None
     best_score = 0
-    for index in _usable(record.indexes, where, scope, found):
+    for index in _usable(record, where, found):
         equal = _equal(index, found)
         rest = [r for r in found if r.path in index.paths[len(equal) : len(equal) + 1] and r.operator != pb.OP_EQ]
         score = 4 * len(equal) + 2 * bool(rest) + (index.unique and len(equal) == len(index.paths))
@@ -84,13 +80,25 @@ def for_values(index: Index, values: Iterable[Any]) -> Lookup:
     return Lookup(index, Search(index, tuple(ranges), FOUND_MAX), None, 1)
 
 
-def repeated(where: pb.Expression, scope: Scope, lookup: Lookup) -> Callable[..., Lookup] | None:
+def repeated(
+    record: Namespace, where: Condition, lookup: Lookup, fields: Sequence[tuple[str | int, ...]]
+) -> Callable[..., Lookup]:
     """Return a fast function that reads the same index for other constants of the condition, which have the same types.
-    It raises ``Unusual`` if they restrict other fields of the index."""
+    It raises ``Unusual`` if they restrict other fields of the index. ``fields`` are those of ``for_order``."""
     index, count, order = lookup.declared, lookup.equal, lookup.search.order
+
+    def anew(*constants: Any) -> Lookup:
+        other = where._replace(constants=constants)
+        made = for_condition(record, other)
+        if fields:
+            made = for_order(record, other, made, fields, descending=order == "last")
+        if made is None:
+            raise Unusual
+        return made
+
     if index.condition:
-        return None  # whether a partial index has all pairs depends on the constants
-    used = [r.written for r in restrictions(where, scope) if r.path in index.paths[: count + 1]]
+        return anew  # whether a partial index has all pairs depends on the constants
+    used = [r.written for r in where.restrictions() if r.path in index.paths[: count + 1]]
     is_ranged = len(used) > count
 
     def again(*constants: Any) -> Lookup:
@@ -104,11 +112,11 @@ def repeated(where: pb.Expression, scope: Scope, lookup: Lookup) -> Callable[...
             raise Unusual
         return made if order == "all" else Lookup(index, Search(*made.search[:3], order), made.others, count)
 
-    return _for_plain(lookup, used, scope, again)
+    return _for_plain(lookup, used, record, again)
 
 
 def _for_plain(
-    lookup: Lookup, used: list[Written], scope: Scope, general: Callable[..., Lookup]
+    lookup: Lookup, used: list[Written], record: Namespace, general: Callable[..., Lookup]
 ) -> Callable[..., Lookup]:
     """Return a function like ``general``. It is faster for integers and texts that have no second meaning."""
     index, count, order = lookup.declared, lookup.equal, lookup.search.order
@@ -118,7 +126,8 @@ def _for_plain(
         return general
     if not used or any(one.operator not in _RANGES or one.field.path in index.paths[:count] for one in rest):
         return general
-    declared, tests = {(one.name,): PLAIN.get(named(one.type).name) for one in scope.fields}, list[Any]()
+    declared: dict[tuple[str, ...], Any] = {(one.name,): PLAIN.get(named(one.type).name) for one in record.fields}
+    tests: list[Any] = []
     for one in used:  # for each constant: the type that is always plain, and whether ``twins.is_plain`` is enough
         kind, types = declared.get(one.field.path), one.field.types
         if any(one.casts) or (kind is None and (one.casts or isinstance(types, Member) or Type.TEXT not in types)):
@@ -155,8 +164,7 @@ def _are_unordered(equal: Sequence[Sequence[str]], rest: Sequence[Restriction]) 
 
 def for_order(
     record: Namespace,
-    where: pb.Expression,
-    scope: Scope,
+    where: Condition,
     chosen: Lookup | None,
     fields: Sequence[tuple[str | int, ...]],
     *,
@@ -164,8 +172,8 @@ def for_order(
 ) -> Lookup | None:
     """Return an index that has the pairs in the order of these fields, or None. The first fields of the index may equal
     constants in the condition. ``chosen`` is the best index for the condition alone."""
-    found = restrictions(where, scope) if where.steps else []
-    for index in _usable(record.indexes, where, scope, found):
+    found = where.restrictions()
+    for index in _usable(record, where, found):
         first = len(index.paths) - len(fields)
         if first < 0 or list(index.paths[first:]) != fields or (chosen and chosen.equal > first):
             continue
@@ -179,14 +187,15 @@ def for_order(
     return None
 
 
-def _usable(
-    indexes: Sequence[Index], where: pb.Expression, scope: Scope, found: Sequence[Restriction]
-) -> Sequence[Index]:
+def _usable(record: Namespace, where: Condition, found: Sequence[Restriction]) -> Sequence[Index]:
     """Return the indexes that contain all pairs with a condition. ``found`` are the restrictions in the condition."""
-    if not any(index.condition for index in indexes):
-        return indexes
-    known = partial.terms(where, scope, found) if where.steps else frozenset()
-    return [index for index in indexes if not index.condition or partial.holds(index.condition, scope, known)]
+    if not any(index.condition for index in record.indexes):
+        return record.indexes
+    scope = Scope("", record.fields)
+    known = partial.terms(where, scope, found)
+    return [
+        one for one in record.indexes if not one.condition or partial.holds(one.condition, scope, known, where.rules)
+    ]
 
 
 def _equal(index: Index, found: Sequence[Restriction], *, with_doubted: bool = False) -> list[list[str]]:

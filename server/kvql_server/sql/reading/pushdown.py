@@ -11,10 +11,9 @@ from typing import Final, Literal, NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, literal
 from kvql_server.engines.peers import Grouping, Test
-from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.library.readings import OF_FIELD, Types
-from kvql_server.sql.expressions.restrictions import comparisons, is_misleading
+from kvql_server.sql.expressions.restrictions import Condition, is_misleading, values_of
 
 _CONSTANTS_MAX, _TESTS_MAX = 1000, 8
 _OPERATORS: Final[dict[int, tuple[Literal["in", "lt", "lte", "gt", "gte"], ...]]] = {
@@ -54,21 +53,22 @@ def is_copied(path: tuple[str, ...], types: Types, *kinds: type) -> bool:
     )
 
 
-def of_condition(where: pb.Expression, scope: Scope) -> Pushed | None:
-    """Return the tests with which a compiled condition begins, or None if it begins with something else."""
+def of_condition(where: Condition) -> Pushed | None:
+    """Return the tests with which a condition begins, or None if it begins with something else."""
     tests: list[Test] = []
-    for one in comparisons(where, scope):
-        kinds = set(map(type, one.constants)) if one else set()
+    for one in where.written:
+        constants = tuple(values_of(one, where.constants)) if one and one.operator in _OPERATORS else ()
+        kinds = set(map(type, constants))
         is_plain = kinds in ({int}, {str}) and len(tests) < _TESTS_MAX
         if (
             one is None
             or not is_plain
-            or len(one.constants) > _CONSTANTS_MAX
-            or not is_copied(one.path, one.types, *kinds)
-            or (one.types == OF_FIELD and is_misleading(one.operator, one.constants))  # other pairs need a notice
+            or len(constants) > _CONSTANTS_MAX
+            or not is_copied(one.field.path, one.field.types, *kinds)
+            or (one.field.types == OF_FIELD and is_misleading(one.operator, constants))  # other pairs need a notice
         ):
             return Pushed(tuple(tests), is_whole=False) if tests else None
         operators = _OPERATORS[one.operator]
-        parts = [one.constants] if len(operators) == 1 else [(constant,) for constant in one.constants]
-        tests += [Test(one.path[0], *both) for both in zip(operators, parts, strict=True)]
+        parts = [constants] if len(operators) == 1 else [(constant,) for constant in constants]
+        tests += [Test(one.field.path[0], *both) for both in zip(operators, parts, strict=True)]
     return Pushed(tuple(tests))

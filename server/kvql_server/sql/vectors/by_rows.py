@@ -165,7 +165,8 @@ class ByRows:
             builder = scratch(self._now)
 
             def compile_rows() -> Any:
-                item = builder.result_of([self._make(builder, operands(builder, self._items))])
+                item = self._make(builder, operands(builder, self._items))
+                builder.settle(item)
                 builder.notes.clear()
                 builder.variables |= {"Error": Error, "FAILED": _FAILED, "notes": builder.notes, "k": None}
                 return builder.run(_SOURCE.format(item.code), "rows")

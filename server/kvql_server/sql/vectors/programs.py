@@ -23,7 +23,7 @@ from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.library.signatures import ARRAY
 from kvql_server.sql.expressions.restrictions import MIRRORED
 from kvql_server.sql.expressions.runtime import ttl_of
-from kvql_server.sql.expressions.trees import VOLATILE, Node, Reference, applied
+from kvql_server.sql.expressions.trees import VOLATILE, Node, Reference
 from kvql_server.sql.vectors.by_rows import ByRows, Make, Spent, operands, scratch
 from kvql_server.sql.vectors.dictionary import exact
 from kvql_server.sql.vectors.kernels import Kernel, choice, numbers
@@ -120,7 +120,7 @@ class Program:
             return Opaque()
         given = [(below(child), self._items[child]) for child in node.children]
         return self._call(
-            node.name or _NAMES.get(node.step.op, "an operator"), None, given, partial(applied, node), None
+            node.name or _NAMES.get(node.step.op, "an operator"), None, given, partial(_applied, node), None
         )
 
     def _converted(self, node: Node) -> Node:
@@ -158,7 +158,7 @@ class Program:
                 Field(slot, (found.column, *found.path), is_reported=False), builder.meaning(found.clock).value
             )
         if found.column == "key.ttl":
-            return self._time_to_live(reference, item)
+            return self._time_to_live(reference)
         field = Field(slot, (found.column, *found.path), is_reported=bool(found.path) and found.declared is None)
         declared = found.declared
         if declared is None or item.location is not None:
@@ -172,7 +172,7 @@ class Program:
             declared.type, ("declared", declared.type), [operand], converted, choice.of_cast(declared.type)
         )
 
-    def _time_to_live(self, reference: Reference, item: Item) -> Term:
+    def _time_to_live(self, reference: Reference) -> Term:
         def left(builder: Builder, given: list[Item]) -> Item:
             ttl, micros = builder.bind(ttl_of(self._now)), builder.bind(to_micros)
             return Item(f"({given[0].code} and {ttl}({micros}({given[0].code})))")
@@ -272,14 +272,14 @@ class Program:
         if node.op == pb.OP_CALL and node.name in numbers.ROUNDINGS and inner.op == pb.OP_DIVIDE:
 
             def rounded(builder: Builder, given: list[Item]) -> Item:
-                return applied(node, builder, [applied(inner, builder, given[:2]), *given[2:]])
+                return builder.applied(node, [builder.applied(inner, given[:2]), *given[2:]])
 
             both = [(below(child), self._items[child]) for child in inner.children]
             return self._call(node.name, what, [*both, *rest], rounded, choice.of_rounded_quotient(node.name))
         if node.op == pb.OP_CAST and inner.op == pb.OP_CALL and (field := self._field(inner, below)) is not None:
 
             def cast(builder: Builder, given: list[Item]) -> Item:
-                return applied(node, builder, [_text(builder, given[0]), *given[1:]])
+                return builder.applied(node, [_text(builder, given[0]), *given[1:]])
 
             operand = field, Item("", may_be=OF_FIELD)
             return self._call(f"::{node.name}", what, [operand, *rest], cast, choice.of_shown_cast(node.name))
@@ -298,7 +298,7 @@ class Program:
         shown = f"::{name}" if step.op == pb.OP_CAST else name or _NAMES.get(step.op) or pb.Op.Name(step.op)[3:]
         reads_clock = name == "age" and len(items) == 1
         what = None if reads_clock else (step.op, step.flags, step.arity, step.argument * (step.op == pb.OP_ANY), name)
-        call = self._call(shown, what, given, partial(applied, node), kernel)
+        call = self._call(shown, what, given, partial(_applied, node), kernel)
         call.is_volatile = bool(node.kind & VOLATILE)
         if step.op == pb.OP_CALL and name in ("date_trunc", "extract", "date_part", "to_char"):
             call.coarser = partial(choice.coarser, name)
@@ -347,6 +347,10 @@ def _doubting(kernel: Kernel, step: pb.Step, name: str, items: Sequence[Item], c
         own = op if op in (pb.OP_LT, pb.OP_LE, pb.OP_GT, pb.OP_GE) else pb.OP_EQ
         tests = [(MIRRORED[own] if subject else own, text) for text in texts]
     return choice.doubting(kernel, subject, tests) if tests else kernel
+
+
+def _applied(node: Node, builder: Builder, given: list[Item]) -> Item:
+    return builder.applied(node, given)
 
 
 def _under(rules: Rules, make: Make, builder: Builder, given: list[Item]) -> Item:

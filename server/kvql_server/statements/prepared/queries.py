@@ -8,14 +8,12 @@ from functools import partial
 from operator import itemgetter
 from typing import Any, Final
 
-from kvql.codec import decode_values, encode_values
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values.sql_types import named
-from kvql_server.catalog.records import PRIMARY_KEY, Index, Namespace
+from kvql_server.catalog.records import PRIMARY_KEY, Index
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import AFTER_NULL, Search
 from kvql_server.request.context import step
-from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions.access_path import Path
 from kvql_server.sql.expressions.constants import EVERYWHERE
 from kvql_server.sql.expressions.library.aggregates import make
@@ -183,15 +181,12 @@ class Loops:
 
     def _lookup(self, scan: Scan) -> str:
         """Return the code that finds the part of an index to read."""
-        code, where, record, lookup = self._code, access.condition_of(scan), scan.table.record, scan.lookup
+        code, lookup, constants = self._code, scan.lookup, self._code.translate()
         assert lookup is not None
-        values, constants = decode_values(where.constants, intervals=True), code.translate()
-        known = [constants.given(one.arity, values[one.argument]) for one in where.steps if one.op == pb.OP_CONSTANT]
+        known = [constants.given(node.step.arity, node.value) for node in scan.where.places]
         if all(one.is_fixed for one in known):
             return code.bind(lookup)
-        scope = access.scope_of(scan)
-        again = index_choice.repeated(where, scope, lookup)
-        again = again or partial(_choose, where, scope, record, scan.ordered_by, lookup.search.order)
+        again = index_choice.repeated(scan.table.record, scan.where, lookup, scan.ordered_by)
         return f"{code.bind(again)}({', '.join(map(code.known, known))})"
 
     # ── joins and subqueries ──────────────────────────────────────────────────────────────────────────────────
@@ -400,25 +395,6 @@ def _chosen(index: Index | None, io: Reader, storage: str, path: Path, result: A
     return _read(
         io, storage, Path(frozenset([key for key in keys or () if key is not None and path.holds(key)])), order
     )
-
-
-def _choose(
-    where: pb.Expression,
-    scope: Scope,
-    record: Namespace,
-    fields: Sequence[tuple[str | int, ...]],
-    order: str,
-    *constants: Any,
-) -> Lookup:
-    """Choose the part of an index for other constants."""
-    where = pb.Expression(steps=where.steps, names=where.names)
-    encode_values(constants, where.constants)
-    lookup = index_choice.for_condition(where, scope, Path(), record)
-    if fields:
-        lookup = index_choice.for_order(record, where, scope, lookup, fields, descending=order == "last")
-    if lookup is None:
-        raise Unusual
-    return lookup
 
 
 def _check_others(io: Reader, storage: str, lookup: Lookup) -> None:

@@ -76,8 +76,7 @@ async def _answers(transaction: Transaction, call: Call, condition: pb.Expressio
 
 
 def _value(builder: Builder, condition: pb.Expression) -> Any:
-    item = builder.program(condition, 0)
-    return builder.run(f"def holds(k, e):\n return {item.logical}\n", "holds")(None, None)
+    return builder.compiled(builder.program(condition, 0).logical)(None, None)
 
 
 def _why(value: Any, answers: Answers) -> str | None:

@@ -8,14 +8,13 @@ from itertools import takewhile
 from typing import Any, Final, TypeAlias
 
 from kvql import errors
-from kvql.codec import decode_values
 from kvql.names import short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NESTING_MAX, type_of
 from kvql_server.sql.expressions import text as sql
-from kvql_server.sql.expressions.items import malformed, names_of
+from kvql_server.sql.expressions.items import malformed
 from kvql_server.sql.expressions.scope import Scope, is_meant
-from kvql_server.sql.expressions.steps import begins
+from kvql_server.sql.expressions.trees import nodes_of
 
 TTL: Final = "key.ttl"
 EXPIRES_AT: Final = "key.expires_at"
@@ -77,25 +76,20 @@ def _read(assignment: pb.Assignment) -> tuple[Sequence[str], list[Step]]:
     target = assignment.target
     if len(target.steps) > _STEPS_MAX or len(target.constants.types) > _STEPS_MAX:
         raise errors.error(errors.TOO_COMPLEX, f"JSON is nested at most {NESTING_MAX} levels deep")
-    constants, steps, first = decode_values(target.constants, intervals=True), target.steps, begins(target)
-    inside: list[Step] = []
-    at = len(steps) - 1
-    while at > 0 and steps[at].op in (pb.OP_FIELD, pb.OP_INDEX):
-        step, index = steps[at], steps[at - 1]
-        if step.op == pb.OP_FIELD:
-            inside += names_of(target.names, step.argument, 1)
-            at -= 1
-            continue
-        if index.op == pb.OP_CONSTANT and index.argument < len(constants):
-            inside.append(position(constants[index.argument]))
+    node, inside = nodes_of(target, 0)[-1], list[Step]()
+    while node.op in (pb.OP_FIELD, pb.OP_INDEX):
+        base, index = node.children[0], node.children[-1]
+        if node.op == pb.OP_FIELD:
+            inside.append(node.name)
+        elif index.op == pb.OP_CONSTANT:
+            inside.append(position(index.value))
         else:
-            inside.append(
-                pb.Expression(steps=steps[first[at - 1] : at], names=target.names, constants=target.constants)
-            )
-        at = first[at - 1] - 1
-    if at or steps[0].op != pb.OP_COLUMN:
+            steps = target.steps[base.at : index.at]
+            inside.append(pb.Expression(steps=steps, names=target.names, constants=target.constants))
+        node = base
+    if node.op != pb.OP_COLUMN:
         raise malformed("it does not name a column")
-    return names_of(target.names, steps[0].argument, steps[0].arity or 1), inside[::-1]
+    return node.parts, inside[::-1]
 
 
 def position(value: object) -> str | int:
