@@ -137,6 +137,11 @@ WRITES = (
     "UPSERT k2 (total * ?), k3 (value || ?)",
     "UPDATE k4 (CASE WHEN key.ttl IS NULL THEN ?::text ELSE upper(name) END)",
     "UPSERT k5 (json_build_object('total', ?, 'due', now()))",
+    "INSERT INTO n SELECT ?, value FROM m WHERE key = ?",
+    "INSERT OR REPLACE INTO n VALUES (?, ?)",
+    "UPDATE n SET total = (SELECT max(total) FROM m WHERE m.key = n.name) WHERE key = ?",
+    "UPDATE n SET total = m.totl FROM m WHERE m.key = n.name AND n.key = ?",
+    "DELETE FROM n WHERE key IN (SELECT name FROM m WHERE key = ?) RETURNING key",
     "DELETE FROM n WHERE key = ?",
     "DELETE FROM n WHERE key IN (?, ?) AND missing IS NULL AND value <> ?",
 )
@@ -312,6 +317,9 @@ USUAL = (
     "UPDATE n SET total = total + 1 WHERE key = ? RETURNING total",
     "INSERT INTO n VALUES (?, 1) ON CONFLICT (key) DO UPDATE SET total = n.total + 1",
     "DELETE FROM n WHERE key = ?",
+    "INSERT OR REPLACE INTO n SELECT key, value FROM m WHERE key = ?",
+    "UPDATE n SET total = m.total + 1 FROM m WHERE m.key = n.name AND n.key = ?",
+    "DELETE FROM n WHERE key = (SELECT name FROM m WHERE key = ?)",
 )
 
 

@@ -52,6 +52,13 @@ OTHERS = (
     "DELETE FROM p WHERE id IN (#, #)",
     "DELETE FROM c WHERE p = #",
     "DELETE FROM t WHERE name = $ AND n = #",
+    "INSERT INTO t (name, n) SELECT name, n + # FROM c WHERE p = # ON CONFLICT DO NOTHING",
+    "INSERT INTO p (id, n) VALUES (#, (SELECT count(*) FROM c WHERE p = #))",
+    "UPDATE p SET n = (SELECT count(*) FROM c WHERE c.p = p.id) WHERE id = # RETURNING n",
+    "UPDATE c SET n = p.n FROM p WHERE p.id = c.p AND c.name = $ RETURNING p.name, c.n",
+    "UPDATE p SET n = c.n FROM c WHERE p.id = c.p AND p.id = #",
+    "DELETE FROM c WHERE id = (SELECT id FROM c WHERE name = $ ORDER BY n LIMIT 1) RETURNING id",
+    "DELETE FROM t USING c WHERE c.p = # AND t.name = c.name",
     "SELECT lastval()",
     "SELECT * FROM p WHERE name = $",
     "SELECT id FROM p WHERE id > # AND id <= # ORDER BY id DESC LIMIT 2",
@@ -62,7 +69,8 @@ OTHERS = (
     "SELECT a.name, b.name FROM p a JOIN p b ON b.id = a.n WHERE a.id = #",
 )
 CHANGES = (
-    "CREATE UNIQUE INDEX d ON t (d)", "DROP INDEX d", "ALTER TABLE t ADD CONSTRAINT f FOREIGN KEY (n) REFERENCES p NOT VALID",
+    "CREATE UNIQUE INDEX d ON t (d)", "DROP INDEX d",
+    "ALTER TABLE t ADD CONSTRAINT f FOREIGN KEY (n) REFERENCES p NOT VALID",
     "ALTER TABLE t DROP CONSTRAINT f", "TRUNCATE c", "TRUNCATE u", "SELECT setval('c_id_seq', 3)",
     "REVOKE READ ON NAMESPACE p FROM ann", "GRANT READ, WRITE ON NAMESPACE p WHERE KEY LIKE '000000000001%' TO ann",
     "SET CONSTRAINTS ALL DEFERRED", "ALTER TABLE c ALTER COLUMN n SET DEFAULT 2",

@@ -236,9 +236,9 @@ class TransactionReader(Reader):
     def apply(
         self, shield: AbstractContextManager[Any], table: str, check: Callable[[], Any] | None = None, *, is_table: bool
     ) -> bool:
-        """Add ``writes`` to the transaction. If it refuses one, add none, and return False. ``is_table`` says that their
-        namespace has constraints, and ``table`` is its name if these must be checked. Then pass their ``check``, unless
-        the executor ends the statement."""
+        """Add ``writes`` to the transaction. If it refuses one, add none, and return False. ``is_table`` says that
+        their namespace has constraints, and ``table`` is its name if these must be checked. Then pass their ``check``,
+        unless the executor ends the statement."""
         transaction, writes, is_checked = self._transaction, self.writes, is_table and not table
         if table:
             transaction.constrain(table)

@@ -7,6 +7,7 @@ from functools import partial
 from typing import Any, Final
 
 from kvql.codec import decode_values
+from kvql.result import ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE, ON_NULL, SEQUENCE, Field, Namespace, formula_in
 from kvql_server.engines.base import SYSTEM_NAMESPACE, WholeEntry
@@ -31,6 +32,7 @@ from kvql_server.statements.prepared.queries import Loops
 from kvql_server.statements.read import planned
 from kvql_server.statements.write import insert, insert_rows
 from kvql_server.statements.write.assignments import Assignments, value_code
+from kvql_server.statements.write.insert_rows import Converter
 from kvql_server.statements.write.returning import Returning
 from kvql_server.statements.write.runs import DEFAULT_TTL
 from kvql_server.statements.write.search import Search
@@ -38,6 +40,9 @@ from kvql_server.statements.write.update_delete import Change
 from kvql_server.transaction.direct import Reader
 
 _RETURNED_BYTES_MAX: Final = 65_536
+_OF_INSERT: Final = (
+    "namespace", "columns", "values", "width", "select", "ttl_ms", "on_conflict", "returning", "alias", "resolution",
+)  # fmt: skip
 
 
 class Statements(ByKeys):
@@ -57,26 +62,29 @@ class Statements(ByKeys):
             code.unless(f"type(v) is not Json or not {_all_found(builder)}")
 
     def select(self, command: pb.SelectCommand) -> Ending:
-        code = self._code
-        code.translate()
+        rows, self._code.columns = self._query(command)
+        self._code.is_query = len(self._code.translate().builders) == 1
+        return rows, f"len({rows})", 0
+
+    def _query(self, command: pb.SelectCommand) -> tuple[str, tuple[ResultColumn, ...]]:
+        """Return the variable with the rows of a SELECT, and its columns."""
+        self._code.translate()
         with ExitStack() as closing:
             steps = range(steps_of(command))
             planner, plan = step(
                 planned.planned(self._transaction, self._call, command, steps, closing, planned.of_select)
             )
             need(not planner.context.if_field)
-            code.is_query = code.translate().builders == [planner.context.builder]
-            rows, code.columns = Loops(code, self._pairs_max).rows(plan.last, plan.slots), planned.columns_of(plan)
-        return rows, f"len({rows})", 0
+            return Loops(self._code, self._pairs_max).rows(plan.last, plan.slots), planned.columns_of(plan)
 
     def update_rows(self, command: pb.UpdateRowsCommand | pb.DeleteRowsCommand) -> Ending:
-        only(command, "namespace", "assignments", "where", "returning", "alias")
+        only(command, "namespace", "assignments", "where", "returning", "alias", "sources")
         code, _ = self._code, self._open(command.namespace)
         code.translate()
         with ExitStack() as closing:
             search = step(Search.of(self._transaction, self._call, command, closing))
             change = Change(search, command)
-            need(search.is_alone)
+            need(not search.planner.context.if_field)
             if change.assignments is not None and _spares_keys(change.assignments, search.record):
                 self.table = ""  # no execution needs a check
             code.add("rows = []")
@@ -84,6 +92,8 @@ class Statements(ByKeys):
             with code.block():
                 Loops(code, self._pairs_max).each(search.plan.last)
                 code.add(f"k, e = {search.target.keys.variable}, {search.target.entries.variable}")
+                if operands := "".join([f"{slot.variable}, " for slot in search.plan.slots.values()]):
+                    code.add(*[f"{name} = {{k: ({operands})}}" for name in search.variables])
                 if change.assignments is None:
                     code.add(f"writes.append(Delete({self._storage}, k))", "o = None")
                 else:
@@ -122,80 +132,66 @@ class Statements(ByKeys):
         return "rows" if returning.wanted else "()", count, 0
 
     def insert(self, command: pb.InsertCommand) -> Ending:
-        only(
-            command,
-            "namespace",
-            "columns",
-            "values",
-            "width",
-            "ttl_ms",
-            "on_conflict",
-            "returning",
-            "alias",
-            "resolution",
-        )
+        only(command, *_OF_INSERT)
         code, call, transaction = self._code, self._call, self._transaction
         namespace, record = self._open(command.namespace)
-        need(not call.request.queries)
-        convert = insert_rows.Converter(transaction, call, namespace, record, command.width)
-        values, width = decode_values(command.values, expressions=True, intervals=True), len(convert.named)
-        need(command.width == width and 0 < len(values) <= KEYS_MAX * width and not len(values) % width)
         code.translate()
-        codes = [self._code_of(command, record, at, value) for at, value in enumerate(values)]
         conflicts = insert.Conflicts(transaction, call, namespace, record, 0, transaction.time)
-        need(not convert.reserved and (len(values) == width or not (conflicts.indexes or convert.columns[width:])))
-        codes += [
-            self._number(namespace, record, one) for one in convert.counted if one.name in convert.columns[width:]
-        ]
-        width = len(convert.columns)
+        convert, rows, is_one = self._given(command, namespace, record)
+        need(not convert.reserved and (is_one or not (conflicts.indexes or convert.columns != convert.named)))
         need(all(one.not_null or one.identity != ON_NULL for one in convert.counted))
         returning = insert.returning_of(transaction, call, namespace, record, 0)
-        code.add("rows, count, start = [], 0, io.start()")
+        code.add("rows, count, start = [], 0, io.start()", *["seen = set()"] * (not is_one))
         made = self._assigning(conflicts.updates, conflicts.builder) if conflicts.updates else ""
         code.add(f"default = {self._expiry(command, 'start', record.options.get(DEFAULT_TTL, 0))}")
-        rows = [f"({', '.join(codes[at : at + width])},)" for at in range(0, len(codes), width)]
-        with code.block():
-            if len(rows) > 1:
-                code.add("seen = set()")
-                code.open(f"for row in ({', '.join(rows)}):")
-            else:
-                code.add(f"row = {rows[0]}")
+        with code.block(f"for row in {rows}:"):
             if convert.columns == [insert_rows.KEY, insert_rows.VALUE] and not record.keyed:
                 code.unless("type(k := row[0]) is not str")
                 code.add(f"v, ends = {code.bind(convert.admission.pair)}(k, row[1], now, True), default")
-            else:
-                if not self._built(convert, record):
-                    code.add(f"k, v, ends, is_timed = {code.bind(convert.row)}(1, row, now, start)")
-                    code.add("if not is_timed: ends = default")
-                self._generated_key(
-                    namespace, is_wanted=insert_rows.KEY not in convert.columns and len(rows) == 1 and not record.keyed
-                )
-            if len(rows) > 1:
-                code.unless("k in seen or seen.add(k)")
+            elif not self._built(convert, record):
+                code.add(f"k, v, ends, is_timed = {code.bind(convert.row)}(1, row, now, start)")
+                code.add("if not is_timed: ends = default")
+            if is_one and insert_rows.KEY not in convert.columns and not record.keyed:
+                self._generated_key(namespace)
+            code.unless("k is None" if is_one else "k is None or k in seen or seen.add(k)")
             code.add(f"e = io.get({self._storage}, k)")
             if conflicts.indexes:
                 self._rival(namespace, conflicts)
             with code.block(f"if e is None or {conflicts.replaces}:"):
                 code.unless("ends is not None and ends <= now")
-                code.add(f"writes.append(Put({self._storage}, k, v, ends))", "count += 1")
-                self._returning(returning, "e")
-            if conflicts.updates is not None:
-                code.open("else:")
-                code.add(f"o = {code.bind(WholeEntry)}(v, 0, 1, now, now, io.user, '', ends)")
-                code.open(f"if (row := {conflicts.row}) is not None:")
-                code.unless(f"not {_all_found(conflicts.builder)}")
-                code.add(
-                    f"v, ends = {made}.apply(k, e, row)",
-                    f"writes.append(Put({self._storage}, k, v, ends))",
-                    "count += 1",
-                )
-                self._returning(returning, "e")
-            elif not conflicts.ignores:
-                code.add("else: raise Unusual")
+            with code.block("else:"):
+                if conflicts.updates is None:
+                    code.add("continue" if conflicts.ignores else "raise Unusual")
+                else:
+                    code.add(f"o = {code.bind(WholeEntry)}(v, 0, 1, now, now, io.user, '', ends)")
+                    code.add(f"if (row := {conflicts.row}) is None: continue")
+                    code.unless(f"not {_all_found(conflicts.builder)}")
+                    code.add(f"v, ends = {made}.apply(k, e, row)")
+            code.add(f"writes.append(Put({self._storage}, k, v, ends))", "count += 1")
+            self._returning(returning, "e")
         return self._ending(returning, made, "count")
 
-    def _built(self, convert: insert_rows.Converter, record: Namespace) -> bool:
-        """Write the code that does the work of ``convert.row``, if the statement sets only declared fields and the key."""
+    def _given(self, command: pb.InsertCommand, namespace: str, record: Namespace) -> tuple[Converter, str, bool]:
+        """Return the converter and the code of the rows of an INSERT, and whether there is exactly one."""
+        request, converter = self._call.request, partial(Converter, self._transaction, self._call, namespace, record)
+        need(not request.queries or (command.HasField("select") and not command.on_conflict.assignments))
+        if command.HasField("select"):
+            need(not (request.postgres or request.tell_expiry))  # these add casts, and a column
+            found, columns = self._query(command.select)
+            need(len((convert := converter(len(columns))).named) == len(columns))
+            return convert, found, False
+        convert = converter(width := command.width)
+        values = decode_values(command.values, expressions=True, intervals=True)
+        need(len(convert.named) == width and 0 < len(values) <= KEYS_MAX * width and not len(values) % width)
+        codes = [self._code_of(command, record, at, value) for at, value in enumerate(values)]
+        numbers = [
+            self._number(namespace, record, one) for one in convert.counted if one.name in convert.columns[width:]
+        ]
+        rows = [f"({', '.join(codes[at : at + width] + numbers)},), " for at in range(0, len(codes), width)]
+        return convert, f"({''.join(rows)})", len(rows) == 1
+
+    def _built(self, convert: Converter, record: Namespace) -> bool:
+        """Write the code for ``convert.row``, if the statement sets only declared fields and the key."""
         code, rules, key = self._code, rules_of(self._call.statement), convert.primary_key
         given = {name: f"row[{at}]" for at, name in enumerate(convert.columns)}
         fields = [
@@ -263,16 +259,17 @@ class Statements(ByKeys):
         code.add(f"{(number := code.name('t'))} = {code.bind(take)}(io, {self._storage}, writes)")
         return number
 
-    def _generated_key(self, namespace: str, *, is_wanted: bool) -> None:
-        """Give a row without a key the next number. Inside BEGIN … COMMIT, this needs a commit of its own."""
-        code, reach = self._code, self._transaction.reach(namespace)
-        if not is_wanted or reach is not None:
-            code.unless("k is None")
-            return
-        system, place = code.bind(SYSTEM_NAMESPACE), code.bind(SEQUENCE + self._transaction.storage(namespace))
-        code.unless(f"io.is_block or (e := io.get({system}, {place})) is None")
-        code.unless(f"io.get({self._storage}, k := f'{{e.value + 1:0{insert.GENERATED_DIGITS}d}}') is not None")
-        code.add(f"writes.append(Put({system}, {place}, e.value + 1))")
+    def _generated_key(self, namespace: str) -> None:
+        """Give a row without a key the next number, as ``insert._keys`` does."""
+        code, transaction, system = self._code, self._transaction, self._code.bind(SYSTEM_NAMESPACE)
+        need(transaction.reach(namespace) is None)
+        place, record = code.bind(SEQUENCE + transaction.storage(namespace)), code.bind(NAMESPACE + namespace)
+        entry: Any = step(transaction.get(SYSTEM_NAMESPACE, NAMESPACE + namespace))
+        # either the definition is still the newest, or the transaction has written both it and the counter
+        found = f"io.direct.newest().get({system}, {record})" if entry.revision else f"io.look_up({system}, {place})"
+        code.unless(f"io.is_block and ((e := {found}) is None or e.revision != {entry.revision})")
+        code.add(f"k = str(io.advance({place}, lambda last: last + 1, writes)).zfill({insert.GENERATED_DIGITS})")
+        code.unless(f"io.get({self._storage}, k) is not None")
 
 
 def _rivals(indexes: list[Definition], io: Reader, storage: str, key: str, value: Any) -> list[str]:

@@ -43,6 +43,8 @@ class Search:
         """Whether the statement has neither subqueries nor other sources."""
         self._where = where
         self._values: dict[str, tuple[Any, ...]] = {}
+        self.variables: list[str] = []
+        """The names under which generated code finds the operands, by the key of the pair."""
         self.builder = builder = planner.context.builder
         tables = () if self.is_alone else {one.table.namespace for one in planner.pairs}
         self._names = {namespace: WrongNames(transaction, call, namespace, builder) for namespace in tables}
@@ -98,7 +100,7 @@ class Search:
 
     def give(self, builder: Builder) -> None:
         """Let a builder read the operands. Its code must have the key of a pair in ``k``."""
-        values = builder.bind(self._values)
+        self.variables.append(values := builder.bind(self._values))
         slots = enumerate(self.plan.slots.items())
         builder.given = {name: of_slot(builder, slot, f"{values}[k][{at}]") for at, (name, slot) in slots}
 
