@@ -39,7 +39,7 @@ def aggregate(
         if size:
             made.add_many(values[at : at + size])
         else:
-            made.add(values[at])
+            made.add_many([values[at]])
         at += size or 1
     return made.result()
 
@@ -178,8 +178,8 @@ def test_count_of_rows() -> None:
     made = make("count", False)
     assert made.result() == 0
     made.add_many([True] * 4096)
-    made.add(None)
-    made.add(0)
+    made.add_many([None])
+    made.add_many([0])
     assert made.result() == 4097
 
 
@@ -295,7 +295,7 @@ def test_statistics_agree_with_python(values: list[int]) -> None:
 def test_a_result_can_be_taken_after_each_row(name: str, values: list[Any], expected: Any) -> None:
     made = make(name, True)
     for value in values:
-        made.add(value)
+        made.add_many([value])
         made.result()
     assert made.result() == made.result() == expected
 

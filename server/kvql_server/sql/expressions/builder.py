@@ -531,7 +531,7 @@ class Builder:
         if self.given and (given := self.given.get(tuple(parts))) is not None:
             return copy(given)
         found = self.scope.find(parts)
-        if self.seen and found.is_plain_field:
+        if self.seen and found.column == "value" and found.entry == "e":
             found = found._replace(seen=self.seen.get(found.path))
         return self.column(found, self.scope.columns, is_bare=len(parts) == 1)
 

@@ -17,7 +17,7 @@ from kvql_server.sql.expressions.library import glue, operators, readings
 from kvql_server.sql.expressions.library.like import Like
 from kvql_server.sql.expressions.library.match import compiled_regex
 from kvql_server.sql.expressions.library.operators import Skipped
-from kvql_server.sql.expressions.library.ordering import Descending, group_key, order_key
+from kvql_server.sql.expressions.library.ordering import group_key
 
 
 def type_name(value: Any) -> str:
@@ -118,8 +118,7 @@ NAMES: Final[dict[str, Any]] = {
     "negate": operators.negate, "plus": operators.plus, "concat": operators.concat,
     "concat_all": operators.concat_all, "chain": operators.chain,
     "present": fields.present, "MISSING": fields.MISSING, "index": fields.index, "json_object": fields.json_object,
-    "json_array": fields.json_array, "order_key": order_key, "group_key": group_key,
-    "Descending": Descending, "aligned": readings.aligned, "as_time": readings.as_time, "glue": glue.glue,
+    "json_array": fields.json_array, "aligned": readings.aligned, "as_time": readings.as_time, "glue": glue.glue,
     "field_or": fields.field_or, "array_or_item": fields.array_or_item, "concat_arrays": operators.concat_arrays,
     "concat_blank": operators.concat_blank,
 }  # fmt: skip

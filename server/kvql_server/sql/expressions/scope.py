@@ -110,11 +110,6 @@ class Found(NamedTuple):
     """Under PostgreSQL's rules: the types that the value or field has in the pairs of its namespace."""
 
     @property
-    def is_plain_field(self) -> bool:
-        """Whether the name means the value of the first pair, or one of its fields, in every row."""
-        return self.column == "value" and self.entry == "e" and not self.clock
-
-    @property
     def types(self) -> Types:
         """The types that the value or the field can have."""
         if self.declared is not None:

@@ -63,7 +63,9 @@ async def chained(batches: list[Batch], rest: Batches | None = None) -> Batches:
 class Context:
     """The objects that all operators of one statement share."""
 
-    def __init__(self, transaction: Transaction, call: Call, *, has_one_row: bool = False) -> None:
+    def __init__(self, transaction: Transaction, call: Call, *, has_one_row: bool, asks_engine: bool) -> None:
+        self.asks_engine = asks_engine
+        """Whether the planning may use the engine. It must not in a thread."""
         self.transaction = transaction
         self.work = call.work
         self.builder = Builder.of(call, Scope(""), transaction.time, is_checked=has_one_row)

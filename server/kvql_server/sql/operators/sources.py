@@ -21,7 +21,6 @@ from kvql_server.sql.expressions.library import twins
 from kvql_server.sql.expressions.restrictions import Condition
 from kvql_server.sql.expressions.scope import Found
 from kvql_server.sql.expressions.trees import Node, Slot
-from kvql_server.sql.history import as_of
 from kvql_server.sql.operators.base import Batches, Context, Operator, chained, columnar
 from kvql_server.sql.operators.batches import ONE_ROW, Batch
 from kvql_server.sql.operators.rows import Combine, Seen, Side
@@ -221,7 +220,7 @@ class Count(Operator):
     def __init__(self, context: Context, table: Table, added: Sequence[Slot]) -> None:
         super().__init__(context, [])
         self.table, self.added = table, added
-        self.detail = f"all pairs of namespace {table.namespace}{as_of.suffix(table.reader)}"
+        self.detail = f"all pairs of namespace {table.shown}"
 
     async def run(self) -> Batches:
         count = await self.table.reader.count(self.table.namespace, self.work.turn)
@@ -253,9 +252,9 @@ class Listed(Operator):
 class Given(Operator):
     """Returns the batches that another operator puts into ``rows`` before each run."""
 
-    def __init__(self, context: Context, added: list[Slot], name: str = "", detail: str = "") -> None:
+    def __init__(self, context: Context, added: list[Slot], name: str = "") -> None:
         super().__init__(context, [])
-        self.added, self.name, self.detail = added, name, detail
+        self.added, self.name = added, name
         self.rows: Sequence[Batch] = ()
         self.is_volatile = False
         """Whether the query that reads these rows calls a function such as ``random``, so that equal rows differ."""

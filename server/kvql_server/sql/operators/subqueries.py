@@ -37,12 +37,12 @@ class Subquery:
     in the statement. ``outer`` gets the values of outer rows. If ``number`` is set, it can take many of them."""
 
     def __init__(
-        self, last: Operator, columns: Sequence[Slot], use: int, at: int, outer: Given | None, number: Slot | None
+        self, last: Operator, columns: Sequence[Slot], use: int, at: int, outer: Given, number: Slot | None
     ) -> None:
         self.last, self.columns, self.use = last, () if use == pb.OP_EXISTS else columns, use
         self.depends = last.depends - {id(outer)}
         self.at, self.outer, self.number = at, outer, number
-        self.is_volatile = outer is not None and outer.is_volatile
+        self.is_volatile = outer.is_volatile
         """Whether outer rows with equal values need a result each."""
         self._work, self._memory = last.work, last.context.memory.part()
         self._results: dict[Hashable, Any] = {}
@@ -98,9 +98,8 @@ class Subquery:
 
     def give(self, outer: Batch, slots: Sequence[Slot], numbers: Sequence[int]) -> None:
         """Set the outer values for the next run."""
-        if self.outer is not None:
-            given = outer.renamed(slots, self.outer.added)
-            self.outer.rows = [given if self.number is None else given.beside({self.number: numbers})]
+        given = outer.renamed(slots, self.outer.added)
+        self.outer.rows = [given if self.number is None else given.beside({self.number: numbers})]
 
     async def _run(self, outer: Batch, slots: Sequence[Slot]) -> list[Any]:
         number, needed = self.number, _ROWS_NEEDED.get(self.use)

@@ -99,7 +99,7 @@ class Table:
     ) -> AsyncIterator[Page]:
         transaction = self._transaction
         if pushed is not None and path.keys is None:
-            return indexed.pushed(transaction, self.namespace, path, order, pushed)
+            return transaction.matching(self.namespace, (path.start, path.end), order, pushed.tests, pushed.by)
         if not self.is_current:
             return as_of.read(self.reader, self.namespace, path, order)
         if (

@@ -72,9 +72,8 @@ def _count(equality: Node) -> float:
     return 10 if equality.op == pb.OP_ANY else len(equality.children) - 1
 
 
-def read(scan: Scan, conditions: Sequence[Node], *, asks_engine: bool) -> Flow:
-    """Return a plan for the pairs that satisfy conditions on their namespace alone. ``asks_engine`` must be false in a
-    thread."""
+def read(scan: Scan, conditions: Sequence[Node]) -> Flow:
+    """Return a plan for the pairs that satisfy conditions on their namespace alone."""
     context, table, flow = scan.context, scan.table, Flow(scan)
     plain = [one for one in conditions if not one.contains & SUBQUERY]
     scan.conditions = plain
@@ -101,7 +100,7 @@ def read(scan: Scan, conditions: Sequence[Node], *, asks_engine: bool) -> Flow:
     flow.filter(conditions)  # this reports errors with their positions, so it comes before the choice of an index
     if subquery is None and plain and scan.given is None and table.is_current and scan.path.keys is None:
         lookup = index_choice.for_condition(table.record, scan.where) if table.record.indexes else None
-        if lookup and (not asks_engine or index_choice.finds_few(context.transaction, table.namespace, lookup)):
+        if lookup and (not context.asks_engine or index_choice.finds_few(context.transaction, table.namespace, lookup)):
             scan.lookup, flow.last.size = lookup, min(flow.last.size, narrowed(scan, plain)[1])
         if scan.lookup is None and table.can_push and (left := [one for one in conditions if one in plain]):
             scan.pushed = pushdown.of_condition(Condition.of(left, context.builder.rules))

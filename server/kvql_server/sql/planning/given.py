@@ -73,7 +73,7 @@ def operands(
         planner.context.builder.seen = _seen_in(clauses, names, target)
     conditions: Sequence[Node] = [planner.binder.bind(where.expression, where.base, names)] if where else []
     refuse(conditions, AGGREGATE | WINDOW | ROWS, "WHERE")
-    joiner = Joiner(planner.context, nest, asks_engine=planner.asks_engine)
+    joiner = Joiner(planner.context, nest)
     flow = joiner.plan(Group(group.units, [*group.conditions, *conditions]), has_outer=False)
     if target is not None and len(names.members) > 1:
         flow.last = Distinct(flow.last, [target.keys])

@@ -112,10 +112,10 @@ class _Link(NamedTuple):
 
 
 class Joiner:
-    """Plans the FROM clause of one query. ``asks_engine`` must be false in a thread."""
+    """Plans the FROM clause of one query."""
 
-    def __init__(self, context: Context, nest: Nest, *, asks_engine: bool) -> None:
-        self._context, self._nest, self._asks_engine = context, nest, asks_engine
+    def __init__(self, context: Context, nest: Nest) -> None:
+        self._context, self._nest = context, nest
 
     def plan(self, group: Group, *, has_outer: bool) -> Flow:
         """Return a plan for the rows of a group. With ``has_outer``, they are joined with the outer rows."""
@@ -173,7 +173,7 @@ class Joiner:
 
     def _read(self, unit: Unit) -> Flow:
         if isinstance(unit.source, Scan):
-            return access.read(unit.source, unit.filters, asks_engine=self._asks_engine)
+            return access.read(unit.source, unit.filters)
         if unit.source is not None:
             flow = Flow(unit.source)
         elif len(unit.sides) == 1:

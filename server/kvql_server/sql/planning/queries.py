@@ -45,15 +45,17 @@ class _Definition:
 
 
 class Planner:
-    """Plans one statement. ``queries`` come from ``opening.opened``. ``asks_engine`` must be false in a thread."""
+    """Plans one statement. ``queries`` come from ``opening.opened``."""
 
     def __init__(self, transaction: Transaction, call: Call, queries: dict[int, Query], *, asks_engine: bool) -> None:
-        self.context = Context(transaction, call, has_one_row=len(queries) == 1 and not queries[STATEMENT].sources)
+        self.context = Context(
+            transaction, call, has_one_row=len(queries) == 1 and not queries[STATEMENT].sources, asks_engine=asks_engine
+        )
         # without a cycle of references, the plan and its rows are freed as soon as the statement ends
         plan = partial(Planner._subquery, weakref.proxy(self))
         self.binder = Binder(self.context, call.settings.expression_steps_max, plan)
         self.top = Nest(self.context, None)
-        self.queries, self.asks_engine = queries, asks_engine
+        self.queries = queries
         self.pairs: list[Pairs] = []
         """The namespaces among the sources of all queries."""
         self.fields: dict[Hashable, Any] = {}
@@ -106,7 +108,7 @@ class Planner:
         return Select(self, index, query, nest, outer)
 
     def _finish(self, select: Select, index: int, nest: Nest) -> Plan:
-        plan = select.plan(asks_engine=self.asks_engine, is_ordered=not nest.imports)
+        plan = select.plan(is_ordered=not nest.imports)
         self._depth -= 1
         self._planned.add(index)
         return plan

@@ -115,13 +115,13 @@ class Select:
         if query.tells_expiry and _is_plain(command, query) and expiry.is_missing([name for name, _ in self._items]):
             self._items.append((expiry.COLUMN.name, self._binder.bind(expiry.EXPRESSION, 0, self._names)))
 
-    def plan(self, *, asks_engine: bool, is_ordered: bool) -> Plan:
+    def plan(self, *, is_ordered: bool) -> Plan:
         """Return the plan. ``is_ordered`` says whether rows have their usual order even without ORDER BY."""
         command, nest = self._command, self._nest
         where = [self._condition(command.where, self._where_at, "WHERE")] if command.HasField("where") else []
         refuse(where, _NOT_FOR_ROWS, "WHERE")
         if self._stars is not None and self._stars.unknown is not None:
-            raise self._fields_needed(*self._stars.unknown, where, asks_engine=asks_engine)
+            raise self._fields_needed(*self._stars.unknown, where)
         keys = self._group_by()
         has_having = command.HasField("having")
         having = [self._condition(command.having, self._having_at, "HAVING", groups=True)] if has_having else []
@@ -151,7 +151,7 @@ class Select:
         later = [*values, *[order.node for order in orders], *firsts]
 
         group = Group(self._group.units, [*self._group.conditions, *where])
-        flow = Joiner(self._context, nest, asks_engine=asks_engine).plan(group, has_outer=bool(nest.imports))
+        flow = Joiner(self._context, nest).plan(group, has_outer=bool(nest.imports))
         each = [nest.number] if nest.number and nest.imports else []
         ties: list[SortKey] = []
         if self._is_grouped:
@@ -241,13 +241,13 @@ class Select:
             bounds.append(node)
         return [] if is_known else bounds
 
-    def _fields_needed(self, place: Hashable, node: Node, where: list[Node], *, asks_engine: bool) -> Exception:
+    def _fields_needed(self, place: Hashable, node: Node, where: list[Node]) -> Exception:
         """Return a plan for a value in all rows that the result may have."""
         from kvql_server.sql.planning.stars import FieldsNeeded
 
         command, conditions = self._command, [one for one in where if not one.contains & VOLATILE]
         group = Group(self._group.units, [*self._group.conditions, *conditions])
-        flow = Joiner(self._context, self._nest, asks_engine=asks_engine).plan(group, has_outer=False)
+        flow = Joiner(self._context, self._nest).plan(group, has_outer=False)
         if self._nest.imports or flow.last.depends:
             message = "a subquery that reads outer values cannot have a column for each field"
             return blamed(errors.error(errors.NOT_SUPPORTED, message, hint="name the fields"), node)

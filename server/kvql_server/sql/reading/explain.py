@@ -4,7 +4,7 @@ also runs the statement, and adds how many rows each stage returned and how long
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any, Final
@@ -71,20 +71,10 @@ def with_totals(stages: Sequence[Stage], count: int, started_s: float) -> Result
     """Return the result of EXPLAIN ANALYZE for a statement that has run. The last stage gets the time and the row count
     of the whole statement."""
     stages[-1].rows, stages[-1].time_s = count, time.perf_counter() - started_s
-    return _measured(stages)
+    return measured(stages)
 
 
-async def analyzed(
-    stages: Sequence[Stage], rows: AsyncIterator[Any], notices: Callable[[Any], list[Notice]], builder: Any
-) -> Result:
-    """Run the query of an EXPLAIN ANALYZE, but do not return its rows. Return how many rows each stage of the query
-    had, and how long it took."""
-    async for _ in rows:
-        pass
-    return _measured(stages, notices(builder))
-
-
-def _measured(stages: Sequence[Stage], notices: Sequence[Notice] = ()) -> Result:
+def measured(stages: Sequence[Stage], notices: Sequence[Notice] = ()) -> Result:
     """Return the result of EXPLAIN ANALYZE: each stage of the query with its number of rows and its time. Both are NULL
     for a stage whose work was done by the stage before it."""
     out: list[tuple[Any, ...]] = []

@@ -11,7 +11,6 @@ from kvql_server.engines.indexes import BUILD_PAIRS
 from kvql_server.sql.expressions.access_path import Path
 from kvql_server.sql.reading import pairs
 from kvql_server.sql.reading.index_choice import FOUND_MAX, Lookup, is_ordered
-from kvql_server.sql.reading.pushdown import Pushed
 from kvql_server.transaction import Transaction
 
 _PAGE: Final = 256
@@ -29,26 +28,21 @@ class Rows:
         self.count = 0
 
 
-def pushed(transaction: Transaction, namespace: str, path: Path, order: Order, work: Pushed) -> AsyncIterator[Page]:
-    """Yield the pairs of a range of keys that the engine does not leave out."""
-    return transaction.matching(namespace, (path.start, path.end), order, work.tests, work.by)
-
-
 async def read(
-    transaction: Transaction, namespace: str, path: Path, order: Order, lookup: Lookup | None, rows: Rows | None = None
+    transaction: Transaction, namespace: str, path: Path, order: Order, lookup: Lookup, rows: Rows | None
 ) -> AsyncIterator[Page]:
     """Yield the pairs that a statement must read, in the order of their keys. If the index cannot find them, read all
     pairs whose keys are in ``path``. If the index is read in the order of ORDER BY, ``rows`` counts the results."""
-    for number, fetch in enumerate(transaction.complete(namespace, lookup.search) if lookup is not None else ()):
+    for number, fetch in enumerate(transaction.complete(namespace, lookup.search)):
         if fetch is not None:
             await fetch()
         elif not number % BUILD_PAIRS:
             yield Page((), ())  # other requests can run after each page
-    if lookup is not None and rows is not None and lookup.search.order != "all":
+    if rows is not None and lookup.search.order != "all":
         async for page in _in_order(transaction, namespace, path, lookup, rows):
             yield page
         return
-    keys = None if lookup is None else await _keys(transaction, namespace, lookup)
+    keys = await _keys(transaction, namespace, lookup)
     if keys is None:
         async for page in pairs.read(transaction, namespace, path, order):
             yield page

@@ -57,7 +57,7 @@ async def planned(
         planner.fields, planner.fields_first = fields, fields_first
         closing.callback(planner.context.release)
         try:
-            if plan is of_select and planner.asks_engine:
+            if plan is of_select and planner.context.asks_engine:
                 await call.work.turn()
                 planner.bind_statement()
                 await call.work.turn()

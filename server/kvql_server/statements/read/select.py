@@ -17,7 +17,7 @@ from kvql_server.sql.expressions.generated import placed
 from kvql_server.sql.expressions.steps import steps_of
 from kvql_server.sql.operators.base import Context, Operator
 from kvql_server.sql.operators.tables import Table
-from kvql_server.sql.reading.explain import Stage, analyzed, explained
+from kvql_server.sql.reading.explain import Stage, explained, measured
 from kvql_server.statements.read import planned
 from kvql_server.statements.read.sparse_fields import correct_hints, has_field
 from kvql_server.transaction import Transaction
@@ -45,8 +45,9 @@ async def select(transaction: Transaction, call: Call, stages: list[Stage] | Non
         elif mode == pb.MODE_EXPLAIN:
             return explained(plan.last.stages())
         elif mode == pb.MODE_EXPLAIN_ANALYZE:
-            stages = []
-            return await analyzed(stages, _measured(pages, plan.last, stages), expressions.notices, context.builder)
+            async for _ in pages:
+                pass
+            return measured(plan.last.stages(), expressions.notices(context.builder))
         elif writes:  # a row that fails must prevent the commit
             result.rows = await _listed(pages, context)
             result.row_count = len(result.rows)

@@ -29,9 +29,6 @@ class Accumulator(ABC):
     def __init__(self, name: str) -> None:
         self._name = name
 
-    def add(self, value: Any) -> None:
-        self.add_many([value])
-
     @abstractmethod
     def add_many(self, values: list[Any]) -> None:
         """Add several values to the aggregate. The list itself is not changed."""
@@ -70,9 +67,6 @@ class Count(Accumulator):
         super().__init__(name)
         self._count = 0
 
-    def add(self, value: Any) -> None:
-        self._count += value is not None
-
     def add_many(self, values: list[Any]) -> None:
         self._count += len(not_null(values, set(map(type, values))))
 
@@ -101,13 +95,6 @@ class Extreme(Accumulator):
         if values:
             best = self._pick(values) if _compare_alike(values, kinds) else self._pick(values, key=order_key)
             self._best = best if self._best is None else self._pick(self._best, best, key=order_key)
-
-    def add(self, value: Any) -> None:
-        best, kind = self._best, type(value)
-        if kind is type(best) and (kind is int or kind is str):
-            self._best = self._pick(best, value)
-        elif value is not None:
-            self._best = value if best is None else self._pick(best, value, key=order_key)
 
     def result(self) -> Any:
         return self._best
@@ -146,9 +133,6 @@ class Truth(Extreme):
         super().__init__("max" if name == "bool_or" else "min")
         self._name = name
 
-    def add(self, value: Any) -> None:
-        self.add_many([value])
-
     def add_many(self, values: list[Any]) -> None:
         if not set(map(type, values)) <= {bool, _NONE}:
             raise self._no_function(next(v for v in values if type(v) not in (bool, _NONE)))
@@ -165,15 +149,12 @@ class Bits(Accumulator):
         self._bits: int | None = None
         self._combine = {"bit_and": int.__and__, "bit_or": int.__or__, "bit_xor": int.__xor__}[name]
 
-    def add(self, value: Any) -> None:
-        if type(value) is int:
-            self._bits = value if self._bits is None else self._combine(self._bits, value)
-        elif value is not None:
-            raise self._no_function(value)
-
     def add_many(self, values: list[Any]) -> None:
         for value in values:
-            self.add(value)
+            if type(value) is int:
+                self._bits = value if self._bits is None else self._combine(self._bits, value)
+            elif value is not None:
+                raise self._no_function(value)
 
     def result(self) -> Any:
         return self._bits

@@ -35,13 +35,6 @@ class Sum(Accumulator):
         self._decimals = Decimal(0)
         self._floats: _FloatSum | None = None
 
-    def add(self, value: Any) -> None:
-        if type(value) is int:
-            self._count += 1
-            self._whole += value
-        elif value is not None:
-            self.add_many([value])
-
     def add_many(self, values: list[Any]) -> None:
         kinds = set(map(type, values))
         values = not_null(values, kinds)

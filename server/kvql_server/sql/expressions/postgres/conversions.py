@@ -20,13 +20,12 @@ from kvql_server.sql.expressions.library.readings import DAYS_FROM_NOW
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
 
-BOOL, INT4, INT8, NUMERIC, FLOAT8, TEXT, JSONB, DATE, TIME, TIMESTAMP, MOMENT, INTERVAL, UNKNOWN = (
+BOOL, INT4, INT8, FLOAT8, TEXT, JSONB, DATE, TIME, TIMESTAMP, MOMENT, INTERVAL, UNKNOWN = (
     SQL_TYPES[name]
     for name in (
         "bool",
         "int4",
         "int8",
-        "numeric",
         "float8",
         "text",
         "jsonb",

@@ -105,7 +105,3 @@ class Sums:
     def fractions(self, count: int, rows: Array) -> list[Fraction]:
         data, _, power = self.exact(count)
         return [Fraction(one, 1 << power) for one in data.take(rows).tolist()]
-
-    @property
-    def nbytes(self) -> int:
-        return sum([part.nbytes for part in self._parts.values()]) + self._marks.nbytes
