@@ -303,7 +303,7 @@ async def _revision(transaction: Transaction, call: Call, namespace: str, record
         )
     if record.since and value <= record.since:
         raise _before(namespace, record, f"at revision {value}")
-    oldest, _ = await retention.oldest(call.engine, record.storage_of(namespace))
+    oldest, _ = await call.engine.find_oldest(record.storage_of(namespace))
     if value < oldest:
         raise compacted(namespace, record, f"revision {value}", oldest)
     return value
@@ -341,9 +341,7 @@ async def _revision_at(
     if time == transaction.time:
         return transaction.revision, time  # the current pairs can be read even if the namespace keeps no history
     try:
-        revision = min(
-            await retention.revision_at(call.engine, record.storage_of(namespace), time), transaction.revision
-        )
+        revision = min(await call.engine.find_revision(record.storage_of(namespace), time), transaction.revision)
     except Compacted as e:
         raise compacted(namespace, record, f"the state at {shown}", e.oldest) from None
     return max(revision, record.since + 1) if record.since else revision, time
