@@ -141,6 +141,33 @@ OTHERS = [
         50,
     ),
 ]
+SCHEMA = """
+CREATE TABLE users (id INTEGER PRIMARY KEY, email TEXT NOT NULL UNIQUE, age INTEGER CHECK (age >= 0));
+CREATE TABLE sales (id INTEGER PRIMARY KEY, buyer INTEGER REFERENCES users, total INTEGER);
+CREATE INDEX sales_of ON sales (buyer, total)
+"""
+
+
+def _on_tables(title: str, text: str, together: int = 0) -> Case:
+    """Return a case with one text for both. Its parameters are the id of a user (``?``) or a new number (``#``)."""
+    marks, text = re.findall("[?#]", text), text.replace("#", "?")
+
+    def parameters() -> tuple[int, ...]:
+        return tuple([next(_numbers) if mark == "#" else _random.randrange(USERS) for mark in marks])
+
+    return Case(f"tables: {title}", text, text, parameters, together)
+
+
+TABLES = [
+    _on_tables("a row by its primary key", "SELECT * FROM users WHERE id = ?"),
+    _on_tables("a page of 10 rows", "SELECT id, email FROM users WHERE id > ? ORDER BY id LIMIT 10"),
+    _on_tables("the last 2 in an index", "SELECT id FROM sales WHERE buyer = ? ORDER BY total DESC LIMIT 2"),
+    _on_tables("join by a foreign key", "SELECT email FROM sales s JOIN users u ON u.id = buyer WHERE s.id = ?"),
+    _on_tables("a durable INSERT with a foreign key", "INSERT INTO sales VALUES (#, ?, 1)"),
+    _on_tables("the same, 50 in a transaction", "INSERT INTO sales VALUES (#, ?, 1)", 50),
+    _on_tables("the same with a generated id", "INSERT INTO sales (buyer, total) VALUES (?, 1)", 50),
+    _on_tables("UPDATE with a CHECK, 50 in a transaction", "UPDATE users SET age = age + 1 WHERE id = ?", 50),
+]
 
 
 @contextmanager
@@ -152,7 +179,7 @@ def databases() -> Iterator[tuple[kvql.Connection, sqlite3.Connection]]:
         closing(sqlite3.connect(Path(name) / "peer.db", isolation_level=None)) as peer,
         kvql.connect(Path(name) / "store", autocommit=True) as connection,
     ):
-        peer.executescript("PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL")
+        peer.executescript("PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA foreign_keys = ON")
         for table, pairs in {"hits": [], "log": [], "orders": orders, "main": users}.items():
             peer.execute(f"CREATE TABLE {table} (k TEXT PRIMARY KEY, v) WITHOUT ROWID")
             peer.execute("BEGIN")
@@ -165,6 +192,12 @@ def databases() -> Iterator[tuple[kvql.Connection, sqlite3.Connection]]:
             connection.execute(f"CREATE INDEX ON orders ({field})")
         peer.execute("CREATE TABLE people (k TEXT PRIMARY KEY, email TEXT UNIQUE, age INTEGER) WITHOUT ROWID")
         connection.executescript("CREATE TABLE people (email TEXT, age INTEGER); CREATE UNIQUE INDEX ON people (email)")
+        for one in (connection, peer):
+            one.executescript(SCHEMA)
+            one.execute("BEGIN")
+            one.executemany("INSERT INTO users VALUES (?, ?, 41)", [(n, f"{n}@example.com") for n in range(USERS)])
+            one.executemany("INSERT INTO sales VALUES (?, ?, ?)", [(n, n % USERS, n) for n in range(4 * USERS)])
+            one.execute("COMMIT")
         yield connection, peer
 
 
@@ -216,11 +249,12 @@ def measured(case: Case, connection: kvql.Connection, peer: sqlite3.Connection) 
 
 
 def inprocess() -> list[Figure]:
+    results = []
     with databases() as both:
-        first, others = ([measured(case, *both) for case in cases] for cases in (FIRST, OTHERS))
-    means = [
-        {name: geometric_mean([one[name] for one in each]) for name in each[0]} for each in zip(*others, strict=True)
-    ]
-    titles = [*[case.title for case in (*FIRST, *OTHERS)], f"geometric mean of the last {len(OTHERS)}"]
-    results = zip(titles, [*first, *others, means], strict=True)
+        for cases in (FIRST, OTHERS, TABLES):
+            found = [measured(case, *both) for case in cases]
+            results += zip([case.title for case in cases], found, strict=True)
+            rounds = zip(*found, strict=True)
+            means = [{name: geometric_mean([one[name] for one in each]) for name in each[0]} for each in rounds]
+            results += [(f"geometric mean of the last {len(cases)}", means)] * (cases is not FIRST)
     return [compare(title, "µs", rounds, more_is_better=False) for title, rounds in results]
