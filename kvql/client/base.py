@@ -155,6 +155,9 @@ class BaseClient:
 
     def check(self, statement: ast.Statement, parameters: Given, source: str | None) -> None:
         """Raise the errors in ``statement`` that can be found without the server, such as a missing parameter."""
+        template = self._texts.templates.get(source or "")
+        if template is not None and template.values(parameters) is not None:
+            return
         try:
             if self.files is None or not uses_file(statement, source):
                 self._texts.request(statement, parameters, source)

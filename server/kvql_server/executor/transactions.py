@@ -17,7 +17,6 @@ from kvql_server.request.context import Call
 from kvql_server.request.errors import about
 from kvql_server.request.idempotency import Key, fence, refused_inside
 from kvql_server.sql.history import retention
-from kvql_server.statements.admin import dropped
 from kvql_server.system.accounts import Held
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import conflict_error
@@ -147,6 +146,8 @@ async def _commit(call: Call) -> Result:
         current.close()
         raise conflict_error(outcome, transaction)
     if retention.follow(call, catalog):
+        from kvql_server.statements.admin import dropped
+
         await dropped.remove_due(call.engine, call.access.catalog)
     call.work.saw(outcome)
     return Result(revision=outcome)
