@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 from kvql_server.frontends.redis.glob import matcher, prefix_of
-from kvql_server.frontends.redis.scan import CursorsOfUsers
 
 from tests.redis.wire import Door, Wire
 
@@ -47,7 +46,7 @@ async def test_a_scan_survives_deletions_other_connections_and_a_restart(door: D
         if calls % 3 == 0:
             await wires[0]("DEL", *keys)
         if calls % 5 == 0:  # a server that has just started knows no cursor
-            door.server.cursors = CursorsOfUsers()
+            door.server.cursors.clear()
             wires = [await door.log_in(), await door.log_in()]
     assert seen == {name.encode() for name in names}
 

@@ -17,9 +17,6 @@ from starlette.routing import Route, Router
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from kvql import __version__, errors
-from kvql.errors import Error
-from kvql_server.engines.base import EngineError
-from kvql_server.executor import engine_error
 from kvql_server.frontends.http import assist, metrics, request_parts
 from kvql_server.frontends.http.answers import FORMATS, EventStream, Results, refusal, reply
 from kvql_server.frontends.http.guard import Guard
@@ -27,7 +24,7 @@ from kvql_server.frontends.http.imports import Imports, Upload
 from kvql_server.frontends.http.listener import Connection
 from kvql_server.frontends.http.store_access import Caller, StoreAccess
 from kvql_server.frontends.shared import text
-from kvql_server.frontends.shared.backend import unforeseen
+from kvql_server.frontends.shared.backend import public
 
 Handler = Callable[[Request, Send], Awaitable[Response | None]]
 """Returns the answer, or sends it in pieces and returns None."""
@@ -132,7 +129,7 @@ class Site:
                         await answer.add(result)
                         completed = completed if caller.in_transaction else number + 1
             except Exception as e:  # noqa: BLE001 - the exception is logged, and the client gets the id of the log entry
-                error = _public(e, request)
+                error = public(e, request.scope["path"])
                 error.statement = completed
                 if error.sqlstate == errors.NOT_SUPPORTED:
                     error.hint = _INSTEAD.get(error.message.partition(" ")[0], error.hint)
@@ -159,7 +156,7 @@ class Site:
                 await caller.durable()
                 if not stream.has_begun:
                     raise
-                await stream.fail(_public(e, request))
+                await stream.fail(public(e, request.scope["path"]))
 
     async def _import(self, request: Request, send: Send) -> None:
         async with self._call(request) as caller:
@@ -172,7 +169,7 @@ class Site:
             try:
                 await self._imports.carry_out(upload, pieces, caller, answer, self.store_access.settings)
             except Exception as e:  # noqa: BLE001 - the exception is logged, and the client gets the id of the log entry
-                await answer.fail(_public(e, request))
+                await answer.fail(public(e, request.scope["path"]))
             else:
                 await answer.end()
 
@@ -244,13 +241,6 @@ async def _not_found(request: Request, send: Send) -> Response:
     return refusal(errors.error(errors.NO_SUCH_OBJECT, "no such path", hint="/v1/openapi.json lists them"), 404)
 
 
-def _public(error: Exception, request: Request) -> Error:
-    """Return what the client may see of an exception. Call this while it is being handled."""
-    if isinstance(error, EngineError):
-        return engine_error(error)
-    return error if isinstance(error, Error) else unforeseen(request.scope["path"])
-
-
 class _Endpoint:
     """The ASGI application of one route. It turns exceptions into answers."""
 
@@ -262,7 +252,7 @@ class _Endpoint:
         try:
             response = await self._handler(request, send)
         except Exception as e:  # noqa: BLE001 - the exception is logged, and the client gets the id of the log entry
-            response, connection = refusal(_public(e, request)), Connection.of(request)
+            response, connection = refusal(public(e, request.scope["path"])), Connection.of(request)
             if connection.cycle.response_started:
                 connection.cut()
                 return

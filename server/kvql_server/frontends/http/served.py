@@ -17,18 +17,18 @@ from kvql.result import Result
 from kvql.transport.fetching import position_after
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Principal
-from kvql_server.catalog.throttle import address_of, host_of
+from kvql_server.catalog.throttle import address_of
 from kvql_server.catalog.tokens import Claims
-from kvql_server.executor import Lane, Work
+from kvql_server.executor import Work
 from kvql_server.frontends.http.listener import Connection
 from kvql_server.frontends.http.metrics import Metrics
 from kvql_server.frontends.http.store_access import Caller, Credentials, Events, StoreAccess
 from kvql_server.frontends.shared import text
-from kvql_server.request.sessions import FORCE_S, OpenSession
+from kvql_server.frontends.shared.session import LaneSession
+from kvql_server.request.sessions import FORCE_S
 from kvql_server.statements.admin import status
 from kvql_server.statements.watching.watcher import Watching
 from kvql_server.system import audit
-from kvql_server.system.accounts import Held
 from kvql_server.system.figures import Gauge
 from kvql_server.system.settings import Settings
 
@@ -125,22 +125,21 @@ def _tokens(made: pb.Tokens) -> dict[str, Any]:
     return {"access_token": made.access_token, "refresh_token": made.refresh_token, "expires_in_s": made.expires_in_s}
 
 
-class _Call(OpenSession, Caller):
+class _Call(LaneSession, Caller):
     """A running request. ``claims`` is None if it has a password instead of a token."""
 
+    work: Work
+
     def __init__(self, service: Service, principal: Principal, claims: Claims | None, connection: Connection) -> None:
-        super().__init__(service.executor.sessions.account(principal.name), host_of(connection.peer))
-        self.principal = principal
+        super().__init__(service, principal, connection.peer)
         self._service, self._claims, self._connection = service, claims, connection
-        self._lane = Lane(account=self.account)
-        self._held = Held(self.account)
         self._budget, self._parsed = service.budget(self.user), 0
         self._why: Error | None = None
         self._force: asyncio.TimerHandle | None = None
         self.work = service.executor.work()
 
     def hold(self, size: int) -> None:
-        self._held.take(size)
+        self.held.take(size)
 
     async def begin(self, size: int = 0, timeout_ms: int = 0) -> Work:
         if size:
@@ -155,14 +154,7 @@ class _Call(OpenSession, Caller):
         return self.work
 
     async def run(self, one: text.TextStatement) -> Result:
-        service, error = self._service, None
-        try:
-            return await text.carry_out(service.executor, one, self._lane, self.principal, self.work)
-        except Error as e:
-            error = e
-            raise
-        finally:
-            service.note(self.user, self._connection.peer, one.request, error, self._lane)
+        return await self.carry_out(one, self.work, self.lane)
 
     async def watch(self, one: text.TextStatement) -> AsyncGenerator[Events, None]:
         watching, position = cast(Watching, (await self.run(one)).rows), ""
@@ -184,14 +176,10 @@ class _Call(OpenSession, Caller):
 
     @property
     def in_transaction(self) -> bool:
-        return self._lane.transaction is not None
+        return self.lane.transaction is not None
 
     async def durable(self) -> None:
         await self._service.durable(self.work.revision)
-
-    @property
-    def lanes(self) -> Sequence[Lane]:
-        return (self._lane,)
 
     @property
     def works(self) -> Sequence[Work]:
@@ -228,10 +216,10 @@ class _Call(OpenSession, Caller):
         self._why = self._why or errors.cancelled()
         if self._force is not None:
             self._force.cancel()
-        self._lane.rollback()
+        self.lane.rollback()
         self.work.cancel()  # a thread may still work on it
         self.work.free()
-        self._held.free()
+        self.held.free()
         self._budget.give_back(self._parsed)
 
 

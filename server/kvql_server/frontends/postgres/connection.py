@@ -7,7 +7,7 @@ import logging
 import re
 import secrets
 import time
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final
 
 from kvql import errors
 from kvql.errors import Error
@@ -17,7 +17,7 @@ from kvql_server.frontends.postgres.session import Session
 from kvql_server.frontends.postgres.wire import ROOM_BYTES
 from kvql_server.frontends.redis.eager import begin
 from kvql_server.frontends.shared.backend import unforeseen
-from kvql_server.frontends.shared.listener import Client
+from kvql_server.frontends.shared.stream import Stream
 from kvql_server.request.scheduler import TURN_S
 from kvql_server.request.sessions import FORCE_S
 from kvql_server.sql.session_settings import DATABASE
@@ -32,33 +32,28 @@ AHEAD_BYTES: Final = 1024 * 1024
 _OPTION: Final = re.compile(r"\s*(?:-c\s*|--)([\w.-]+)=((?:\\.|[^\\\s])*)\s*")
 
 
-class Connection(Client, asyncio.BufferedProtocol):
+class Connection(Stream):
     """The connection of one client. Answers are added to ``out``."""
 
+    unread_max = AHEAD_BYTES
+
     def __init__(self, server: PostgresServer, number: int, peer: str) -> None:
-        super().__init__(peer)
-        self.server, self.number = server, number
+        super().__init__(server.backend, number, peer)
+        self.server = server
         self.messages, self.out = wire.Messages(), bytearray()
         self.must_send = self.is_closed = False
-        self.active_s = time.monotonic()
-        """The time at which the client last sent something, or got an answer."""
         self.counted = 0
         """The bytes of buffers that are counted as the user's memory."""
         self._key = wire.INT32.pack(number) + secrets.token_bytes(4)
         self._startup: dict[str, str] = {}
         self._dialogue: Dialogue | None = None
-        self._transport: asyncio.Transport
-        self._task: asyncio.Task[None] | None = None
-        self._arrived, self._drained = asyncio.Event(), asyncio.Event()
-        self._drained.set()
+        self._arrived = asyncio.Event()
         self._is_waiting = self._is_paused = False
 
     # ── the transport ─────────────────────────────────────────────────────────────────────────────────────────
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's transports have another base class
-        self._transport.set_write_buffer_limits(AHEAD_BYTES)
-        self.abort = self._transport.abort
+        super().connection_made(transport)
         self.messages.data += self.early
         self.wake()
 
@@ -66,20 +61,11 @@ class Connection(Client, asyncio.BufferedProtocol):
         self._stop()
         self.server.leave(self)
 
-    def pause_writing(self) -> None:
-        self._drained.clear()
-
-    def resume_writing(self) -> None:
-        self._drained.set()
-
-    def get_buffer(self, sizehint: int) -> memoryview:
-        return self.server.buffer
-
     def buffer_updated(self, nbytes: int) -> None:
         if self.is_closed:
             return
         data, self.active_s = self.messages.data, time.monotonic()
-        data += self.server.buffer[:nbytes]
+        data += self._backend.buffer[:nbytes]
         if len(data) > ROOM_BYTES:
             self.count_buffers()
         if self._task is None:
@@ -89,10 +75,6 @@ class Connection(Client, asyncio.BufferedProtocol):
         elif len(data) > (AHEAD_BYTES if self._dialogue else wire.STRANGER_BYTES):
             self._is_paused = True
             self._transport.pause_reading()
-
-    def wake(self) -> None:
-        if self._task is None:
-            self._task = asyncio.get_running_loop().create_task(self._answer_all())
 
     def close(self, error: Error | None = None) -> None:
         """Close the connection. The client gets the error, if it still reads."""
@@ -167,7 +149,7 @@ class Connection(Client, asyncio.BufferedProtocol):
                 if len(self.messages.data) > 5 and time.monotonic() > ends_s:
                     if self.must_send:
                         await self.send()
-                    await self.server.backend.scheduler.wait(first=False)
+                    await self._backend.scheduler.wait(first=False)
                     ends_s = time.monotonic() + TURN_S
             self._read_on()
         except Error as e:
@@ -205,7 +187,7 @@ class Connection(Client, asyncio.BufferedProtocol):
             self.close(e)
         for at in range(0, len(data), 4 * ROOM_BYTES):
             if at:
-                await self.server.backend.scheduler.pause()
+                await self._backend.scheduler.pause()
             if self.is_closed or self._transport.is_closing():
                 raise errors.cancelled()
             self._transport.write(data[at : at + 4 * ROOM_BYTES])
@@ -237,18 +219,13 @@ class Connection(Client, asyncio.BufferedProtocol):
         self.must_send = True
 
     async def _begin_session(self, password: str) -> None:
-        backend, given = self.server.backend, self._startup
-        user, self.logs_in = given.pop("user"), True
-        try:
-            record = await backend.check_password(user, password, self.peer)
-        finally:
-            self.logs_in = False
+        backend, given = self._backend, self._startup
+        record = await self._check_password(user := given.pop("user"), password)
         if (database := given.pop("database", "") or DATABASE) != DATABASE:
             raise errors.error("3D000", f'database "{database}" does not exist', hint=f"connect to {DATABASE}")
         if given.pop("replication", "0") not in ("0", "false", "off", "no"):
             raise errors.error(errors.NOT_SUPPORTED, "replication is not supported", hint="use a cursor on WATCH")
         session = Session(self, user, record, _options(given.pop("options", "")) | given)
-        backend.executor.sessions.follow(user, record.limits)
         try:
             backend.enter(session)
         except Error as e:
@@ -262,7 +239,7 @@ class Connection(Client, asyncio.BufferedProtocol):
 
     def _log_out(self) -> None:
         if (session := self.server.sessions.pop(self._key, None)) is not None:
-            self.server.backend.leave(session)
+            self._backend.leave(session)
             session.account.give_back(self.counted)
             session.close()
         self._dialogue, self.messages, self.out = None, wire.Messages(), bytearray()

@@ -6,14 +6,11 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from kvql import errors
-from kvql.errors import Error
-from kvql_server.engines.base import EngineError
-from kvql_server.executor import engine_error
 from kvql_server.frontends.postgres import commands, wire
 from kvql_server.frontends.postgres.portals import ALL, Portal
 from kvql_server.frontends.postgres.prepared import Prepared, parsed, types_of
 from kvql_server.frontends.postgres.session import Session
-from kvql_server.frontends.shared.backend import unforeseen
+from kvql_server.frontends.shared.backend import public
 from kvql_server.frontends.shared.text import INLINE_MAX
 
 _INLINE_BYTES: Final = 4_096
@@ -53,10 +50,8 @@ class Dialogue:
         try:
             await step
         except Exception as e:  # noqa: BLE001 - an unexpected one is logged, and the client gets the id of the entry
-            known = engine_error(e) if isinstance(e, EngineError) else e
-            self._connection.out += wire.failure(known if isinstance(known, Error) else unforeseen("a statement"))
+            self._connection.out += wire.failure(public(e, "a statement"))
             self._skips = self._connection.must_send = True
-            del known
             if fails:
                 self.session.fail()
         if self.session.work is not None:

@@ -122,7 +122,7 @@ class Prepared:
                 with session.unchanged():
                     found = await describe(transaction, call, node, self._given)
             except Error as e:
-                session.backend.note(session.user, session.connection.peer, call.request, e, session.lane)
+                session.note(call.request, e)
                 session.executor.meter.ended("describe", work.begun_s, call, e)
                 raise located(e, TextStatement(node, call.request, self.text)) from None
             self._relied, self._seen = await _relied(transaction), found.seen

@@ -77,8 +77,6 @@ class PostgresServer(PostgresListener[Connection]):
         self.sessions: dict[bytes, Session] = {}
         """The sessions, by the secret key with which a client cancels their statement."""
         self.lock_holders: set[Locks] = set()
-        self.buffer = memoryview(bytearray(256 * 1024))
-        """The memory into which all connections receive data. Each copies its data at once."""
 
     def connection(self, number: int, peer: str) -> Connection:
         return Connection(self, number % 2**31, peer)

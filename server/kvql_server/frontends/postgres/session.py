@@ -18,18 +18,16 @@ from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Principal
 from kvql_server.catalog.records import User
-from kvql_server.catalog.throttle import host_of
 from kvql_server.executor import Lane, Steps, Work, transactions
 from kvql_server.frontends.postgres import wire
 from kvql_server.frontends.postgres.advisory import Locks
 from kvql_server.frontends.postgres.channels import Channels
 from kvql_server.frontends.redis.session import START_NAMESPACE
 from kvql_server.frontends.shared import text
+from kvql_server.frontends.shared.session import LaneSession
 from kvql_server.request.context import Call
 from kvql_server.request.scheduler import TURN_S
-from kvql_server.request.sessions import STOPPED, OpenSession
 from kvql_server.sql.session_settings import SETTINGS, SessionSettings, milliseconds
-from kvql_server.system.accounts import Held
 
 if TYPE_CHECKING:
     from kvql_server.frontends.postgres.connection import Connection
@@ -66,14 +64,14 @@ class _Mark(NamedTuple):
     portals: int
 
 
-class Session(OpenSession):
+class Session(LaneSession):
     """The session of a user who has logged in with PostgreSQL's protocol. ``given`` are its first settings."""
 
     def __init__(self, connection: Connection, user: str, record: User, given: Mapping[str, str]) -> None:
-        self.connection, self.backend = connection, connection.server.backend
-        self.executor, self.newest = self.backend.executor, connection.server.newest
-        super().__init__(self.executor.sessions.account(user), host_of(connection.peer))
-        self.principal = Principal(user, generation=record.generation, id=record.id)
+        principal = Principal(user, generation=record.generation, id=record.id)
+        super().__init__(connection.server.backend, principal, connection.peer)
+        self.connection: Connection = connection
+        self.newest = connection.server.newest
         self.settings = SessionSettings(
             connection.number,
             session_authorization=user,
@@ -84,8 +82,6 @@ class Session(OpenSession):
             self.settings.set(name, value)
         self.settings.first = self.settings.values = self.settings.lasting
         self.lane = self.new_lane()
-        self.held = Held(self.account)
-        """Counts the memory of statements, portals and notifications."""
         self.statements: dict[str, Prepared] = {}
         self.recent: Recent[tuple[str, tuple[int, ...]], Prepared] = Recent(_RECENT_MAX)
         """Short statements by their text and types, for clients that do not prepare them."""
@@ -97,16 +93,11 @@ class Session(OpenSession):
         self.is_ready = False
         """Whether the client has sent no whole message since ReadyForQuery."""
         self.revision = self._durable = 0
-        self.work: Work | None = None
-        self._has_failed = self._is_stopped = self._is_cancelled = False
+        self._has_failed = self._is_cancelled = False
         self._marks = [self._mark("")]
         self._reported: Mapping[str, str] = {}
 
     # ── the session among others ──────────────────────────────────────────────────────────────────────────────
-
-    @property
-    def lanes(self) -> Iterable[Lane]:
-        return (self.lane,)
 
     @property
     def works(self) -> Iterable[Work]:
@@ -125,15 +116,6 @@ class Session(OpenSession):
         self._is_cancelled = self.busy and not self.is_ready
         if self.work is not None:
             self.work.cancel()
-
-    def stop(self, asking: Work) -> None:
-        for work in self.works:
-            if work is not asking:
-                work.cancel()
-        if self.work is not None:
-            self._is_stopped = True  # a statement may be using the transaction, so roll it back afterwards
-        elif self.lane.transaction is not None:
-            self.lane.transaction.abandon(STOPPED)
 
     def end(self, error: Error) -> None:
         self.connection.close(error)
@@ -200,9 +182,7 @@ class Session(OpenSession):
             self.revision = max(self.revision, last.revision)
             if last.held is not None and last.held.bytes and last not in self.works:
                 last.free()
-        if self._is_stopped and self.lane.transaction is not None:
-            self.lane.transaction.abandon(STOPPED)
-        self._is_stopped = False
+        self.finish_stop()
         if work is not None and self._is_cancelled:
             work.cancel()
 
@@ -234,14 +214,7 @@ class Session(OpenSession):
         """Carry out a request: in the block, or else in another ``lane``."""
         if lane is None:
             await self.enter(work)
-        error, lane = None, lane or self.lane
-        try:
-            return await text.carry_out(self.executor, one, lane, self.principal, work, steps)
-        except Error as e:
-            error = e
-            raise
-        finally:
-            self.backend.note(self.user, self.connection.peer, one.request, error, lane)
+        return await self.carry_out(one, work, lane or self.lane, steps)
 
     def keep(self, name: str, statement: Prepared | None) -> None:
         """Give a statement its name, or remove the one with this name."""

@@ -110,8 +110,8 @@ class Body:
 
     __slots__ = ("at", "data")
 
-    def __init__(self, data: bytes, at: int = 0) -> None:
-        self.data, self.at = data, at
+    def __init__(self, data: bytes) -> None:
+        self.data, self.at = data, 0
 
     def text(self) -> str:
         start, end = self.at, self.data.find(0, self.at)

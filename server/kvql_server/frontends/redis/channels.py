@@ -96,12 +96,12 @@ class Channels:
         if reach is not None and not is_pattern and not notifying and reach.hides(key_for(name)):
             raise denied(namespace, key_for(name))
         self.remove(name, is_pattern=is_pattern)
-        session.subscribed.take(len(name) + _SUBSCRIPTION_BYTES)
+        session.held.take(len(name) + _SUBSCRIPTION_BYTES)
         try:
             if notifying:
                 await self._notify(name, namespace, is_pattern=is_pattern)
         except BaseException:
-            session.subscribed.give_back(min(session.subscribed.bytes, len(name) + _SUBSCRIPTION_BYTES))
+            session.held.give_back(min(session.held.bytes, len(name) + _SUBSCRIPTION_BYTES))
             raise
         self._of[is_pattern][name] = namespace
         self._hub.add(self._connection, namespace, name, is_pattern=is_pattern)
@@ -112,7 +112,7 @@ class Channels:
         if namespace is None:
             return
         self._hub.remove(self._connection, namespace, name, is_pattern=is_pattern)
-        self._session.subscribed.give_back(len(name) + _SUBSCRIPTION_BYTES)
+        self._session.held.give_back(len(name) + _SUBSCRIPTION_BYTES)
         was_notified = self._notified.pop((is_pattern, name), None) is not None
         if was_notified and all(one.namespace != namespace for one in self._notified.values()):
             self._watches.pop(namespace).cancel()

@@ -6,12 +6,12 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Any, Final
 
-from kvql import errors
 from kvql.values import VALUE_BYTES_MAX
 from kvql_server.frontends.redis.glob import matcher
 from kvql_server.frontends.redis.replies import OK, Refusal, Status
 from kvql_server.frontends.redis.strings import SYNTAX
 from kvql_server.frontends.redis.values import integer_of
+from kvql_server.frontends.shared.backend import wrong_login
 from kvql_server.model import rules
 from kvql_server.system.settings import Settings
 
@@ -50,7 +50,7 @@ async def _log_in(connection: Connection, user: bytes, password: bytes) -> None:
     try:
         await connection.log_in(user.decode(), password.decode())
     except UnicodeDecodeError:
-        raise errors.error(errors.LOGIN_FAILED, "wrong user or password") from None
+        raise wrong_login() from None
 
 
 async def hello(connection: Connection, *arguments: bytes) -> Any:

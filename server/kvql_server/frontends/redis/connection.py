@@ -6,7 +6,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql.errors import Error
 from kvql_server.frontends.redis import multi, unsupported
@@ -18,7 +18,7 @@ from kvql_server.frontends.redis.replies import NESTED, Push, Refusal, encode, e
 from kvql_server.frontends.redis.requests import TOO_LARGE, Malformed, Requests
 from kvql_server.frontends.redis.session import RUN_MAX, Session
 from kvql_server.frontends.shared.backend import unforeseen
-from kvql_server.frontends.shared.listener import Client
+from kvql_server.frontends.shared.stream import Stream
 from kvql_server.request.scheduler import TURN_S
 from kvql_server.request.sessions import FORCE_S
 from kvql_server.system import audit
@@ -48,12 +48,13 @@ _PIECE_BYTES: Final = 256 * 1024
 """The number of bytes that are encrypted at a time. It takes a tenth of a millisecond."""
 
 
-class Connection(Client, asyncio.BufferedProtocol):
+class Connection(Stream):
     """The connection of one client. ``session`` is None until the client has logged in."""
 
+    unread_max = UNREAD_BYTES
+
     def __init__(self, server: RedisServer, number: int, peer: str) -> None:
-        super().__init__(peer)
-        self.number = number
+        super().__init__(server.backend, number, peer)
         self.version = 2
         """The version of the protocol in which replies are encoded."""
         self.server = server
@@ -62,18 +63,13 @@ class Connection(Client, asyncio.BufferedProtocol):
         """The name and version of the client's library, if it has sent them."""
         self.command = b""
         """The name of the last command."""
-        self.active_s = time.monotonic()
-        """The time at which the client last sent something."""
         self.session: Session | None = None
         self.ends = False
         """Whether to close the connection after the reply to the current request."""
         self.channels = Channels(self)
         self.pause = server.backend.scheduler.pause
         """A function that lets others run. Commands with many arguments must call it often."""
-        self._backend = server.backend
-        self._transport: asyncio.Transport | None = None
         self._requests = Requests(STRANGER_BYTES)
-        self._task: asyncio.Task[None] | None = None
         self._out: list[bytes] = []
         self._unsent: list[bytes] = []
         self._unsent_bytes = 0
@@ -81,15 +77,8 @@ class Connection(Client, asyncio.BufferedProtocol):
         self._held: list[bytes] | None = None
         """The messages that must wait for the reply to the running command, or None if they need not wait."""
         self._refused = 0
-        self._drained = asyncio.Event()
-        self._drained.set()
 
     # ── the transport ─────────────────────────────────────────────────────────────────────────────────────────
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's transports have another base class
-        self._transport.set_write_buffer_limits(UNREAD_BYTES)
-        self.abort = self._transport.abort
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._drained.set()
@@ -98,18 +87,12 @@ class Connection(Client, asyncio.BufferedProtocol):
         self._log_out()
         self.server.leave(self)
 
-    def pause_writing(self) -> None:
-        self._drained.clear()
-
     def resume_writing(self) -> None:
-        self._drained.set()
+        super().resume_writing()
         self.count_unread()
 
-    def get_buffer(self, sizehint: int) -> memoryview:
-        return self.server.buffer
-
     def buffer_updated(self, nbytes: int) -> None:
-        self._requests.add(bytes(self.server.buffer[:nbytes]))
+        self._requests.add(bytes(self._backend.buffer[:nbytes]))
         size, session, self.active_s = self._requests.size, self.session, time.monotonic()
         if session is None:
             if size > STRANGER_BYTES:
@@ -123,13 +106,13 @@ class Connection(Client, asyncio.BufferedProtocol):
                 return
         if self._task is None:
             self._task = begin(self._answer_all())
-        elif size > AHEAD_BYTES and self._transport is not None:
+        elif size > AHEAD_BYTES:
             self._transport.pause_reading()
 
     def close(self, error: Error | Refusal | None = None) -> None:
         """Close the connection. The client gets the error, if it still reads."""
         transport = self._transport
-        if transport is None or transport.is_closing():
+        if transport.is_closing():
             return
         if error is not None:
             out: list[bytes] = []
@@ -145,13 +128,7 @@ class Connection(Client, asyncio.BufferedProtocol):
     async def log_in(self, user: str, password: str) -> None:
         """Begin a session. Raises error 28P01 if the password is wrong, and 53400 if there are too many logins."""
         backend = self._backend
-        self.logs_in = True
-        try:
-            record = await backend.check_password(user, password, self.peer)
-        finally:
-            self.logs_in = False
-        session = Session(self, user, record)
-        backend.executor.sessions.follow(user, record.limits)
+        session = Session(self, user, await self._check_password(user, password))
         backend.enter(session)
         if self.session is not None:
             session.namespace = self.session.namespace
@@ -181,7 +158,6 @@ class Connection(Client, asyncio.BufferedProtocol):
 
     async def _answer_all(self) -> None:
         """Carry out the requests that have arrived, and send the replies."""
-        assert self._transport is not None
         try:
             while not self.ends:
                 requests = self._requests.take(_ARGUMENTS)
@@ -189,11 +165,10 @@ class Connection(Client, asyncio.BufferedProtocol):
                     await self._answer(requests)
                 if self.session is not None and self.session.received.bytes > self._requests.size:
                     self.session.received.give_back(self.session.received.bytes - self._requests.size)
-                if not self._requests.has_more:  # the rest may be a part of a large request
-                    self._transport.resume_reading()
                 if self._requests.has_more:
                     await self.pause()
                 else:
+                    self._transport.resume_reading()  # the rest may be a part of a large request
                     if not requests and not self._unsent:
                         break
                     await self._send()
@@ -293,7 +268,7 @@ class Connection(Client, asyncio.BufferedProtocol):
         """Send a published message when the commit ``revision`` is durable. Never waits: a client that reads too slowly
         is cut off instead."""
         session = self.session
-        if session is None or self._transport is None or self._transport.is_closing():
+        if session is None or self._transport.is_closing():
             return
         session.revision = max(session.revision, revision)
         self._add(message)
@@ -317,15 +292,12 @@ class Connection(Client, asyncio.BufferedProtocol):
         """Queue something that the client has not asked for, and return the task that sends it."""
         (self._unsent if self._held is None else self._held).append(message)
         self._unsent_bytes += len(message)
-        if self._task is None:
-            self._task = asyncio.get_running_loop().create_task(self._answer_all())
-        return self._task
+        return self.wake()
 
     # ── replies ───────────────────────────────────────────────────────────────────────────────────────────────
 
     async def _send(self) -> None:
         """Send all replies, as soon as the commits that they show are durable. Waits while the client does not read."""
-        assert self._transport is not None
         unsent, self._sending_bytes, self._unsent, self._unsent_bytes = self._unsent, self._unsent_bytes, [], 0
         if self.session is not None:
             await self._backend.durable(self.session.revision)
@@ -348,8 +320,7 @@ class Connection(Client, asyncio.BufferedProtocol):
     @property
     def unread_bytes(self) -> int:
         """The size of the replies and messages that wait for the client."""
-        buffered = 0 if self._transport is None else self._transport.get_write_buffer_size()
-        return buffered + self._sending_bytes + self._unsent_bytes
+        return self._transport.get_write_buffer_size() + self._sending_bytes + self._unsent_bytes
 
     def count_unread(self) -> None:
         """Count the replies that the client has not read yet as memory of the user."""

@@ -78,7 +78,7 @@ async def multi(connection: Connection) -> Any:
     state = _multi(connection)
     if state.steps is not None:
         raise Refusal("ERR MULTI calls can not be nested")
-    if any(lane.transaction is not None for lane in state.session.lanes):
+    if state.session.lane.transaction is not None:
         raise errors.error(
             errors.ACTIVE_TRANSACTION, "there is already a transaction in progress", hint="COMMIT ends it"
         )
@@ -95,8 +95,8 @@ async def discard(connection: Connection) -> Any:
 
 
 async def watch(connection: Connection, *keys: bytes) -> Any:
-    state, session = _multi(connection), connection.session
-    assert session is not None
+    state = _multi(connection)
+    session = state.session
     if state.steps is not None:
         raise Refusal("ERR WATCH inside MULTI is not allowed")
     if len(state.watched) + len(keys) > _WATCHED_MAX:
@@ -114,15 +114,14 @@ async def watch(connection: Connection, *keys: bytes) -> Any:
 
 
 async def unwatch(connection: Connection) -> Any:
-    state = _multi(connection)
-    state.end()
+    _multi(connection).end()
     return OK
 
 
 async def exec_(connection: Connection) -> Any:
     """Carry out the queued commands in one transaction. Returns their replies, or nil if a watched pair has changed."""
-    state, session = _multi(connection), connection.session
-    assert session is not None
+    state = _multi(connection)
+    session = state.session
     if state.steps is None:
         raise Refusal("ERR EXEC without MULTI")
     steps, watched, failed, start = state.steps, state.watched, state.failed, session.namespace
@@ -155,7 +154,7 @@ async def exec_(connection: Connection) -> Any:
                         call.work.take(len(replies[-1]))
             except (Error, Refusal) as e:
                 if isinstance(e, Error):
-                    session.note(e)
+                    session.note(call.request, e)
                 raise Refusal(
                     f"EXECABORT Transaction discarded because command {len(replies) + 1} has failed: {error_text(e)}"
                 ) from None

@@ -23,7 +23,7 @@ _COUNT_MAX: Final = 10_000
 """The maximum number of keys that one SCAN looks at."""
 _CURSOR_BYTES: Final = 6
 """The size of a cursor. JavaScript cannot hold larger integers exactly."""
-_USERS_MAX, _CURSORS_MAX = 100, 1_000
+USERS_MAX, _CURSORS_MAX = 100, 1_000
 """The number of users whose cursors are remembered, and the number of cursors of each of them."""
 
 
@@ -49,17 +49,6 @@ class Cursors:
                 if cursor_of(key) == cursor:
                     return key
         return None
-
-
-class CursorsOfUsers:
-    """The cursors of the users who have scanned most recently."""
-
-    def __init__(self) -> None:
-        self._of: Recent[str, Cursors] = Recent(_USERS_MAX)
-
-    def of(self, user: str) -> Cursors:
-        found = self._of[user] = self._of.get(user) or Cursors()
-        return found
 
 
 def cursor_of(key: str) -> int:

@@ -10,17 +10,17 @@ import time
 from collections import defaultdict
 from typing import Final
 
+from kvql.recent import Recent
 from kvql_server.frontends.redis.connection import Connection
 from kvql_server.frontends.redis.info import Usage
 from kvql_server.frontends.redis.messages import Hub
-from kvql_server.frontends.redis.scan import CursorsOfUsers
+from kvql_server.frontends.redis.scan import USERS_MAX, Cursors
 from kvql_server.frontends.redis.scripts.pool import Pool
 from kvql_server.frontends.redis.scripts.process import INSTALL
 from kvql_server.frontends.shared.backend import Backend
 from kvql_server.frontends.shared.listener import Listener
 
 _LOG: Final = logging.getLogger("kvql.server")
-_BUFFER_BYTES: Final = 256 * 1024
 
 
 class RedisServer(Listener[Connection]):
@@ -33,9 +33,7 @@ class RedisServer(Listener[Connection]):
     ) -> None:
         super().__init__(backend.settings, sockets, context, connections_max)
         self.backend = backend
-        self.cursors = CursorsOfUsers()
-        self.buffer = memoryview(bytearray(_BUFFER_BYTES))
-        """The memory into which all connections receive data. Each copies its data at once."""
+        self.cursors: Recent[str, Cursors] = Recent(USERS_MAX)
         self.hub = Hub(backend)
         self.scripts = Pool(backend.settings)
         self.usage = defaultdict[str, Usage](Usage)

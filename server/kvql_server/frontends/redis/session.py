@@ -20,7 +20,6 @@ from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Principal
 from kvql_server.catalog.records import User
-from kvql_server.catalog.throttle import host_of
 from kvql_server.engines.base import EngineError
 from kvql_server.executor import Lane, Steps, Work, engine_error
 from kvql_server.executor.executor import Statement
@@ -31,13 +30,14 @@ from kvql_server.frontends.redis.language import shown
 from kvql_server.frontends.redis.multi import Multi
 from kvql_server.frontends.redis.pairs import Pairs
 from kvql_server.frontends.redis.replies import OK, Refusal
+from kvql_server.frontends.redis.scan import Cursors
 from kvql_server.frontends.redis.scripts.evaluation import RUN_SCRIPTS
 from kvql_server.frontends.redis.scripts.pool import Lease
 from kvql_server.frontends.redis.values import key_of, value_of
 from kvql_server.frontends.shared import audited, text
+from kvql_server.frontends.shared.session import LaneSession
 from kvql_server.request.context import Call
 from kvql_server.request.scheduler import TURN_S
-from kvql_server.request.sessions import STOPPED, OpenSession
 from kvql_server.statements.keys import AT_ONCE_MAX
 from kvql_server.statements.watching.watcher import Watching
 from kvql_server.system.accounts import Held
@@ -130,68 +130,47 @@ async def _replies(pairs: Pairs, steps: Sequence[Step]) -> list[Any]:
     return replies
 
 
-class Session(OpenSession):
+class Session(LaneSession):
     """The session of a user who has logged in with the Redis protocol."""
 
     def __init__(self, connection: Connection, user: str, record: User) -> None:
         server = connection.server
         backend = server.backend
-        super().__init__(backend.executor.sessions.account(user), host_of(connection.peer))
-        self.connection = connection
+        principal = Principal(user, generation=record.generation, id=record.id, text_keys=True)
+        super().__init__(backend, principal, connection.peer)
+        self.connection, self.lane.group = connection, self
         self.namespace = START_NAMESPACE
         self.revision = 0
         """The newest revision that the replies show. It must be durable before they are sent."""
         self.multi = Multi(self)
         self.received = Held(self.account)
         """Counts the memory of requests that have not been carried out yet."""
-        self.principal = Principal(user, generation=record.generation, id=record.id, text_keys=True)
-        self.subscribed = Held(self.account)
-        """Counts the memory of subscriptions."""
-        self.cursors = server.cursors.of(user)
+        self.cursors = server.cursors[user] = server.cursors.get(user, Cursors())
         self.usage = server.usage[user]
         self.lua = Lease(server.scripts, server.scripts.of(self.principal, self.account))
-        self._backend = backend
         self._counted = backend.executor.sessions.figures.statements["redis"]
-        self._peer = connection.peer
         self._unread = 0
         self._pairs: Pairs | None = None
         """The pairs of the last attempt of the running command."""
         self._alone = 0
         """The number of writing commands that are still to be carried out alone, because their chain has failed."""
-        self._lane = Lane(group=self, account=self.account)
-        self._call = backend.executor.call(pb.Request(), self._lane, self.principal, Work(float("inf")))
+        self._call = backend.executor.call(pb.Request(), self.lane, self.principal, Work(float("inf")))
         """The call of all short commands that only read."""
-        self._work: Work | None = None
         self._watches: set[Work] = set()
-        self._stopped = False
-        """Whether CANCEL has stopped the session while a command was running."""
 
     # ── the session among others ──────────────────────────────────────────────────────────────────────────────
 
     @property
-    def lanes(self) -> Iterable[Lane]:
-        return (self._lane,)
-
-    @property
     def works(self) -> Iterable[Work]:
-        return self._watches if self._work is None else (self._work, *self._watches)
+        return self._watches if self.work is None else (self.work, *self._watches)
 
     @property
     def memory(self) -> int:
-        return super().memory + self.received.bytes + self.multi.held.bytes + self.subscribed.bytes + self._unread
+        return super().memory + self.received.bytes + self.multi.held.bytes + self.held.bytes + self._unread
 
     @property
     def busy(self) -> bool:
-        return self._work is not None
-
-    def stop(self, asking: Work) -> None:
-        for work in self.works:
-            if work is not asking:
-                work.cancel()
-        if self._work is not None:
-            self._stopped = True  # a command may be using the transaction, so roll it back afterwards
-        elif self._lane.transaction is not None:
-            self._lane.transaction.abandon(STOPPED)
+        return self.work is not None
 
     def end(self, error: Error) -> None:
         self.connection.close(error)
@@ -209,19 +188,19 @@ class Session(OpenSession):
 
     def tick(self, now_s: float) -> None:
         self.connection.count_unread()
-        transaction, idle_s = self._lane.transaction, self._backend.settings.transaction_idle_s
-        if transaction is not None and self._work is None and transaction.last_used_s < now_s - idle_s:
+        transaction, idle_s = self.lane.transaction, self.backend.settings.transaction_idle_s
+        if transaction is not None and self.work is None and transaction.last_used_s < now_s - idle_s:
             transaction.abandon("the transaction was idle for too long and has been rolled back")
 
     def close(self) -> None:
         """Stop the running command, and roll back the open transaction."""
-        if self._work is not None:
-            self._work.cancel()
+        if self.work is not None:
+            self.work.cancel()
         self.multi.end()
         self.received.free()
-        self.subscribed.free()
+        self.held.free()
         self.unread = 0
-        self._lane.rollback()
+        self.lane.rollback()
 
     # ── commands ──────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -254,7 +233,7 @@ class Session(OpenSession):
         if self._alone:
             self._alone -= 1
             return []
-        if self._lane.transaction is not None or self.account.pace is not None:
+        if self.lane.transaction is not None or self.account.pace is not None:
             return []
         if at + 1 == len(requests) or len(list(islice(_by_key(requests, at), 2))) < 2:
             return []
@@ -276,11 +255,11 @@ class Session(OpenSession):
     async def _read(self, steps: Sequence[Step]) -> list[Any]:
         """Carry out commands that only read, in one transaction. Returns a reply or an error for each, but may stop
         after some of them."""
-        waits = self.account.pace is not None or self._backend.executor.peers is not None
-        if self._lane.transaction is not None or waits or _are_long(steps):
+        waits = self.account.pace is not None or self.executor.peers is not None
+        if self.lane.transaction is not None or waits or _are_long(steps):
             return await self._carry_out(steps)
         # Short commands do not wait, so nobody can cancel them. Without the executor, a GET takes a third less time.
-        backend, self._call.request.namespace = self._backend, self.namespace
+        backend, self._call.request.namespace = self.backend, self.namespace
         try:
             backend.check_serving()
             self.account.check()
@@ -351,8 +330,8 @@ class Session(OpenSession):
     async def look(self, function: Callable[[Pairs], Awaitable[T]], namespace: str = "") -> T:
         """Call a short function that reads the newest commits, even while a command is running."""
         request = pb.Request(namespace=namespace or self.namespace)
-        call = self._backend.executor.call(request, self._lane, self.principal, Work(float("inf")))
-        with closing(Transaction(self._backend.engine, self.user, tracked=False, read_only=True)) as transaction:
+        call = self.executor.call(request, self.lane, self.principal, Work(float("inf")))
+        with closing(Transaction(self.backend.engine, self.user, tracked=False, read_only=True)) as transaction:
             self.revision = max(self.revision, transaction.revision)
             return await function(Pairs(transaction, call, self))
 
@@ -371,34 +350,30 @@ class Session(OpenSession):
         finally:
             pairs, self._pairs = self._pairs, None
             for namespace in () if pairs is None else pairs.cleared:
-                audited.record("flushdb", outcome, self.user, self._peer, self._lane, namespace)
+                audited.record("flushdb", outcome, self.user, self.peer, self.lane, namespace)
         if pairs is not None and pairs.messages:
             delivery = begin(self.connection.server.hub.deliver(pairs.messages, self.revision))
             if delivery is not None:
                 await asyncio.shield(delivery)  # go on even if the publisher disconnects
         return result
 
-    def note(self, error: Error) -> None:
-        """Log the error of a command inside MULTI if it was denied. The client gets another error."""
-        self._backend.note(self.user, self._peer, pb.Request(namespace=self.namespace), error, self._lane)
-
     async def carry_out_text(self, command: pb.TextCommand, *, maps: bool) -> Any:
         """Carry out the statements of a KVQL text, and return the reply for the last one."""
-        backend, work, reply = self._backend, self._backend.executor.work(), None
+        work, reply = self.executor.work(), None
         asked = pb.Request(namespace=self.namespace, text=command)
         try:
             self._begin(work, long=True)
             async with aclosing(text.in_turns(asked, work)) as statements:
                 async for _, one, _ in statements:
                     asked = one.request
-                    result = await text.carry_out(backend.executor, one, self._lane, self.principal, work)
-                    backend.note(self.user, self._peer, asked, None, self._lane)
+                    result = await text.carry_out(self.executor, one, self.lane, self.principal, work)
+                    self.note(asked, None)
                     self.namespace = result.namespace or self.namespace
                     reply = await shown(result, work, maps=maps)
         except Error as e:
-            backend.note(self.user, self._peer, asked, e, self._lane)
-            if self._lane.transaction is not None:
-                self._lane.transaction.failed = True
+            self.note(asked, e)
+            if self.lane.transaction is not None:
+                self.lane.transaction.failed = True
             raise
         finally:
             self._ended(work)
@@ -407,28 +382,27 @@ class Session(OpenSession):
     async def _execute(
         self, request: pb.Request, steps: Steps | None = None, *, long: bool, has_scripts: bool = False
     ) -> Result:
-        backend, executor = self._backend, self._backend.executor
-        work = executor.work()
+        work = self.executor.work()
         try:
             self._begin(work, long=long)
             if has_scripts:  # wait before the transaction begins, or its snapshot would be outdated
                 await self.lua.process(work)
-            return await executor.execute(request, self._lane, self.principal, work, steps)
+            return await self.executor.execute(request, self.lane, self.principal, work, steps)
         except Error as e:
-            backend.note(self.user, self._peer, request, e, self._lane)
+            self.note(request, e)
             raise
         finally:
             self._ended(work)
 
     async def watch(self, namespace: str, since: int | None) -> tuple[Watching, Work]:
         """Begin to watch a namespace after the revision ``since``, or from now on. Call ``watched`` at the end."""
-        executor, work = self._backend.executor, self._backend.executor.work()
-        self._backend.check_serving()
-        work.share(self._backend.scheduler, self.account)
+        work = self.executor.work()
+        self.backend.check_serving()
+        work.share(self.backend.scheduler, self.account)
         self._watches.add(work)
         try:
             request = pb.Request(namespace=namespace, watch=pb.WatchCommand(from_revision=since))
-            result = await executor.execute(request, Lane(group=self), self.principal, work)
+            result = await self.executor.execute(request, Lane(group=self), self.principal, work)
         except BaseException:
             self.watched(work)
             raise
@@ -442,18 +416,15 @@ class Session(OpenSession):
 
     def _begin(self, work: Work, *, long: bool) -> None:
         """Check that the user may run another command, and let others run meanwhile if it is long."""
-        self._backend.check_serving()
+        self.backend.check_serving()
         self.account.check()
         if long:
-            work.share(self._backend.scheduler, self.account)
-        self._work = work
+            work.share(self.backend.scheduler, self.account)
+        self.work = work
 
     def _ended(self, work: Work) -> None:
-        self._work = None
+        self.work = None
         self.lua.end()
         work.free()
-        if self._stopped:
-            self._stopped = False
-            if self._lane.transaction is not None:
-                self._lane.transaction.abandon(STOPPED)
+        self.finish_stop()
         self.revision = max(self.revision, work.revision)

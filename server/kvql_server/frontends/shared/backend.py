@@ -43,6 +43,8 @@ class Backend:
         self.executor = executor
         self.settings = settings
         self.scheduler = Scheduler()
+        self.buffer = memoryview(bytearray(256 * 1024))
+        """The memory into which all Redis and PostgreSQL connections receive data. Each copies its data at once."""
         self.stopping = False
         self.failed: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         """A future that receives the error if the storage engine cannot write any more. The process must then end."""
@@ -164,6 +166,13 @@ class Backend:
 
 def wrong_login() -> Error:
     return errors.error(errors.LOGIN_FAILED, "wrong user or password")
+
+
+def public(error: Exception, what: str) -> Error:
+    """Return what a client may see of an exception. Call this while it is being handled."""
+    if isinstance(error, base.EngineError):
+        return engine_error(error)
+    return error if isinstance(error, Error) else unforeseen(what)
 
 
 def unforeseen(what: str) -> Error:

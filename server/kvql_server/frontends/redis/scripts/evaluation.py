@@ -214,7 +214,7 @@ async def _called(pairs: Pairs, words: list[bytes], *, writes: bool) -> Any:
             return await command.function(pairs.connection, *words[1:])
         return await pairs.attempt(command.function, words[1:])
     except Error as e:
-        pairs.session.note(e)
+        pairs.session.note(pairs.call.request, e)
         return e
     except Refusal as e:
         return e

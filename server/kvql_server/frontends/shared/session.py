@@ -1,0 +1,65 @@
+"""Keep the session of a client whose requests run one after the other: by Redis' or PostgreSQL's protocol, or HTTP."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from kvql.errors import Error
+from kvql.result import Result
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.catalog.auth import Principal
+from kvql_server.catalog.throttle import host_of
+from kvql_server.executor import Steps
+from kvql_server.frontends.shared import text
+from kvql_server.frontends.shared.backend import Backend
+from kvql_server.request.context import Lane, Work
+from kvql_server.request.sessions import STOPPED, OpenSession
+from kvql_server.system.accounts import Held
+
+
+class LaneSession(OpenSession):
+    """A session with one lane. ``peer`` is the address of its client."""
+
+    work: Work | None = None
+    """The request that runs now."""
+    _is_stopped = False
+
+    def __init__(self, backend: Backend, principal: Principal, peer: str) -> None:
+        super().__init__(backend.executor.sessions.account(principal.name), host_of(peer))
+        self.backend, self.executor, self.principal, self.peer = backend, backend.executor, principal, peer
+        self.lane = Lane(account=self.account)
+        self.held = Held(self.account)
+        """Counts the memory that belongs to no statement, such as that of subscriptions and cursors."""
+
+    @property
+    def lanes(self) -> Iterable[Lane]:
+        return (self.lane,)
+
+    def stop(self, asking: Work) -> None:
+        for work in self.works:
+            if work is not asking:
+                work.cancel()
+        self._is_stopped = True
+        if self.work is None:
+            self.finish_stop()
+
+    def finish_stop(self) -> None:
+        """Roll back after a CANCEL. Call this after each request, because a running one may use the transaction."""
+        if self._is_stopped and self.lane.transaction is not None:
+            self.lane.transaction.abandon(STOPPED)
+        self._is_stopped = False
+
+    def note(self, request: pb.Request, error: Error | None) -> None:
+        """Log a request if it is audited or was denied."""
+        self.backend.note(self.user, self.peer, request, error, self.lane)
+
+    async def carry_out(self, one: text.TextStatement, work: Work, lane: Lane, steps: Steps | None = None) -> Result:
+        """Carry out a statement, and log it if it is audited or denied."""
+        error = None
+        try:
+            return await text.carry_out(self.executor, one, lane, self.principal, work, steps)
+        except Error as e:
+            error = e
+            raise
+        finally:
+            self.backend.note(self.user, self.peer, one.request, error, lane)
