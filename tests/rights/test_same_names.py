@@ -57,3 +57,10 @@ def test_a_user_cannot_have_the_name_of_a_role(store: TimedStore) -> None:
     assert store.session().refusal("CREATE USER staff PASSWORD 'word'").sqlstate == "42710"
     step(users.apply(store.engine, [users.Listed("staff", "$argon2id$", ())]))
     assert "staff" not in [name for name, *_ in store("SHOW USERS")]
+
+
+@pytest.mark.parametrize("other", ["root", "nobody"])
+def test_the_grants_of_another_user_do_not_include_ones_own(store: TimedStore, other: str) -> None:
+    store("CREATE USER ann PASSWORD 'word'; GRANT READ ON NAMESPACE * TO ann")
+    assert login(store, "ann")("SHOW GRANTS FOR ann") == [("*", "ann", "READ", None)]
+    assert login(store, "ann")(f"SHOW GRANTS FOR {other}") == []

@@ -84,37 +84,17 @@ async def _grants(transaction: Transaction, call: Call, subject: Subject) -> Res
     roles of ``u``."""
     catalog, named = call.access.catalog, call.request.access_list.user
     wanted: frozenset[tuple[str, int]] | None = None
-    if named:
-        if not subject.is_admin and named not in {name for name, _ in subject.names}:
-            # search only the grants that the caller may see, so that the answer does not reveal whether the named user
-            # exists
-            wanted = None
-        else:
-            record = await roles.existing(transaction, call, named)
-            wanted = frozenset({(named, record.id)})
-            if isinstance(record, User):
-                wanted = (await call.access.with_roles(transaction, named, record)).names
-    rows = await _everywhere(transaction, call, subject, wanted)
-    for name, namespace in await catalog.namespaces(transaction):
-        administers = subject.is_admin or rights_on(subject, namespace).right >= ADMIN
-        for grant in namespace.grants:
-            await call.work.turn()
-            own = (grant.to, grant.id) in subject.names
-            if (administers or own) and _is_shown(grant, named, wanted) and await _exists(transaction, call, grant):
-                rows.append(_row(name, grant.to, grant))
-    return Result(GRANTS, rows, len(rows))
+    # for other names, search only the grants that the caller may see, which do not reveal whether such a user exists
+    if named and (subject.is_admin or named in dict(subject.names)):
+        record = await roles.existing(transaction, call, named)
+        wanted = frozenset({(named, record.id)})
+        if isinstance(record, User):
+            wanted = (await call.access.with_roles(transaction, named, record)).names
 
+    def is_shown(grantee: str, id: int, administers: bool) -> bool:
+        is_wanted = named in ("", grantee) if wanted is None else (grantee, id) in wanted
+        return is_wanted and (administers or (grantee, id) in subject.names)
 
-def _is_shown(grant: Grant, named: str, wanted: frozenset[tuple[str, int]] | None) -> bool:
-    return (grant.to, grant.id) in wanted if wanted is not None else not named or grant.to == named
-
-
-async def _everywhere(
-    transaction: Transaction, call: Call, subject: Subject, wanted: frozenset[tuple[str, int]] | None
-) -> _Rows:
-    """Return the rights that apply to all namespaces: those granted with ``ON NAMESPACE *``, and those of
-    administrators."""
-    catalog = call.access.catalog
     rows: _Rows = []
     holders: list[tuple[str, User | Role]] = [
         *await _listed(transaction, subject, catalog.users),
@@ -122,13 +102,17 @@ async def _everywhere(
     ]
     for name, holder in sorted(holders, key=lambda pair: pair[0]):
         await call.work.turn()
-        is_seen = subject.is_admin or (name, holder.id) in subject.names
-        if not is_seen or (wanted is not None and (name, holder.id) not in wanted):
-            continue
-        if roles.is_administrator(holder):
-            rows.append(("*", name, NAMES[ADMIN], None))
-        rows += [_row("*", name, grant) for grant in holder.grants]
-    return rows
+        if is_shown(name, holder.id, subject.is_admin):
+            if roles.is_administrator(holder):
+                rows.append(("*", name, NAMES[ADMIN], None))
+            rows += [_row("*", name, grant) for grant in holder.grants]
+    for name, namespace in await catalog.namespaces(transaction):
+        administers = rights_on(subject, namespace).right >= ADMIN
+        for grant in namespace.grants:
+            await call.work.turn()
+            if is_shown(grant.to, grant.id, administers) and await _exists(transaction, call, grant):
+                rows.append(_row(name, grant.to, grant))
+    return Result(GRANTS, rows, len(rows))
 
 
 async def _exists(transaction: Transaction, call: Call, grant: Grant) -> bool:
