@@ -22,10 +22,10 @@ import secrets
 from base64 import b64decode, b64encode
 from collections import OrderedDict
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Any, Final
 
 import jwt
+import msgspec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
@@ -62,16 +62,17 @@ _VERIFIED_MAX: Final = 10_000
 _SYSTEM: Final = "kvql-server"
 
 
-@dataclass(frozen=True, slots=True)
-class Claims:
+class Claims(msgspec.Struct, frozen=True, rename={"user": "sub", "issued_s": "iat", "expires_s": "exp"}):
     """The content of a valid access token: the user, the ids of the token and of the login, when it expires, the id of
     the key that has signed it, the number of the user's password (``User.generation``), and ``User.id``."""
 
     user: str
     jti: str
-    family: str
+    issued_s: int
     expires_s: int
     kid: str
+    family: str = ""
+    # tokens of old releases do not contain these two fields
     generation: int = 0
     user_id: int = 0
 
@@ -251,22 +252,13 @@ class Tokens:
                 issuer=ISSUER,
                 options={"require": REQUIRED, "strict_aud": True, "verify_exp": False, "verify_iat": False},
             )
-        except (jwt.PyJWTError, ValueError, TypeError, RecursionError):
+            claims = msgspec.convert(said | {"kid": kid}, Claims)
+        except (jwt.PyJWTError, msgspec.ValidationError, ValueError, TypeError, RecursionError):
             raise invalid() from None
-        user, jti, family = said["sub"], said["jti"], said.get("family", "")
-        # tokens of old releases do not contain these two fields
-        generation, user_id = said.get("generation", 0), said.get("user_id", 0)
-        begins, ends = said["iat"], said["exp"]
-        if not (isinstance(user, str) and isinstance(jti, str) and isinstance(family, str)):
+        # refuse a token with a longer lifetime: it would still be valid after its revocation is forgotten
+        if claims.expires_s - claims.issued_s > self._lifetime_s or claims.issued_s > self._now_s + LEEWAY_S:
             raise invalid()
-        if type(generation) is not int or type(user_id) is not int:
-            raise invalid()
-        if not (isinstance(begins, int) and isinstance(ends, int)) or ends - begins > self._lifetime_s:
-            # refuse a token with a longer lifetime: it would still be valid after its revocation is forgotten
-            raise invalid()
-        if begins > self._now_s + LEEWAY_S:
-            raise invalid()
-        return Claims(user, jti, family, ends, kid, generation, user_id)
+        return claims
 
     def _issue(self, user: str, family: str, record: User) -> str:
         assert self._private is not None

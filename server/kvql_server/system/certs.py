@@ -122,9 +122,9 @@ def _read(path: Path) -> bytes:
         raise CertificateError(f"cannot read {path}: {e.strerror}") from None
 
 
-def _load_key(path: Path) -> Any:
+def _load_key(path: Path, content: bytes | None = None) -> Any:
     try:
-        return load_pem_private_key(_read(path), None)
+        return load_pem_private_key(_read(path) if content is None else content, None)
     except (ValueError, TypeError):
         raise CertificateError(f"{path} is not a private key in PEM format without a password") from None
 
@@ -277,10 +277,7 @@ def load(folder: Path) -> tuple[bytes, bytes]:
     mode = stat.S_IMODE(status.st_mode)
     if mode & 0o077:
         raise CertificateError(f"{key_path} can be read by others (mode {mode:o}); run: chmod 600 {key_path}")
-    try:
-        private = load_pem_private_key(key, None)
-    except (ValueError, TypeError):
-        raise CertificateError(f"{key_path} is not a private key in PEM format without a password") from None
+    private = _load_key(key_path, key)
     try:
         leaf = x509.load_pem_x509_certificate(certificate)
     except ValueError:

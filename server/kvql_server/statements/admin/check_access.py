@@ -139,7 +139,7 @@ def decide(subject: Subject, needs: Needs, record: Namespace | None, *, creates:
     for key in needs.keys:
         if key not in covered:
             return False, f"no grant covers key {key}"
-    return True, "; ".join(_written(grant, record, name, subject) for grant in _deciding(grants, needs.keys))
+    return True, "; ".join(written(grant, name, record, subject.name) for grant in _deciding(grants, needs.keys))
 
 
 def _deciding(grants: list[Grant], keys: Sequence[str]) -> list[Grant]:
@@ -152,7 +152,3 @@ def _deciding(grants: list[Grant], keys: Sequence[str]) -> list[Grant]:
         return grants[:_SHOWN_MAX]
     shown = keys[:_SHOWN_MAX]
     return list(dict.fromkeys(next(grant for grant in grants if key.startswith(grant.prefix)) for key in shown))
-
-
-def _written(grant: Grant, record: Namespace, name: str, subject: Subject) -> str:
-    return written(grant, name if grant in record.grants else "*", subject.name)

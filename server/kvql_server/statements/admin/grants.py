@@ -27,7 +27,7 @@ from kvql_server.transaction import Transaction
 
 GRANTS_MAX: Final = 10_000
 """The maximum number of rights on one namespace. To share it with more users, grant the rights to a role."""
-_LITERAL: Final = re.compile(r"(?:[^%_\\]|\\.)*", re.DOTALL)
+_PREFIX: Final = re.compile(r"(?:[^%_\\]|\\.)*%", re.DOTALL)
 
 
 async def grant(transaction: Transaction, call: Call) -> Result:
@@ -107,17 +107,18 @@ async def _left(transaction: Transaction, call: Call, record: Namespace, rights:
     if why:
         return [Notice(f"{grantee} still has all rights on namespace {name}, as {why}")]
     grants = [one for one in subject.grants_on(record) if one.right >= min(rights)]
-    text = "; ".join(written(one, name if one in record.grants else "*", grantee) for one in grants[:3])
+    text = "; ".join(written(one, name, record, grantee) for one in grants[:3])
     return [
         Notice(f"{grantee} still has the right {NAMES[min(rights)]} on namespace {name}", f"it follows from {text}")
     ]
 
 
-def written(grant: Grant, namespace: str, holder: str = "") -> str:
+def written(grant: Grant, name: str, record: Namespace, holder: str) -> str:
     """Return the GRANT statement that gives a right, to show it to a user. ``holder`` is the name after TO if ``grant``
     contains no name."""
     if grant is BY_GATEWAY:
         return f"GRANT {grant.to} TO {quoted(holder)}"
+    namespace = name if grant in record.grants else "*"
     where = f" WHERE KEY LIKE {quote(pattern_of(grant.prefix))}" if grant.prefix else ""
     return f"GRANT {NAMES[grant.right]} ON NAMESPACE {namespace}{where} TO {quoted(grant.to or holder)}"
 
@@ -127,25 +128,17 @@ def written(grant: Grant, namespace: str, holder: str = "") -> str:
 
 def prefix_of(pattern: str) -> str:
     """Return the prefix that a pattern such as ``'ann%'`` means. Raises error 22023 for other patterns."""
-    fixed = pattern[:-1] if pattern.endswith("%") and not _ends_escaped(pattern) else None
-    if fixed is None or _LITERAL.fullmatch(fixed) is None:
-        text = re.sub(r"\\(.)", r"\1", pattern.removesuffix("%"), flags=re.DOTALL)
+    prefix = re.sub(r"\\(.)", r"\1", pattern.removesuffix("%"), flags=re.DOTALL)
+    if _PREFIX.fullmatch(pattern) is None:
         raise errors.error(
             errors.INVALID,
             "a right can cover only the keys with one prefix",
-            hint=f"write KEY LIKE {quote(pattern_of(text))}",
+            hint=f"write KEY LIKE {quote(pattern_of(prefix))}",
             part=pb.PART_PATTERN,
         )
-    prefix = re.sub(r"\\(.)", r"\1", fixed, flags=re.DOTALL)
     if len(prefix.encode()) > KEY_BYTES_MAX:
         raise errors.error(errors.INVALID, "the prefix is longer than a key can be", part=pb.PART_PATTERN)
     return prefix
-
-
-def _ends_escaped(pattern: str) -> bool:
-    """Return whether the last character of a pattern is a literal, because a backslash stands before it."""
-    before = pattern[:-1]
-    return (len(before) - len(before.rstrip("\\"))) % 2 == 1
 
 
 def pattern_of(prefix: str) -> str:

@@ -15,7 +15,7 @@ from kvql.names import KEY, VALUE, exact, quoted, short
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import of_view
-from kvql_server.catalog.records import FORMULA, NAMESPACE, Field, Index, Namespace, decode, encode, formula_in
+from kvql_server.catalog.records import FORMULA, NAMESPACE, Field, Index, Namespace, decode, formula_in
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.index_entries import Index as BuiltIndex
 from kvql_server.request import time_slices
@@ -23,58 +23,58 @@ from kvql_server.request.context import Call
 from kvql_server.request.errors import about
 from kvql_server.sql.expressions import Scope, partial
 from kvql_server.sql.expressions.index_terms import definition
+from kvql_server.statements.admin.tables import formulas
+from kvql_server.statements.admin.tables.schema import NAME_LENGTH_MAX, Schema, check_name, named, taken
 from kvql_server.transaction import Transaction
 
 INDEXES_MAX: Final = 32
 COLUMNS_MAX: Final = 32
-NAME_LENGTH_MAX: Final = 64
 
 
 async def create(transaction: Transaction, call: Call) -> Result:
     """Carry out ``CREATE [UNIQUE] INDEX [IF NOT EXISTS] [name] ON ns (field, …)``. Other requests run while the index
     is built."""
-    command = call.request.create_index
-    namespace = command.namespace
-    record = await call.access.stored(transaction, call.principal, namespace)
+    schema, command = Schema(transaction, call), call.request.create_index
+    record = await schema.own(namespace := command.namespace)
     if record.view is not None:
         raise of_view(namespace)
     if command.method and command.unique:
         raise errors.error(errors.NOT_SUPPORTED, f"an index USING {short(command.method)} cannot be unique")
-    paths = await _paths(transaction, call, record)
+    paths = await _paths(schema, record)
     has_formula = any(map(formula_in, paths))
     scope = Scope(namespace, record.fields)
     condition = ""
     if command.HasField("where"):
         condition = partial.encoded(command.where, scope, call.settings.expression_steps_max, call.places)
         if record.fields and namespace in command.where.names:
-            from kvql_server.statements.admin.tables import formulas
-
             condition = formulas.renamed(condition, scope, "", "")
-    known = _known(command, record, paths, condition)
-    if known is not None and command.if_not_exists:
-        return Result(notices=[Notice(f"index {known.name} already exists, skipping")])
-    if known is not None and command.name:
-        raise _wrong_name(command, errors.DUPLICATE_INDEX, f"index {known.name} already exists")
-    if command.name and any(one.name == command.name and one.check for one in record.constraints):
-        raise _wrong_name(command, errors.DUPLICATE_INDEX, f"constraint {command.name} already exists")
-    if call.statement.postgres and command.name:  # there, the names of indexes are unique in the whole store
-        from kvql_server.statements.admin.tables.schema import Schema, taken
-
-        if await (schema := Schema(transaction, call)).with_index(command.name):
-            schema.skip(taken(command.name), allowed=command.if_not_exists)
+    form = paths, command.unique, condition
+    alike = (index for index in record.shown_indexes if (index.paths, index.unique, index.condition) == form)
+    known = named(record.shown_indexes, command.name) if command.name else next(alike, None)
+    with about(len(command.columns) + 1, pb.PART_NAME):
+        if known is not None and (command.name or command.if_not_exists):
+            error = errors.error(errors.DUPLICATE_INDEX, f"index {known.name} already exists")
+            schema.skip(error, allowed=command.if_not_exists)
             return schema.result()
+        if command.name:
+            check_name(command.name, "index")
+        if any(one.name == command.name and one.check for one in record.constraints):
+            raise errors.error(errors.DUPLICATE_INDEX, f"constraint {command.name} already exists")
+    # in PostgreSQL, the names of indexes are unique in the whole store
+    if schema.postgres and command.name and await schema.with_index(command.name):
+        schema.skip(taken(command.name), allowed=command.if_not_exists)
+        return schema.result()
     if sum([not index.constraint for index in record.indexes]) >= INDEXES_MAX:
         raise errors.error(errors.LIMIT, f"a namespace has at most {INDEXES_MAX} indexes")
     unused = "" if transaction.abilities.is_only_server and not record.fields else secrets.token_hex(4)
     index = Index(command.name or new_name(namespace, record, paths), paths, command.unique, condition, unused)
     descending = tuple([at for at, column in enumerate(command.columns) if column.descending])
     index = msgspec.structs.replace(
-        index, descending=descending, postgres=bool(condition or has_formula) and call.statement.postgres
+        index, descending=descending, postgres=bool(condition or has_formula) and schema.postgres
     )
     await build(transaction, call, namespace, index, record.fields)
     record = await _newest(transaction, namespace, record)
-    record = msgspec.structs.replace(record, indexes=(*record.indexes, index))
-    transaction.put(SYSTEM_NAMESPACE, NAMESPACE + namespace, encode(record), None)
+    schema.put(namespace, msgspec.structs.replace(record, indexes=(*record.indexes, index)))
     if index.unique and record.fields and transaction.writes.of(transaction.storage(namespace)):
         from kvql_server.statements.constraints import checking
 
@@ -94,20 +94,17 @@ async def build(transaction: Transaction, call: Call, namespace: str, index: Ind
 
 async def drop(transaction: Transaction, call: Call) -> Result:
     """Carry out ``DROP INDEX [IF EXISTS] name ON ns``."""
-    from kvql_server.statements.admin.tables import constraints, schema
+    from kvql_server.statements.admin.tables import constraints
 
-    command = call.request.drop_index
-    namespace = command.namespace
-    record = await call.access.stored(transaction, call.principal, namespace)
-    index = schema.named(record.shown_indexes, command.name)
-    if index is None:
-        message = f"index {short(command.name)} does not exist"
-        if command.if_exists:
-            return Result(notices=[Notice(f"{message}, skipping")])
-        hint = f"DESCRIBE {namespace} lists the indexes"
-        raise errors.error(errors.NO_SUCH_OBJECT, message, hint=hint, item=1, part=pb.PART_NAME)
-    await constraints.drop_index(schema.Schema(transaction, call), namespace, index, cascade=False)
-    return Result()
+    schema, command = Schema(transaction, call), call.request.drop_index
+    record = await schema.own(namespace := command.namespace)
+    if index := named(record.shown_indexes, command.name):
+        await constraints.drop_index(schema, namespace, index, cascade=False)
+    else:
+        message, hint = f"index {short(command.name)} does not exist", f"DESCRIBE {namespace} lists the indexes"
+        error = errors.error(errors.NO_SUCH_OBJECT, message, hint=hint, item=1, part=pb.PART_NAME)
+        schema.skip(error, allowed=command.if_exists)
+    return schema.result()
 
 
 def described(index: Index) -> str:
@@ -120,8 +117,6 @@ def described(index: Index) -> str:
 def _shown(path: tuple[str, ...]) -> str:
     """Return the path of a field so that it has only one reading, because a copy creates its index from this text."""
     if formula := formula_in(path):
-        from kvql_server.statements.admin.tables import formulas
-
         return f"({formulas.shown(formula)})"
     parts = [quoted(part) if not part or set(part) & set('.,()"') else part for part in path]
     return ".".join(parts if path and path[0].lower() not in (KEY, VALUE) else [VALUE, *parts])
@@ -142,20 +137,18 @@ async def _newest(transaction: Transaction, namespace: str, record: Namespace) -
     return newest
 
 
-async def _paths(transaction: Transaction, call: Call, record: Namespace) -> tuple[tuple[str, ...], ...]:
+async def _paths(schema: Schema, record: Namespace) -> tuple[tuple[str, ...], ...]:
     """Return the paths of the fields that a CREATE INDEX names. Raise 42703 for a column that cannot be indexed."""
-    command = call.request.create_index
+    command = schema.call.request.create_index
     if not 0 < len(command.columns) <= COLUMNS_MAX:
         raise errors.error(errors.INVALID, f"an index has 1 to {COLUMNS_MAX} fields")
     scope = Scope(command.namespace, record.fields)
     out: list[tuple[str, ...]] = []
     for item, column in enumerate(command.columns, 1):
         if column.HasField("expression"):
-            from kvql_server.statements.admin.tables import formulas, schema
-
             with about(item, pb.PART_COLUMN):
-                (changes := schema.Schema(transaction, call)).check_format()
-                out.append((FORMULA, await formulas.for_index(changes, scope, column.expression)))
+                schema.check_format()
+                out.append((FORMULA, await formulas.for_index(schema, scope, column.expression)))
             continue
         if not column.path or FORMULA in map(exact, column.path):
             raise errors.error(errors.INVALID, "an indexed field needs a name")
@@ -171,28 +164,12 @@ async def _paths(transaction: Transaction, call: Call, record: Namespace) -> tup
     return tuple(out)
 
 
-def _known(
-    command: pb.CreateIndexCommand, record: Namespace, paths: tuple[tuple[str, ...], ...], condition: str
-) -> Index | None:
-    """Return the index that has the name in the statement. Without a name, return an index of the same form."""
-    wanted = paths, command.unique, condition
-    for index in record.shown_indexes:
-        if index.name == command.name:
-            return index
-        if not command.name and (index.paths, index.unique, index.condition) == wanted:
-            return index
-    if command.name and (len(command.name) > NAME_LENGTH_MAX or not command.name.isprintable()):
-        hint = f"1 to {NAME_LENGTH_MAX} printable characters"
-        raise _wrong_name(command, errors.INVALID, "invalid index name", hint)
-    return None
-
-
 def new_name(namespace: str, record: Namespace, paths: tuple[tuple[str, ...], ...]) -> str:
     """Choose a name for an index as PostgreSQL does, such as ``orders_email_idx``."""
     parts = [namespace, *map(_word, paths)]
     name = "_".join(parts)[: NAME_LENGTH_MAX - 6] + "_idx"
-    taken = {index.name for index in record.indexes}
-    return next(new for new in (name, *[f"{name}{n}" for n in range(1, INDEXES_MAX + 1)]) if new not in taken)
+    used = {index.name for index in record.indexes}
+    return next(new for new in (name, *[f"{name}{n}" for n in range(1, INDEXES_MAX + 1)]) if new not in used)
 
 
 def _word(path: tuple[str, ...]) -> str:
@@ -201,10 +178,6 @@ def _word(path: tuple[str, ...]) -> str:
     last = (expression := partial.decoded(path[1])).steps[-1]
     name = expression.names[last.argument].lower() if last.op == pb.OP_CALL else ""
     return name if name.isidentifier() else "expr"
-
-
-def _wrong_name(command: pb.CreateIndexCommand, sqlstate: str, message: str, hint: str | None = None) -> Error:
-    return errors.error(sqlstate, message, hint=hint, item=len(command.columns) + 1, part=pb.PART_NAME)
 
 
 async def _duplicated(transaction: Transaction, namespace: str, built: BuiltIndex) -> Error:

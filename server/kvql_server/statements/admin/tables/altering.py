@@ -177,7 +177,7 @@ async def _rename(schema: Schema, name: str, new: str) -> None:
     schema.put(new, replace(record, storage=storage, created_at=record.created_at or entry.created_at))
     transaction.open(name, name)
     transaction.open(new, storage)
-    await views.renamed(schema, name, new)
+    await views.replace_reader(schema, record.view, name, new)
 
 
 async def _rename_index(schema: Schema, name: str, new: str) -> None:

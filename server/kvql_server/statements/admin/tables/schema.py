@@ -41,8 +41,8 @@ class Schema:
         self.postgres = call.statement.postgres
         self.notices: list[Notice] = []
 
-    def result(self, row_count: int = -1) -> Result:
-        return Result(row_count=row_count, notices=self.notices)
+    def result(self) -> Result:
+        return Result(notices=self.notices)
 
     def skip(self, error: Error, *, allowed: bool) -> None:
         """Raise an error, or make it a notice if the statement has IF EXISTS or IF NOT EXISTS."""

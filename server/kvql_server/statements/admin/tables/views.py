@@ -78,7 +78,7 @@ async def create(transaction: Transaction, call: Call) -> Result:
     reads = tuple([one for one in named if await schema.catalog.namespace(transaction, one) is not None])
     if name in named or (record.view is not None and not (await _above(schema, name)).isdisjoint(reads)):
         raise errors.error(_RECURSION, f'view "{name}" would read itself')
-    await _replace_reader(schema, record.view, name)
+    await replace_reader(schema, record.view, name)
     for table in reads:
         if len(readers := (await schema.get(table)).readers) >= _READERS_MAX:
             raise errors.error(errors.LIMIT, f"at most {_READERS_MAX:,} views can read one table")
@@ -115,14 +115,11 @@ async def _above(schema: Schema, name: str) -> set[str]:
     return found
 
 
-async def _replace_reader(schema: Schema, view: View | None, name: str, new: str = "") -> None:
+async def replace_reader(schema: Schema, view: View | None, name: str, new: str = "") -> None:
+    """Rename a view in the records of the tables that it reads, or remove it there."""
     for table in () if view is None else view.reads:
         readers = [new if one == name else one for one in (await schema.get(table)).readers]
         await schema.change(table, readers=tuple(filter(None, readers)))
-
-
-async def renamed(schema: Schema, name: str, new: str) -> None:
-    await _replace_reader(schema, (await schema.get(new)).view, name, new)
 
 
 async def drop_all(schema: Schema, names: Iterable[str], what: str, *, cascade: bool) -> None:
@@ -136,7 +133,7 @@ async def drop_all(schema: Schema, names: Iterable[str], what: str, *, cascade: 
 async def drop(schema: Schema, name: str, *, cascade: bool) -> None:
     record = await schema.get(name)
     await drop_all(schema, record.readers, f"view {name}", cascade=cascade)
-    await _replace_reader(schema, record.view, name)
+    await replace_reader(schema, record.view, name)
     schema.transaction.delete(SYSTEM_NAMESPACE, NAMESPACE + name)
 
 
