@@ -8,9 +8,11 @@ import re
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Final, NoReturn
 
 import kvql
+from kvql.names import nearest
 from kvql_shell import exits
 from kvql_shell.exits import Misuse
 from kvql_shell.render import Format
@@ -143,8 +145,6 @@ def format_named(name: str) -> Format:
     try:
         return Format(name.lower())
     except ValueError:
-        from kvql.names import nearest
-
         meant = nearest(name, list(Format))
         hint = f" did you mean {meant}?" if meant else ""
         raise Misuse(f"unknown format {name};{hint} the formats are {', '.join(Format)}") from None
@@ -163,19 +163,6 @@ class _Parser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         raise Misuse(f"{message}\n{self.format_usage().strip()}\ntry: {self.prog} --help")
-
-
-class _Text(argparse.Action):
-    """Collect the values of the options ``-c`` and ``-f`` in one list, which keeps their order."""
-
-    def __call__(self, parser: Any, namespace: Any, values: Any, option: str | None = None) -> None:
-        namespace.texts.append((option, values))
-
-
-class _Version(argparse.Action):
-    def __call__(self, parser: argparse.ArgumentParser, namespace: Any, values: Any, option: str | None = None) -> None:
-        sys.stdout.write(f"kvql {kvql.__version__}\n")
-        parser.exit()
 
 
 class _Completion(argparse.Action):
@@ -226,15 +213,16 @@ def _own_store(parser: _Parser) -> None:
 def _shell() -> _Parser:
     parser = _Parser("kvql", _SHELL, _EPILOG)
     parser.add_argument("target", nargs="?", metavar="TARGET")
-    parser.add_argument("-c", action=_Text, metavar="TEXT", help="run the statements in TEXT and exit; may be repeated")
-    parser.add_argument(
-        "-f", action=_Text, metavar="FILE", help="run the statements in FILE (- is standard input) and exit"
+    text = partial(parser.add_argument, action="append", dest="texts")
+    text("-c", type=lambda s: ("-c", s), metavar="TEXT", help="run the statements in TEXT and exit; may be repeated")
+    text(
+        "-f", type=lambda s: ("-f", s), metavar="FILE", help="run the statements in FILE (- is standard input) and exit"
     )
     _own_store(parser)
     _statements(parser)
     _connection(parser)
     parser.add_argument("--completion", action=_Completion, nargs=0, help="print the command for completion in bash")
-    parser.add_argument("--version", action=_Version, nargs=0, help="show the version")
+    parser.add_argument("--version", action="version", version=f"kvql {kvql.__version__}", help="show the version")
     return parser
 
 

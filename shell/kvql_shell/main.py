@@ -10,7 +10,7 @@ import errno
 import os
 import sys
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, closing
+from contextlib import closing
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
@@ -19,13 +19,13 @@ from kvql_shell import arguments, config, exits
 from kvql_shell.arguments import Arguments
 from kvql_shell.config import Config
 from kvql_shell.display.output import Output
+from kvql_shell.display.progress import Progress
 from kvql_shell.exits import Misuse
-from kvql_shell.render import Format
+from kvql_shell.render import screen
+from kvql_shell.session import Access, Session
 
 if TYPE_CHECKING:
     from kvql_shell.commands.dispatch import Shell
-    from kvql_shell.scripts.script import Text
-    from kvql_shell.session import Access
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -87,15 +87,12 @@ def _open_missing_streams() -> None:
 
 def _shell(options: Arguments) -> int:
     settings = config.load(os.environ)
-    output = Output.standard(
-        _format(options, settings), header=not options.no_header, escapes=options.escape_formulas, pager=settings.pager
-    )
-    from kvql_shell.scripts import script
-    from kvql_shell.session import Session
+    output = _output(options, settings, settings.pager)
+    from kvql_shell.scripts import script, sources
 
     interactive = not options.texts and sys.stdin.isatty() and sys.stdout.isatty()
     parameters = script.parameters_of(options.set)
-    texts = _texts(options)
+    texts = [sources.argument(text) if option == "-c" else sources.opener(text) for option, text in options.texts]
     file = _data_file(options, settings)
     access = _access(options if file is None else replace(options, target=config.MEMORY), settings, output)
     with closing(Session(_for_person(access, output) if interactive else access)) as session:
@@ -109,8 +106,8 @@ def _shell(options: Arguments) -> int:
             return _prompt(Shell(session, output, parameters, vi=settings.editing_mode == "vi"))
         runner = script.Runner(session.client, output, parameters, options.carry_on)
         runner.show_waiting()
-        for open_text in texts:
-            with open_text() as text:
+        for opener in texts or [sources.standard_input()]:
+            with opener as text:
                 if runner.run(text).ended:
                     break
         if session.file is not None:
@@ -125,22 +122,8 @@ def _data_file(options: Arguments, settings: Config) -> str | None:
     return path if is_file and config.Target(path).parsed.kind == "folder" else None
 
 
-def _texts(options: Arguments) -> list[Callable[[], AbstractContextManager[Text]]]:
-    """Return a function for each text to run, which opens it.
-
-    The texts are in the order of the command line. The default is standard input.
-    """
-    from functools import partial
-
-    from kvql_shell.scripts import sources
-
-    if not options.texts:
-        return [sources.standard_input]
-    return [partial(sources.argument, text) if name == "-c" else sources.opener(text) for name, text in options.texts]
-
-
 def _prompt(shell: Shell) -> int:
-    if os.environ.get("TERM", "dumb") in ("", "dumb"):
+    if screen.is_dumb():
         from kvql_shell.prompt.plain import loop as plain_loop
 
         return plain_loop(shell)
@@ -158,7 +141,6 @@ def _access(options: Arguments, settings: Config, output: Output) -> Access:
     They come from the options, the environment and the configuration file.
     """
     from kvql.transport.target import SERVER_HINT
-    from kvql_shell.session import Access
 
     chosen = config.target(options.target, os.environ, settings)
     unused = ", ".join(options.for_server)
@@ -213,9 +195,10 @@ def _for_person(access: Access, output: Output) -> Access:
     return replace(access, tell=None)
 
 
-def _format(options: Arguments, settings: Config) -> Format | None:
+def _output(options: Arguments, settings: Config, pager: str | None = None) -> Output:
     name = options.form or settings.format
-    return None if name is None else arguments.format_named(name)
+    form = None if name is None else arguments.format_named(name)
+    return Output.standard(form, header=not options.no_header, escapes=options.escape_formulas, pager=pager)
 
 
 # ── subcommands ───────────────────────────────────────────────────────────────────────────────────────────────────
@@ -223,22 +206,20 @@ def _format(options: Arguments, settings: Config) -> Format | None:
 
 def _run(options: Arguments) -> int:
     from kvql.redaction import redact
-    from kvql_shell.display.progress import Progress
     from kvql_shell.scripts import script, skipping, sources
-    from kvql_shell.session import Session
 
     (file,) = options.files
     if sources.is_target(file, other=options.target):
         target, other = redact(file), options.target or "FILE"
         raise Misuse(f"{target} is a target, but the file comes first: kvql run {other} {target}")
     settings = config.load(os.environ)
-    output = Output.standard(_format(options, settings), header=not options.no_header, escapes=options.escape_formulas)
+    output = _output(options, settings)
     output.messages = False
     parameters = script.parameters_of(options.set)
     start = None if options.start is None else skipping.place(options.start)
-    opener = sources.opener(file, pipelined=True)
+    opener = sources.opener(file)
     with closing(Session(_access(options, settings, output))) as session:
-        with opener() as text:
+        with opener as text:
             watched = sys.stderr.isatty()
             progress = Progress(sys.stderr, shown=watched, bytes_total=sources.size(file))
             session.client.on_commit(progress.changed if watched else None)
@@ -274,7 +255,7 @@ def _ping(options: Arguments) -> int:
     _check_named(options.target, "TARGET")
     access = _access(options, config.load(os.environ), output)
     access.target.check_exists()
-    return tools.ping(access, output)
+    return tools.ping(access)
 
 
 def _check_named(argument: str | None, name: str) -> None:
@@ -284,10 +265,7 @@ def _check_named(argument: str | None, name: str) -> None:
 
 
 def _copy(options: Arguments) -> int:
-    from contextlib import closing
-
     from kvql.transport.target import has_other_files
-    from kvql_shell.session import Session
     from kvql_shell.subcommands import copy_command
 
     output, settings = Output.standard(None), config.load(os.environ)
@@ -310,7 +288,6 @@ def _copy(options: Arguments) -> int:
 
 
 def _ui(options: Arguments) -> int:
-    from kvql_shell.session import Session
     from kvql_shell.subcommands import ui
 
     output, settings = Output.standard(None), config.load(os.environ)

@@ -101,13 +101,8 @@ class _Session:
         """The requests of the open transaction, while the store in memory answers."""
         self.on_commit: OnCommit | None = None
 
-    @property
-    def in_transaction(self) -> bool:
-        return self._session.in_transaction
-
-    @property
-    def progress(self) -> tuple[int, int, int]:
-        return getattr(self._session, "progress", (0, 0, 0))
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._session, name)
 
     def execute(self, request: pb.Request) -> list[Result]:
         if not self._is_real:
@@ -117,13 +112,6 @@ class _Session:
 
     def repeat(self, namespace: str, template: Any, values: list[Any], shield: Any) -> Result | None:
         return self._session.repeat(namespace, template, values, shield) if self._is_real else None
-
-    def work(self, request: pb.Request) -> Any:
-        return self._session.work(request)
-
-    def attempt(self, request: pb.Request, work: Any) -> list[Result]:
-        """Wait for other programs all the same, because the shell has no other tasks."""
-        return self.execute(request)
 
     def execute_group(self, requests: Sequence[pb.Request], *, waits: bool) -> list[Result | errors.Error]:
         return self._session.execute_group(requests, waits=True) if self._is_real else []
@@ -166,9 +154,3 @@ class _Session:
             request = pb.Request()
             request.namespaces.SetInParent()
             return bool(list(session.execute(request)[-1].rows))
-
-    def cancel(self) -> None:
-        self._session.cancel()
-
-    def close(self) -> None:
-        self._session.close()

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from kvql import ast
 from kvql.errors import Error
 from kvql_shell import config
 from kvql_shell.config import Target
@@ -96,8 +97,6 @@ class Session:
             self.client.close()
         self.client = fresh
         if namespace and fresh.namespace != namespace:
-            from kvql import ast
-
             fresh.run(ast.Use(ast.Name(namespace)))
 
     def close(self) -> None:

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from kvql_shell.subcommands import layout
-from kvql_shell.subcommands.tools import formatted_text
+from kvql_shell.subcommands.tools import reformat
 
 from kvql.errors import Error
 from kvql.parser import parse
@@ -97,7 +97,7 @@ def test_lines_keep_the_meaning(monkeypatch: pytest.MonkeyPatch) -> None:
             lines = layout.broken(unparse(statement) + ";")
             broken += "\n" in lines
             assert parse(lines) == (statement,), lines
-            assert formatted_text(lines) == lines + "\n"
+            assert reformat(iter([lines]))[1] == lines + "\n"
     assert broken > 100
 
 

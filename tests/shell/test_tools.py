@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from kvql_server.sql.expressions.library.aggregates import AGGREGATES
 from kvql_server.sql.expressions.library.functions import FUNCTIONS
-from kvql_shell.subcommands.tools import formatted_text
+from kvql_shell.subcommands.tools import reformat
 
 from kvql.errors import Error
 
@@ -64,10 +64,10 @@ def test_check_reports_invalid_utf_8(kvql: Kvql, tmp_path: Path) -> None:
     ],
 )
 def test_fmt(text: str, wanted: str | None) -> None:
-    formatted = formatted_text(text)
+    formatted = reformat(iter([text]))[1]
     wanted = wanted if wanted is not None else ("-- head\n\nPUT a 1;\n\n/* block\n   of two */\nGET a;\n-- tail\n")
     assert formatted == wanted
-    assert formatted_text(formatted) == formatted
+    assert reformat(iter([formatted]))[1] == formatted
 
 
 def test_fmt_breaks_long_statements() -> None:
@@ -94,8 +94,8 @@ VALUES
 ON CONFLICT (key) DO UPDATE SET value = excluded.value;
 PUT a 1, b 2;
 """
-    assert formatted_text(text) == text
-    assert formatted_text(" ".join(text.split())) == text
+    assert reformat(iter([text]))[1] == text
+    assert reformat(iter([" ".join(text.split())]))[1] == text
 
 
 def test_fmt_breaks_nested_queries() -> None:
@@ -119,12 +119,12 @@ UNION ALL
 SELECT 'none', 'nobody', 0
 ORDER BY 1;
 """
-    assert formatted_text(" ".join(wanted.split())) == wanted
+    assert reformat(iter([" ".join(wanted.split())]))[1] == wanted
 
 
 def test_fmt_refuses_syntax_errors() -> None:
     with pytest.raises(Error) as caught:
-        formatted_text("PUT a 1;\nSELCT;\n")
+        reformat(iter(["PUT a 1;\nSELCT;\n"]))[1]
     assert caught.value.render(where="f").startswith("ERROR 42601 at f:2:1: ")
 
 

@@ -7,7 +7,6 @@ from typing import Final
 
 from kvql import ast
 from kvql.client import Client
-from kvql.errors import Error
 from kvql.files.constraints import views_of
 from kvql.names import VALUE
 from kvql_shell.display.output import Output
@@ -21,10 +20,7 @@ def show(client: Client, output: Output) -> None:
     """Write a row for each namespace that the user may read, with the names of its fields."""
     assert output.results is not None, "a prompt always has this object"
     with Interrupt(client.cancel) as interrupt:
-        try:
-            output.results.show(output, _COLUMNS, interrupt.watch(_rows(client)), "{rows}", may_stop=False)
-        except Error as e:
-            output.error(e)
+        output.results.show(output, _COLUMNS, interrupt.watch(_rows(client)), "{rows}", may_stop=False)
 
 
 def _rows(client: Client) -> Iterator[Row]:

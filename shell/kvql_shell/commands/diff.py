@@ -30,19 +30,15 @@ def show(client: Client, output: Output, argument: str) -> None:
     """Carry out ``\\diff [NAMESPACE] TIME``. The time is written as after ``AS OF TIMESTAMP``."""
     assert output.results is not None, "a prompt always has this object"
     # use other connections, because reading in the user's transaction could make it fail
-    with Interrupt(client.cancel) as interrupt:
-        try:
-            with client.sibling() as history, client.sibling() as pairs:
-                name, then = _read(argument, client.namespace, pairs)
-                namespace = ast.Name(name)
-                pair = Definition.of_namespace(pairs, namespace, None).pair
-                missing = _missing(pairs, namespace, pair, then)
-                if missing is not None:
-                    output.notice(Notice(missing.message, f"{missing.hint}, so all its pairs are new"))
-                rows = interrupt.watch(_changes(history, pairs, namespace, pair, then, existed=missing is None))
-                output.results.show(output, _COLUMNS, rows, "{rows}", may_stop=False)
-        except Error as e:
-            output.error(e)
+    with Interrupt(client.cancel) as interrupt, client.sibling() as history, client.sibling() as pairs:
+        name, then = _read(argument, client.namespace, pairs)
+        namespace = ast.Name(name)
+        pair = Definition.of_namespace(pairs, namespace, None).pair
+        missing = _missing(pairs, namespace, pair, then)
+        if missing is not None:
+            output.notice(Notice(missing.message, f"{missing.hint}, so all its pairs are new"))
+        rows = interrupt.watch(_changes(history, pairs, namespace, pair, then, existed=missing is None))
+        output.results.show(output, _COLUMNS, rows, "{rows}", may_stop=False)
 
 
 def _read(argument: str, namespace: str, client: Client) -> tuple[str, datetime]:

@@ -10,18 +10,19 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 import kvql
-from kvql import ast
+from kvql import ast, manual, parser
 from kvql.errors import Error
 from kvql.names import nearest
 from kvql.redaction import redact
 from kvql_shell import exits
 from kvql_shell.arguments import format_named
-from kvql_shell.commands import programs
+from kvql_shell.commands import paths, programs
+from kvql_shell.commands.repeat import repeat
 from kvql_shell.display.output import Output
 from kvql_shell.display.progress import Progress
 from kvql_shell.display.results import Results
@@ -32,6 +33,7 @@ from kvql_shell.scripts.questions import lacks_end
 from kvql_shell.session import Session
 
 if TYPE_CHECKING:
+    from kvql_shell.display.waiting import Waiting
     from kvql_shell.scripts.undo import Undo
 
 _LEAVING: Final = frozenset({"exit", "quit", ".exit", ".quit", "\\q", "\\quit"})
@@ -66,12 +68,8 @@ class Shell:
         """The texts that the user has pasted since the last entry."""
         self.undo: Undo | None = None
         """The statement that undoes the last change. The prompt suggests it."""
-        self.waiting: AbstractContextManager[Any] = nullcontext()
-        """Shows that a long statement is still running."""
-        self.took_long: Callable[[], bool] = lambda: False
-        """Tells whether ``waiting`` has shown something since the last call. Then the user also sees the time."""
-        self.on_commit: Callable[[int, int, int], None] | None = None
-        """Shows the progress of a statement with BATCHES."""
+        self.waiting: Waiting | None = None
+        """Shows that a long statement is still running. After that, the user also sees its time."""
         self._timing = False
         output.results = Results()
         self._entry = ""
@@ -143,9 +141,7 @@ class Shell:
         """
         if self.is_command(text):
             return True
-        from kvql.parser import is_complete  # imported with the first entry, so that the first prompt appears sooner
-
-        return is_complete(text) and not lacks_end(text)
+        return parser.is_complete(text) and not lacks_end(text)
 
     def run(self, text: str) -> None:
         """Run what the user has entered: a command of the shell, or statements up to the first error."""
@@ -186,14 +182,14 @@ class Shell:
 
     def _run(self, text: script.Text, output: Output, progress: Progress | None = None) -> script.Outcome:
         start, before = time.perf_counter(), self.session.client.namespace
-        self.session.client.on_commit(progress.changed if progress else self.on_commit)
+        self.session.client.on_commit(progress.changed if progress else self.waiting.changed if self.waiting else None)
         runner = script.Runner(
             self.session.client,
             output,
             self.parameters,
             progress=progress or Progress(),
             ask=self.ask if text.name is None else None,
-            waiting=self.waiting,
+            waiting=self.waiting or nullcontext(),
             undo=self.undo,
         )
         try:
@@ -213,7 +209,7 @@ class Shell:
         elapsed = time.perf_counter() - start
         if self.session.file is not None:
             self.session.file.report_changes(self.output)
-        if self._timing or self.took_long():
+        if self._timing or (self.waiting and self.waiting.took_long()):
             self.say(f"time: {_duration(elapsed)}")
         if outcome.code == exits.CONNECTION:
             self._reconnect(shows_error=False)  # the error of the statement says the same
@@ -238,9 +234,12 @@ class Shell:
                 self._commands[name](rest.strip())
             except Misuse as e:
                 self.output.info(str(e))
+            except Error as e:
+                self.output.error(e)
         else:
             meant = _INSTEAD.get(name) or nearest(name, [*self._commands, *_LEAVING])
-            self.output.info(f"unknown command {screen.safe(word)};{_suggestion(meant)} help commands lists them")
+            hint = f" did you mean {meant}?" if meant else ""
+            self.output.info(f"unknown command {screen.safe(word)};{hint} help commands lists them")
 
     # ── programs and files ────────────────────────────────────────────────────────────────────────────────────────
 
@@ -255,8 +254,6 @@ class Shell:
             self.execute(statements, output)
 
     def _repeat(self, interval: str) -> None:
-        from kvql_shell.commands.repeat import repeat
-
         repeat(self, programs.split(self._entry)[0], interval)
 
     def _edit(self, _: str) -> None:
@@ -265,8 +262,6 @@ class Shell:
         self.edit(self._entry)
 
     def _include(self, name: str) -> None:
-        from kvql_shell.commands import paths
-
         path = _path(name)
         if not path:
             raise Misuse("write the name of a file: \\i stock.kvql")
@@ -274,11 +269,11 @@ class Shell:
             path = queries[name]
         output = replace(self._file or self.output, messages=False)
         progress = Progress(self.output.err, shown=self.output.err.isatty(), bytes_total=sources.size(path))
-        with sources.opener(path)() as text:
+        with sources.opener(path) as text:
             self._run(text, output, progress)
 
     def _redirect(self, name: str) -> None:
-        from kvql_shell.commands import output_file, result_file
+        from kvql_shell.commands import result_file
 
         result_file.format_of(_path(name))  # refuse it before a file is closed or replaced
         if not name:
@@ -287,7 +282,7 @@ class Shell:
         path = self._file_to_write(name)
         if not path:
             return
-        self._file = output_file.opened(path, self.output)
+        self._file = result_file.opened(path, self.output, stays_open=True)
         self.say(f"results go to {path} in the format {self._file.form}; \\o shows them here again")
 
     def _file_to_write(self, name: str) -> str:
@@ -349,10 +344,9 @@ class Shell:
         self.say(f"editing keys: {'vi' if self.vi else 'emacs'}")
 
     def _help(self, topic: str) -> None:
-        from kvql import manual
-        from kvql_shell.display.pager import Pager, default_pager, screen_size
+        from kvql_shell.display.pager import Pager, default_pager
 
-        size = screen_size(self.output.out)
+        size = screen.screen_size(self.output.out)
         columns = min(size.columns, manual.COLUMNS_MAX) if size else manual.COLUMNS_MAX
         try:
             text = manual.answer(topic, columns)
@@ -389,7 +383,3 @@ def _duration(seconds: float) -> str:
         return f"{seconds * 1000:.1f} ms"
     minutes, rest = divmod(seconds, 60)
     return f"{minutes:.0f} min {rest:.0f} s" if minutes else f"{rest:.2f} s"
-
-
-def _suggestion(meant: str | None) -> str:
-    return f" did you mean {meant}?" if meant else ""

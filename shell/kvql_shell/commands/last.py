@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TextIO, cast
 
-from kvql.files.writers.delimited import Formulas
-from kvql.names import KEY, VALUE
+from kvql.names import KEY, VALUE, counted
 from kvql_shell.arguments import format_named
 from kvql_shell.commands import result_file
 from kvql_shell.commands.flattening import columns_of
@@ -14,7 +13,7 @@ from kvql_shell.display.output import Escaped, Output
 from kvql_shell.display.pager import Pager, default_pager
 from kvql_shell.display.results import Recent, footer, screen_columns
 from kvql_shell.exits import Misuse
-from kvql_shell.render import PEOPLE, Format, Style, plural, screen, write_rows
+from kvql_shell.render import PEOPLE, Format, screen, write_rows
 from kvql_shell.render.excerpt import Excerpt, write_whole
 
 
@@ -41,22 +40,16 @@ def last(output: Output, argument: str, file_to_write: Callable[[str], str]) -> 
     if not recent.is_whole:
         kept = f"only the first {len(recent.kept):,} rows of the last result are kept"
         raise Misuse(f"{kept}; to write all, run \\o {file} and the statement again")
-    path = file_to_write(file)
-    if path:
-        formulas = Formulas(escapes=True)
-        _save(recent, form, path, Style(header=output.style.header, formulas=formulas))
-        output.out.write(f"{plural(recent.count, 'row', separators=True)} written to {screen.safe(path)}\n")
-        if formulas.count:
+    if path := file_to_write(file):
+        saved = result_file.opened(path, output)
+        try:
+            with saved.out:
+                write_rows(form, *columns_of(recent.names, recent.kept, form), saved.out, saved.style, recent.foot)
+        except OSError as e:
+            raise Misuse(f"{path}: {e.strerror}") from None
+        output.out.write(f"{counted(recent.count, 'row')} written to {screen.safe(path)}\n")
+        if (formulas := saved.style.formulas) is not None and formulas.count:
             output.notice(formulas.notice())
-
-
-def _save(recent: Recent, form: Format, path: str, style: Style) -> None:
-    try:
-        with result_file.create(path) as out:
-            names, rows = columns_of(recent.names, recent.kept, form)
-            write_rows(form, names, rows, out, style, recent.foot)
-    except OSError as e:
-        raise Misuse(f"{path}: {e.strerror}") from None
 
 
 def _show(recent: Recent, form: Format, output: Output) -> None:

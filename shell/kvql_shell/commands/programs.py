@@ -15,6 +15,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from typing import Final
 
+from kvql import parser
 from kvql_shell.display.output import Output
 from kvql_shell.render import PEOPLE, Format
 
@@ -31,12 +32,10 @@ def split(entry: str) -> tuple[str, str]:
     A backslash begins a command only where the statement could end. In a text, a key, a value or a comment it does not:
     a key called ``\\|sort``, which somebody else may have written, is only a key.
     """
-    from kvql.parser import is_complete, tokens
-
     if behind_name := _BEHIND_NAME.fullmatch(entry):
         return behind_name[1], behind_name[2]
-    mistake = next((token for token in tokens(entry) if token.kind == "error"), None)
-    if mistake is None or entry[mistake.start] != "\\" or not is_complete(entry[: mistake.start]):
+    mistake = next((token for token in parser.tokens(entry) if token.kind == "error"), None)
+    if mistake is None or entry[mistake.start] != "\\" or not parser.is_complete(entry[: mistake.start]):
         return entry, ""
     return entry[: mistake.start].rstrip(), entry[mistake.start :]
 

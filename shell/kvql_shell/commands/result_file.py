@@ -5,12 +5,14 @@ from __future__ import annotations
 import io
 from importlib import import_module
 from pathlib import PurePath
-from typing import IO, Any, Final, TextIO
+from typing import IO, Any, Final
 
 from kvql.files import formats
 from kvql.files.destination import PACKINGS
+from kvql.files.writers.delimited import Formulas
+from kvql_shell.display.output import Output
 from kvql_shell.exits import Misuse
-from kvql_shell.render import Format
+from kvql_shell.render import Format, Style
 
 _BY_ENDING: Final = {**{f".{form}": form for form in Format}, ".md": Format.MARKDOWN}
 
@@ -26,11 +28,22 @@ def format_of(path: str) -> Format | None:
     return _BY_ENDING.get(inner.suffix) or _BY_ENDING.get(f".{formats.by_ending(path)}")
 
 
-def create(path: str) -> TextIO:
-    file: Any = open(path, "wb")  # noqa: SIM115 - it is closed with the text
-    if packing := PACKINGS.get(PurePath(path).suffix.lower()):
-        file = _Packed(file, import_module(packing))
-    return io.TextIOWrapper(file, encoding="utf-8", errors="backslashreplace", newline="")
+def opened(path: str, output: Output, *, stays_open: bool = False) -> Output:
+    """Create a file, and return an ``Output`` that writes results to it. Errors and messages stay on the terminal.
+
+    The end of the name, such as ``.csv``, sets the format. Other files get the format that the terminal has.
+    """
+    try:
+        file: Any = open(path, "wb")  # noqa: SIM115 - it is closed with the text
+        if packing := PACKINGS.get(PurePath(path).suffix.lower()):
+            file = _Packed(file, import_module(packing))
+        if stays_open:  # the file must be valid before its first result, too
+            file.flush()
+    except OSError as e:
+        raise Misuse(f"{path}: {e.strerror}") from None
+    out = io.TextIOWrapper(file, encoding="utf-8", errors="backslashreplace", newline="")
+    form, style = format_of(path) or output.form, Style(header=output.style.header, formulas=Formulas(escapes=True))
+    return Output(out, output.err, form, style, output.color_errors, output.messages, terminal=output)
 
 
 class _Packed(io.BufferedIOBase):

@@ -12,11 +12,12 @@ from typing import TYPE_CHECKING, Any, Final, TextIO, cast
 from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files.writers.delimited import Documents, Formulas
+from kvql.names import counted
 from kvql.result import Notice, Result
 from kvql.span import Position
 from kvql.values.texts import shorten
 from kvql.visible import safe_data
-from kvql_shell.render import PEOPLE, Format, Style, plural, screen, write_rows
+from kvql_shell.render import PEOPLE, Format, Style, screen, write_rows
 from kvql_shell.render.messages import footer, message
 
 if TYPE_CHECKING:
@@ -31,7 +32,7 @@ def colored(stream: TextIO) -> bool:
 
     Only terminals get colours, and only if the variable ``NO_COLOR`` is not set (no-color.org).
     """
-    return stream.isatty() and not os.environ.get("NO_COLOR") and os.environ.get("TERM", "") not in ("", "dumb")
+    return stream.isatty() and not os.environ.get("NO_COLOR") and not screen.is_dumb()
 
 
 @dataclass(slots=True)
@@ -122,7 +123,7 @@ class Output:
                 count = write_rows(self.form, names, rows, self.stream(), self.style, foot)
                 if self.terminal is not None:
                     self.out.flush()  # a full disk is an error
-                    self.tell(f"{plural(count, 'row', separators=True)} written to the file")
+                    self.tell(f"{counted(count, 'row')} written to the file")
         elif self.shows_messages and statement is not None:
             text = message(statement, result, separators=self.out.isatty())
             if text is not None:

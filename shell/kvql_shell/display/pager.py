@@ -12,26 +12,15 @@ from contextlib import suppress
 from types import TracebackType
 from typing import Any, Final, TextIO
 
-from kvql_shell.render.screen import width
+from kvql_shell.render.screen import USUAL_SIZE, is_dumb, screen_size, width
 
 _COLORS: Final = re.compile("\x1b\\[[0-9;]*m")
-_UNKNOWN: Final = os.terminal_size((80, 24))
-
-
-def screen_size(out: TextIO) -> os.terminal_size | None:
-    """Return the size of the terminal that ``out`` writes to, or None if it is not a terminal."""
-    try:
-        size = os.get_terminal_size(out.fileno())
-    except (OSError, ValueError):  # ``out`` is a file, a pipe or a text in memory
-        return None
-    return size if size.columns and size.lines else _UNKNOWN
 
 
 def default_pager() -> str | None:
     """Return the variable ``PAGER``, or ``less``. Return None if there is no such program, or if it cannot work."""
     command = os.environ.get("PAGER") or "less"
-    usable = os.environ.get("TERM", "dumb") not in ("", "dumb") and shutil.which(command.split()[0])
-    return command if usable else None
+    return command if not is_dumb() and shutil.which(command.split()[0]) else None
 
 
 class Pager:
@@ -44,7 +33,7 @@ class Pager:
     def __init__(self, out: TextIO, command: str | None) -> None:
         self._out = out
         self._words = shlex.split(command or "")
-        self._size = screen_size(out) or _UNKNOWN
+        self._size = screen_size(out) or USUAL_SIZE
         self._waiting: list[str] = []
         self._lines = 1  # the next prompt needs a line, too
         self._process: subprocess.Popen[str] | None = None

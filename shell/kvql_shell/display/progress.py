@@ -7,6 +7,8 @@ import time
 from collections.abc import Callable
 from typing import Final, TextIO
 
+from kvql_shell.render.screen import screen_size
+
 _INTERVAL_S: Final = 0.1
 _CHECK_EVERY: Final = 256
 _BAR: Final = 20
@@ -85,8 +87,6 @@ class Progress:
 
 def show(out: TextIO, text: str) -> None:
     """Replace the line on the terminal. If the text is too long, cut it: the next call could only replace its end."""
-    from kvql_shell.display.pager import screen_size  # imported only when a statement takes long
-
     size = screen_size(out)
     out.write("\r\x1b[K" + (text if size is None else text[: size.columns - 1]))
     out.flush()

@@ -5,13 +5,16 @@ The modules that write tables are imported with the first result, so that the fi
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from sys import getsizeof
 from typing import TYPE_CHECKING, Final, TextIO
 
+from kvql.names import counted
 from kvql.values import Json
-from kvql_shell.render import PEOPLE, Row, plural, write_rows
+from kvql_shell.render import PEOPLE, Row, write_rows
+from kvql_shell.render.screen import USUAL_SIZE, screen_size
 
 if TYPE_CHECKING:
     from kvql_shell.display.output import Output
@@ -27,19 +30,8 @@ _OTHER_LINES: Final = 5
 
 def screen_columns(out: TextIO) -> int | None:
     """Return the width of the lines for the terminal that ``out`` writes to, or None if it is not a terminal."""
-    from kvql_shell.display.pager import screen_size
-
     size = screen_size(out)
     return None if size is None else max(size.columns, _COLUMNS_MIN)
-
-
-def screen_lines(out: TextIO) -> int:
-    """Return the height of the terminal that ``out`` writes to. It must be a terminal."""
-    from kvql_shell.display.pager import screen_size
-
-    size = screen_size(out)
-    assert size is not None
-    return size.lines
 
 
 class Recent:
@@ -108,7 +100,7 @@ class Results:
                 pager.write(footer(recent, Excerpt("", recent.count), columns))
             _read_rest(recent, may_stop)
             return
-        rows_max = min(ROWS_MAX, max(screen_lines(output.out) - _OTHER_LINES, _ROWS_MIN))
+        rows_max = min(ROWS_MAX, max((screen_size(output.out) or USUAL_SIZE).lines - _OTHER_LINES, _ROWS_MIN))
         shown = excerpt(output.form, names, list(islice(recent, rows_max)), output.style, columns)
         output.out.write(shown.text)
         output.out.flush()
@@ -127,9 +119,7 @@ def footer(recent: Recent, shown: Excerpt, columns: int, *, hints: bool = True) 
 
     Break the line if it is wider than ``columns``.
     """
-    import textwrap
-
-    total = plural(recent.count, "row", separators=True)
+    total = counted(recent.count, "row")
     if not recent.ended:
         total = f"more than {total}"
     parts = [recent.foot.format(rows=total)]

@@ -14,8 +14,12 @@ from typing import Final, Protocol
 from prompt_toolkit.completion import CompleteEvent, Completer, Completion
 from prompt_toolkit.document import Document
 
+from kvql import parser
+from kvql.manual import functions
 from kvql.names import EVENT, KEY, METADATA, VALUE, quoted
 from kvql.values import quote
+from kvql_shell.commands import paths
+from kvql_shell.prompt import command_words
 from kvql_shell.prompt.fields import Field, compared_field, file_columns, outer_fields, written
 from kvql_shell.prompt.scope import Scope, Source, scope_at
 from kvql_shell.render import screen
@@ -65,15 +69,12 @@ class KvqlCompleter(Completer):
     def _completions(self, document: Document, complete_event: CompleteEvent) -> Iterable[Completion]:
         # imported with the first key, so that the first prompt appears sooner
         from kvql.files.formats import is_named_like_data
-        from kvql.parser import expected
-        from kvql_shell.commands import paths
-        from kvql_shell.prompt import command_words
 
         text, cursor = document.text, document.cursor_position
         if command_words.BEGINS.match(text, 0, cursor):
             yield from command_words.completions(text[:cursor], self._names.namespaces())
             return
-        wanted = expected(text, cursor)
+        wanted = parser.expected(text, cursor)
         start = wanted.replace_start - cursor
         prefix = text[wanted.replace_start : cursor]
         begins = text[:cursor].endswith("\n") or text[:cursor].rstrip()[-1:] in ("", ";")
@@ -111,8 +112,6 @@ class KvqlCompleter(Completer):
             for name in _matching(metadata, prefix.lower(), exact=True) if prefix else ():
                 yield Completion(f"{KEY}.{name}", start, display_meta="metadata")
             if prefix:
-                from kvql.manual import functions
-
                 for name, heading in functions().items():
                     if name.startswith(prefix.lower()):
                         yield Completion(f"{name}(", start, display=name, display_meta=heading)

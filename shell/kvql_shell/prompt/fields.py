@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import glob
 import os
 import re
 from collections.abc import Iterable, Iterator, Sequence
@@ -47,8 +48,6 @@ def fields(description: Iterable[tuple[Any, ...]]) -> list[Field]:
 
 def file_columns(name: str) -> Sequence[str]:
     """Return the columns of a file, or of the first one that a pattern matches. Return none if it cannot be read."""
-    import glob
-
     path = os.path.expanduser(name)
     try:
         path = path if os.path.exists(path) else next(glob.iglob(path), path)

@@ -13,6 +13,8 @@ from prompt_toolkit.layout.processors import Processor, Transformation, Transfor
 from prompt_toolkit.shortcuts import PromptSession
 from prompt_toolkit.utils import get_cwidth
 
+from kvql import parser
+from kvql.manual import forms
 from kvql_shell.scripts.questions import NEEDS_END, lacks_end
 
 _PREFIXES: Final = (["EXPLAIN"], ["ANALYZE"], ["DRY", "RUN"])
@@ -37,9 +39,7 @@ class MissingEnd(Processor):
 @lru_cache(maxsize=1)
 def _missing(text: str) -> str:
     """Return what an entry waits for after Enter, or an empty string."""
-    from kvql.parser import open_quote
-
-    if mark := open_quote(text):
+    if mark := parser.open_quote(text):
         return f"a text has no closing {mark} yet"
     return NEEDS_END if lacks_end(text) else ""
 
@@ -118,8 +118,6 @@ def syntax(text: str, columns: int) -> str:
 @lru_cache(maxsize=256)
 def _forms(words: tuple[str, ...]) -> str:
     """Return the forms of the statements that begin with most of these words."""
-    from kvql.manual import forms  # imported with the first word, so that the first prompt appears sooner
-
     shared: dict[str, int] = {}
     for form, keywords in forms().items():
         same = min(len(words), len(keywords))

@@ -14,6 +14,7 @@ from prompt_toolkit.formatted_text import StyleAndTextTuples
 from prompt_toolkit.lexers import Lexer
 from prompt_toolkit.styles import Style
 
+from kvql import parser
 from kvql_shell.commands import programs
 
 STYLE: Final = Style.from_dict(
@@ -49,11 +50,9 @@ def _lines(text: str) -> list[StyleAndTextTuples]:
     lines: list[StyleAndTextTuples] = [[]]
     if not text:
         return lines
-    from kvql.parser import tokens  # imported with the first key, so that the first prompt appears sooner
-
     at = 0
     statements, _ = programs.split(text)
-    for token in tokens(statements):
+    for token in parser.tokens(statements):
         if token.start > at:
             _append(lines, "", text[at : token.start])
         _append(lines, f"class:kvql.{token.kind}", text[token.start : token.end])

@@ -9,6 +9,8 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Iterable
+from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -44,17 +46,12 @@ class History(FileHistory):
         super().__init__(str(path))
 
     def load_history_strings(self) -> Iterable[str]:
-        for number, text in enumerate(super().load_history_strings()):
-            if number >= ENTRIES_MAX:
-                break
-            yield text
+        return islice(super().load_history_strings(), ENTRIES_MAX)
 
     def append_string(self, string: str) -> None:
         super().append_string(redact(string))
 
     def store_string(self, string: str) -> None:
-        try:
+        # a full disk or a removed folder must not end the shell; the entry is still kept in memory
+        with suppress(OSError):
             super().store_string(string)
-        except OSError:
-            # a full disk or a removed folder must not end the shell; the entry is still kept in memory
-            return

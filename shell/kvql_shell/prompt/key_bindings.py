@@ -6,6 +6,7 @@ from prompt_toolkit.filters import completion_is_selected, emacs_mode, has_selec
 from prompt_toolkit.key_binding import KeyBindings, KeyPressEvent
 from prompt_toolkit.keys import Keys
 
+from kvql import parser
 from kvql_shell.commands.dispatch import Shell
 from kvql_shell.scripts.questions import lacks_end
 
@@ -52,9 +53,7 @@ def _add_enter(keys: KeyBindings, shell: Shell) -> None:
         text = event.data.replace("\r\n", "\n").replace("\r", "\n")
         shell.pasted += text
         buffer = event.current_buffer
-        from kvql.parser import is_complete  # imported with the first key, so that the first prompt appears sooner
-
-        if is_complete(buffer.document.text_before_cursor + text):
+        if parser.is_complete(buffer.document.text_before_cursor + text):
             text = text.rstrip("\n") or text
         buffer.insert_text(text, fire_event=False)
 

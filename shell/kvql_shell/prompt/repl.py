@@ -52,9 +52,7 @@ def loop(shell: Shell) -> int:
     drafts: list[str] = []
     shell.ask = lambda question: ask(question, prompt)
     shell.edit = drafts.append
-    shell.waiting = waiting = Waiting(shell.output.err, lambda: session.client._progress())
-    shell.took_long = waiting.took_long
-    shell.on_commit = waiting.changed
+    shell.waiting = Waiting(shell.output.err, lambda: session.client._progress())
     shell.banner()
     try:
         while not shell.left:

@@ -7,15 +7,14 @@ from the database safe to show on a terminal.
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, TextIO, assert_never
+from itertools import count
+from typing import TextIO, assert_never
 
 from kvql.files.writers import Row as Row
 from kvql.files.writers import Write as Write
-
-if TYPE_CHECKING:
-    from kvql.files.writers.delimited import Formulas, Writer
+from kvql.files.writers.delimited import CSV, TSV, Formulas, Writer
 
 
 class Format(enum.StrEnum):
@@ -50,8 +49,6 @@ class Style:
 
 def begin_delimited(form: Format, columns: Sequence[str], out: Write, style: Style) -> Writer:
     """Write the header of CSV or TSV, and return the writer for the rows."""
-    from kvql.files.writers.delimited import CSV, TSV, Writer
-
     formulas = style.formulas
     if form is Format.TSV and formulas is not None and not formulas.escapes:
         formulas = None  # TSV is the default for pipes, whose readers are not spreadsheets
@@ -69,7 +66,8 @@ def write_rows(
     ``footer`` is the last line, which only formats for people have. In it, ``{rows}`` is replaced by, for example, ``3
     rows``.
     """
-    counted = _Counted(rows)
+    numbers = count()
+    counted = (row for row, _ in zip(rows, numbers, strict=False))
     write = out.write
     match form:
         case Format.TABLE:
@@ -96,32 +94,12 @@ def write_rows(
             script.write(columns, counted, write)
         case _:
             assert_never(form)
+    written = next(numbers)
     if form in PEOPLE:
-        write(f"({footer.format(rows=plural(counted.count, 'row'))})\n")
-    return counted.count
+        write(f"({footer.format(rows=plural(written, 'row'))})\n")
+    return written
 
 
-class _Counted:
-    """Iterates over the rows of a result and counts them."""
-
-    def __init__(self, rows: Iterable[Row]) -> None:
-        self._rows = iter(rows)
-        self.count = 0
-
-    def __iter__(self) -> Iterator[Row]:
-        count = 0
-        try:
-            for row in self._rows:
-                count += 1
-                yield row
-        finally:
-            self.count += count
-
-
-def plural(count: int, noun: str, *, separators: bool = False) -> str:
-    """Return a number with its noun in the singular or plural, for example ``1 row`` or ``2000 rows``.
-
-    With ``separators``, return ``2,000 rows``.
-    """
-    number = f"{count:,}" if separators else str(count)
-    return f"{number} {noun}" if count == 1 else f"{number} {noun}s"
+def plural(number: int, noun: str) -> str:
+    """Return a number with its noun, such as ``1 row`` or ``2000 rows``. ``kvql.names.counted`` adds separators."""
+    return f"1 {noun}" if number == 1 else f"{number} {noun}s"

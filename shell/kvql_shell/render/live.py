@@ -16,6 +16,7 @@ from kvql.files.writers.script import pair
 from kvql.printer import unparse
 from kvql.values.times import EPOCH
 from kvql_shell.render import PEOPLE, Format, Row, Style, Write, begin_delimited, markdown, plural, vertical
+from kvql_shell.render.changes import change
 from kvql_shell.render.fit import BORDER, clip
 from kvql_shell.render.screen import cell
 from kvql_shell.render.table import Layout
@@ -92,8 +93,6 @@ class Live:
         The column ``time`` contains the local time at which an event arrived. It is empty for INITIAL events. A narrow
         screen has neither this column nor ``revision``, so that the difference fits.
         """
-        from kvql_shell.render.changes import change
-
         names = ["time", "event", "revision", "key", "changes", "by"]
         widths = [8, 7, 8, screen // 5, 0, screen // 10]
         left_out = (2, 0) if screen < _NARROW else ()

@@ -9,6 +9,7 @@ from typing import Final
 
 from kvql import ast
 from kvql.commands import COMMANDS
+from kvql.names import counted
 from kvql.result import Result
 from kvql_shell.render import plural
 from kvql_shell.render.screen import safe
@@ -41,10 +42,11 @@ def message(statement: ast.Statement, result: Result, *, separators: bool = Fals
         return None
     if isinstance(statement, ast.Rollback) and statement.savepoint is not None:
         return "rolled back to the savepoint"
-    batches = " in " + plural(result.completed, "commit", separators=separators) if result.completed else ""
+    count = counted if separators else plural
+    batches = " in " + count(result.completed, "commit") if result.completed else ""
     named = next((node for field in _NAMED if isinstance(node := getattr(statement, field, None), ast.Name)), None)
     return _DONE[type(statement).__name__].format(
-        pairs=plural(result.row_count, "pair", separators=separators),
+        pairs=count(result.row_count, "pair"),
         name=safe(result.namespace or ("" if named is None else named.text)),
         granted="revoked" if getattr(statement, "revoke", False) else "granted",
     ) + (batches if isinstance(statement, ast.Update | ast.Delete | ast.Restore) else "")

@@ -6,7 +6,8 @@ could change the visible order of the text. Both are replaced by escapes.
 
 from __future__ import annotations
 
-from typing import Any, Final
+import os
+from typing import Any, Final, TextIO
 
 from kvql.values import display
 from kvql.visible import safe as safe
@@ -16,6 +17,21 @@ BOLD: Final = "\x1b[1m"
 RED: Final = "\x1b[31m"
 YELLOW: Final = "\x1b[33m"
 RESET: Final = "\x1b[0m"
+USUAL_SIZE: Final = os.terminal_size((80, 24))
+
+
+def screen_size(out: TextIO) -> os.terminal_size | None:
+    """Return the size of the terminal that ``out`` writes to, or None if it is not a terminal."""
+    try:
+        size = os.get_terminal_size(out.fileno())
+    except (OSError, ValueError):  # ``out`` is a file, a pipe or a text in memory
+        return None
+    return size if size.columns and size.lines else USUAL_SIZE
+
+
+def is_dumb() -> bool:
+    """Return whether the terminal can neither move the cursor nor show colours."""
+    return os.environ.get("TERM", "") in ("", "dumb")
 
 
 def safe_lines(text: str) -> str:

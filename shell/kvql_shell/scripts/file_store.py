@@ -123,9 +123,6 @@ class _Session:
         if self._is_cancelled:
             raise errors.cancelled()
 
-    def attempt(self, request: pb.Request, work: Any) -> list[Result]:
-        return self.execute(request)
-
     def repeat(self, *arguments: Any) -> Result | None:
         is_plain = self._store.rows is None and not self._store.rejections
         return self._session.repeat(*arguments) if is_plain else None

@@ -14,6 +14,7 @@ from kvql import ast, errors
 from kvql.compiler.statements import has_files, transfers
 from kvql.errors import Error
 from kvql.files.positions import Positions
+from kvql.parser import Parsed, read_columns, read_statements
 from kvql.result import Result
 from kvql.span import Position
 from kvql_shell.interrupt import Interrupt
@@ -62,8 +63,6 @@ def statements(positions: Positions, check: Check, reading: Reading) -> Iterator
 
 
 def _read(positions: Positions, check: Check, reading: Reading, *, columnar: bool) -> Iterator[_Read | Columns]:
-    from kvql.parser import Parsed, read_columns, read_statements
-
     end = 0
     try:
         for item in read_columns(positions, reading) if columnar else read_statements(positions, reading):

@@ -9,8 +9,9 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeGuard
 
-from kvql import ast
+from kvql import ast, parser
 from kvql.commands import COMMANDS
+from kvql.names import counted
 from kvql.node import changed
 from kvql_shell.render.screen import safe
 
@@ -111,15 +112,13 @@ def _is_sql_write(statement: ast.Statement | None) -> bool:
 
 def lacks_end(text: str) -> bool:
     """Return whether the last statement of ``text`` is a write in SQL form and has no ``;`` yet."""
-    from kvql.parser import read_statements, tokens
-
     last = None
-    for parsed in read_statements(iter((text,))):
+    for parsed in parser.read_statements(iter((text,))):
         last = parsed
     if last is None or not _is_sql_write(last.statement):
         return False
     tail = text[last.span.start :]
-    code = [tail[token.start : token.end] for token in tokens(tail) if token.kind != "comment"]
+    code = [tail[token.start : token.end] for token in parser.tokens(tail) if token.kind != "comment"]
     return code[-1] != ";"
 
 
@@ -177,7 +176,7 @@ def _question(client: Client, statement: ast.Statement, source: str, host: Host)
     if change.as_of is not None and change.where is None:
         earlier = ast.Select((COUNT,), source=ast.Source(change.namespace, change.as_of))
         then = _number(client, earlier, source, parameters)
-        ending = f" with {'1 pair' if then == 1 else f'{then:,} pairs'}{ending}"
+        ending = f" with {counted(then, 'pair')}{ending}"
     return f"this {effect.format(pairs=pairs, namespace=name)}{ending}{_GO_ON}"
 
 

@@ -15,20 +15,22 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import ast, errors
+from kvql.compiler.parameters import Parameters, text_of
 from kvql.compiler.statements import has_files
 from kvql.errors import Error
 from kvql.files.positions import FIRST, Positions
-from kvql.names import quoted, short
+from kvql.names import short
 from kvql.parser.scripts import Reading, Rows
 from kvql.result import Result
 from kvql.span import Position
+from kvql.values import bare_value
 from kvql_shell import exits
 from kvql_shell.display.output import Output
 from kvql_shell.display.progress import Progress
 from kvql_shell.exits import Misuse
 from kvql_shell.interrupt import Interrupt
 from kvql_shell.render import Format, plural
-from kvql_shell.render.screen import safe
+from kvql_shell.render.screen import is_dumb, safe
 from kvql_shell.scripts import variables
 from kvql_shell.scripts.in_flight import Flight, is_client_side, statements
 
@@ -101,7 +103,7 @@ class Runner:
 
     def show_waiting(self) -> None:
         """Show the progress of long statements outside the prompt, if somebody watches."""
-        if self.output.err.isatty() and os.environ.get("TERM", "dumb") not in ("", "dumb"):
+        if self.output.err.isatty() and not is_dumb():
             from kvql_shell.display.waiting import Waiting
 
             self.waiting = waiting = Waiting(self.output.err, self.client._progress, self.progress)
@@ -177,12 +179,12 @@ class Runner:
                 if self._of_dump(statement, source, text, positions, start):
                     continue
                 with self.with_files(statement, source, text, interrupt) as ready:
-                    if self.ask is not None and not self._agreed(self.ask, ready, source, interrupt):
+                    if self.ask is None:
+                        self._carry_out(ready, source, text, interrupt)
+                    elif not self._at_prompt(self.ask, ready, source, text, interrupt):
                         rest = ", and the rest was not carried out" if next(read, None) is not None else ""
                         self.output.info(f"nothing was changed{rest}")
                         self.outcome.ended = True
-                        return
-                    self._carry_out(ready, source, text, interrupt)
                 self.output.out.flush()
             except Error as e:
                 self.failed(e, text, positions, start, source)
@@ -201,57 +203,30 @@ class Runner:
 
         return transfer.with_files(self, statement, text, interrupt)
 
-    def _agreed(self, ask: Ask, statement: ast.Statement, source: str, interrupt: Interrupt) -> bool:
+    def _carry_out(self, statement: ast.Statement, source: str, text: Text, interrupt: Interrupt) -> Result | None:
+        """Run a statement and print its result."""
+        if is_client_side(statement):
+            return self.on_client(statement, source, text, interrupt)
+        result = self.result(statement, source, interrupt)
+        self._answer(statement, result, interrupt, source.statements if isinstance(source, Rows) else 1)
+        return result
+
+    def _at_prompt(self, ask: Ask, statement: ast.Statement, source: str, text: Text, interrupt: Interrupt) -> bool:
+        """Ask before a large change, and return False if the user refuses. Run the statement, and print advice."""
         from kvql.files.host import Host
-        from kvql_shell.scripts.questions import question
+        from kvql_shell.scripts import questions, undo
 
         with self.waiting:  # to count the pairs of a large namespace takes some time
             host = Host(self.client, variables=self.parameters, check=interrupt.check)
-            asked = question(self.client, statement, source, host)
-        if asked is None or interrupt.count:
-            # there is no question to ask; if the user has pressed Ctrl-C, the caller does not run the statement
-            return True
-        with interrupt.lifted():
-            return ask(asked)
-
-    def _carry_out(self, statement: ast.Statement, source: str, text: Text, interrupt: Interrupt) -> None:
-        """Run a statement and print its result. At the prompt, also print advice."""
-        since = None
-        if self.ask is not None:
-            from kvql_shell.scripts.undo import revision_before
-
-            since = revision_before(self.client, statement)
-        if is_client_side(statement):
-            result = self.on_client(statement, source, text, interrupt)
-        else:
-            result = self.result(statement, source, interrupt)
-            self._answer(statement, result, interrupt, source.statements if isinstance(source, Rows) else 1)
-        if self.ask is not None and result is not None:
-            self._advise(statement, result, since)
-
-    def _advise(self, statement: ast.Statement | None, result: Result, since: int | None) -> None:
-        """Say at the prompt how to undo a change, or why nothing was changed."""
-        from kvql_shell.scripts.questions import change_of
-        from kvql_shell.scripts.undo import left_out, undoing
-
-        left = None
-        if isinstance(statement, ast.Restore) and self.undo is not None:
-            from kvql.printer import unparse
-
-            left = left_out(self.undo, result) if f"{unparse(statement)};" == self.undo.text else None
-        if left is not None:
-            self.tell(f"{left}; see the changes: \\diff 1h")
-        if statement is not None and (undo := undoing(self.client, statement, result, since)):
-            self.undo = undo
-            self.tell(f"to undo it: {undo.text}")
-        elif isinstance(statement, ast.Alter) and change_of(statement) and self.client.transaction_state == "none":
-            table = quoted(statement.name.text)
-            self.tell(f"to see the old rows: SELECT * FROM {table} AS OF REVISION {result.revision - 1};")
-        elif isinstance(statement, ast.DryRun) and not is_client_side(statement):
-            self.tell("nothing was changed")
-        elif isinstance(statement, ast.Restore) and not result.row_count and left is None:
-            pair = "pair" if statement.where is None else "pair that matches"
-            self.tell(f"no {pair} has changed since then; go further back, or see the changes: \\diff 1h")
+            asked = questions.question(self.client, statement, source, host)
+        if asked is not None and not interrupt.count:  # after Ctrl-C, the statement is cancelled anyway
+            with interrupt.lifted():
+                if not ask(asked):
+                    return False
+        since = undo.revision_before(self.client, statement)
+        if (result := self._carry_out(statement, source, text, interrupt)) is not None:
+            self.undo = undo.advise(self.client, statement, result, since, self.undo, self.tell)
+        return True
 
     def result(self, statement: ast.Statement, source: str | None, interrupt: Interrupt) -> Result:
         # from here on, the client handles every Ctrl-C, even before the statement is sent
@@ -287,10 +262,7 @@ class Runner:
                 positions.mark(start)  # a file that is read may contain the BEGIN of a transaction
             try:
                 with self.with_files(statement, source, text, interrupt) as ready:
-                    if is_client_side(ready):
-                        self.on_client(ready, source, text, interrupt)
-                    else:
-                        self._answer(ready, self.result(ready, source, interrupt), interrupt)
+                    self._carry_out(ready, source, text, interrupt)
                 if self.outcome.rest is not None:  # Ctrl-C has stopped a file that this statement reads
                     flight.failed(start, errors.cancelled())
             except Error as e:
@@ -393,7 +365,6 @@ class Runner:
 
     def source(self, statement: ast.SourceFile, text: Text, run: Run, interrupt: Interrupt) -> None:
         """Call ``run`` with the text of another file. Its path is relative to the file that contains the SOURCE."""
-        from kvql.compiler.parameters import Parameters, text_of
         from kvql_shell.scripts import sources
 
         if self.depth >= _DEPTH_MAX:
@@ -407,7 +378,7 @@ class Runner:
             raise errors.error(errors.NO_SUCH_FILE, str(e), span=statement.path.span) from None
         position, before = self.progress.position, self.client.namespace
         self.depth += 1
-        with opener() as opened:
+        with opener as opened:
             run(opened, interrupt)
         self.depth -= 1
         self.progress.position = position
@@ -484,8 +455,6 @@ def parameters_of(settings: Iterable[str]) -> dict[str, Any]:
 
     The value has the type that it has in ``PUT name value``; quotes make it text.
     """
-    from kvql.values import bare_value
-
     out: dict[str, Any] = {}
     for setting in settings:
         name, equals, word = setting.partition("=")

@@ -13,8 +13,10 @@ from itertools import chain
 from typing import TYPE_CHECKING, Final
 
 from kvql import ast
+from kvql.client.lane import ends_transaction
 from kvql.errors import Error
 from kvql.files.positions import Positions
+from kvql.parser import Parsed, read_columns
 from kvql.span import Position
 from kvql_shell.exits import Misuse
 
@@ -79,9 +81,6 @@ class _Head:
 
 def _prepare(runner: Runner, text: Text, interrupt: Interrupt, head: _Head | None = None) -> None:
     """Carry out USE and LET. ``head`` is the text if it ends at the place from which to go on."""
-    from kvql.client.lane import ends_transaction
-    from kvql.parser import Parsed, read_columns
-
     positions = Positions(text.chunks)
     begun = False
     for item in read_columns(positions, text.reading):

@@ -6,7 +6,7 @@ import os
 import re
 import stat
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -21,21 +21,17 @@ _TARGET: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://|kvql\+file:")
 STANDARD_INPUT_NAME: Final = "stdin"
 
 
-def opener(name: str, *, pipelined: bool = True) -> Callable[[], AbstractContextManager[Text]]:
-    """Return a function that opens the file ``name``. Raise ``Misuse`` now if the file cannot be read."""
+def opener(name: str) -> AbstractContextManager[Text]:
+    """Return a ``with`` block that opens the file ``name``. Raise ``Misuse`` now if the file cannot be read."""
     if name == STANDARD_INPUT:
-        return lambda: standard_input(pipelined=pipelined)
-    _check_file(name)
-    return lambda: _file(name)
-
-
-def _check_file(name: str) -> None:
+        return standard_input(pipelined=True)
     if os.path.isdir(name):
         raise Misuse(f"{name} is a folder, not a file with statements")
     if not os.path.exists(name):
         raise Misuse(f"{name}: no such file")
     if not os.access(name, os.R_OK):
         raise Misuse(f"{name}: permission denied")
+    return _file(name)
 
 
 def is_target(name: str, *, other: str | None) -> bool:
@@ -61,16 +57,14 @@ def _file(name: str) -> Iterator[Text]:
 
 
 @contextmanager
-def standard_input(*, pipelined: bool | None = None) -> Iterator[Text]:
+def standard_input(*, pipelined: bool = False) -> Iterator[Text]:
     """Open standard input, which may be a file or a pipe.
 
     From a file, statements are sent before earlier results have arrived. From a pipe they are not, unless
     ``pipelined`` is true: the program that writes to the pipe may need the result of one statement for the next.
     """
     file = sys.stdin.buffer
-    if pipelined is None:
-        pipelined = _is_file(file)
-    yield Text(script(file), STANDARD_INPUT_NAME, pipelined=pipelined)
+    yield Text(script(file), STANDARD_INPUT_NAME, pipelined=pipelined or _is_file(file))
 
 
 def _is_file(file: BinaryIO) -> bool:

@@ -13,6 +13,8 @@ from typing import Final
 from kvql import ast, errors
 from kvql.client import Client
 from kvql.errors import Error
+from kvql.parser import parse_script
+from kvql.printer import unparse
 
 _NAMESPACES_MAX: Final = 20
 _SEARCH_S: Final = 0.5
@@ -31,9 +33,6 @@ def hint(client: Client, error: Error, source: str) -> str | None:
 
 def _update_of_key(client: Client, source: str) -> str | None:
     """Return the correct statement for ``UPDATE k SET …``, or None if ``k`` is not a key of the namespace in use."""
-    from kvql.parser import parse_script
-    from kvql.printer import unparse
-
     statement = next(iter(parse_script(source))).statement
     if (
         not isinstance(statement, ast.Update)

@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvql import ast
 from kvql.errors import Error
-from kvql.names import KEY
+from kvql.names import KEY, quoted
+from kvql.printer import unparse
+from kvql_shell.scripts.in_flight import is_client_side
 from kvql_shell.scripts.questions import COUNT, change_of, names_keys, writes_in_with
 
 if TYPE_CHECKING:
     from kvql.client import Client
     from kvql.result import Result
+
+Tell = Callable[[str], None]
+_SEE: Final = "see the changes: \\diff 1h"
 
 
 class Undo(NamedTuple):
@@ -21,6 +27,29 @@ class Undo(NamedTuple):
     text: str = ""
     pairs: int = 0
     """The number of pairs that the change has written or deleted."""
+
+
+def advise(
+    client: Client, statement: ast.Statement, result: Result, since: int | None, last: Undo | None, tell: Tell
+) -> Undo | None:
+    """Say how to undo a change, or why nothing was changed. Return the statement that undoes it, or else ``last``."""
+    left = 0
+    if isinstance(statement, ast.Restore) and last is not None and f"{unparse(statement)};" == last.text:
+        left = max(0, last.pairs - result.row_count)
+    if left == 1:
+        tell(f"1 pair was not restored: it has changed again, or is as it was before; {_SEE}")
+    elif left:
+        tell(f"{left:,} pairs were not restored: they have changed again, or are as they were before; {_SEE}")
+    if undo := undoing(client, statement, result, since):
+        tell(f"to undo it: {undo.text}")
+    elif isinstance(statement, ast.Alter) and change_of(statement) and client.transaction_state == "none":
+        tell(f"to see the old rows: SELECT * FROM {quoted(statement.name.text)} AS OF REVISION {result.revision - 1};")
+    elif isinstance(statement, ast.DryRun) and not is_client_side(statement):
+        tell("nothing was changed")
+    elif isinstance(statement, ast.Restore) and not result.row_count and not left:
+        pair = "pair" if statement.where is None else "pair that matches"
+        tell(f"no {pair} has changed since then; go further back, or {_SEE}")
+    return undo or last
 
 
 def revision_before(client: Client, statement: ast.Statement | None) -> int | None:
@@ -44,8 +73,6 @@ def of_changes(client: Client, namespace: str, since: int, count: int, last: int
 
     Return None if they have only created pairs, if the history is too short, or if others have changed pairs, too.
     """
-    from kvql.printer import unparse
-
     if count <= 0 or client.foreign is not None:
         return None
     name, before = ast.Name(namespace), ast.AsOf(revision=ast.Literal(since))
@@ -57,7 +84,7 @@ def of_changes(client: Client, namespace: str, since: int, count: int, last: int
         is_loss = ast.Compare("<>", ast.Column((KEY, "event")), ast.Literal("PUT"))
         if _count(client, name, ast.And((changed, is_loss))) and _count(client, name, changed) == count:
             text = _of_tables(client, [name.text], before, changed)
-            return Undo(text or f"{unparse(ast.Restore(before, namespace=name, where=changed))};", count)
+            return Undo(text or _restore(name, before, changed), count)
     return None
 
 
@@ -105,8 +132,6 @@ def undoing(client: Client, statement: ast.Statement | None, result: Result, sin
             return None
     if result.row_count <= 0 or client.transaction_state != "none" or (several and since is None):
         return None
-    from kvql.printer import unparse  # imported with the first change, so that the first query ends sooner
-
     with suppress(Error):
         if not several and (text := _of_tables(client, [namespace.text, *others], before, _changed(first, first))):
             return Undo(text, result.row_count)
@@ -122,9 +147,8 @@ def undoing(client: Client, statement: ast.Statement | None, result: Result, sin
                 return None
             if several and (text := _of_tables(client, [namespace.text], before, changed)):
                 return Undo(text, result.row_count)
-            condition = ast.And((*named, changed)) if named else changed
-            text = unparse(ast.Restore(before, namespace=namespace, where=condition))
-            return Undo(f"{text};", len(keys) if isinstance(statement, ast.RenameKey) else result.row_count)
+            text = _restore(namespace, before, ast.And((*named, changed)) if named else changed)
+            return Undo(text, len(keys) if isinstance(statement, ast.RenameKey) else result.row_count)
     return None
 
 
@@ -133,8 +157,6 @@ def _of_tables(client: Client, names: list[str], before: ast.AsOf, changed: ast.
 
     Return an empty text for one plain namespace, whose statement tells its keys.
     """
-    from kvql.printer import unparse
-
     texts, given, star = [], len(names), (ast.Item(ast.Star()),)
     for at, name in enumerate(map(ast.Name, names if client.foreign is None else ())):  # the list grows
         if at >= given and not _count(client, name, changed):
@@ -146,22 +168,19 @@ def _of_tables(client: Client, names: list[str], before: ast.AsOf, changed: ast.
             return ""
         # this fails if the history is too short
         list(client.run(ast.Select(star, source=ast.Source(name, before), limit=ast.Literal(0))).rows)
-        texts.append(f"{unparse(ast.Restore(before, namespace=name, where=changed))};")
+        texts.append(_restore(name, before, changed))
     return " ".join(["BEGIN;", *texts, "COMMIT;"] if len(texts) > 1 else texts)
 
 
 def _of_several(client: Client, writes: list[ast.Statement], revision: int) -> Undo | None:
     """Return what undoes the writes of one commit, unless they can only have created pairs."""
-    from kvql.printer import unparse
-
     writes = [one.statement if isinstance(one, ast.Explain) else one for one in writes]
     targets = [one.namespace or ast.Name(client.namespace) for one in writes if isinstance(one, ast.RowWrite)]
     before, changed = ast.AsOf(revision=ast.Literal(revision - 1)), _changed(revision, revision)
     with suppress(Error):
         names = list(dict.fromkeys([name.text for name in targets if _count(client, name, changed)]))
         if names and any(map(change_of, writes)):
-            alone = f"{unparse(ast.Restore(before, namespace=ast.Name(names[0]), where=changed))};"
-            return Undo(_of_tables(client, names, before, changed) or alone)
+            return Undo(_of_tables(client, names, before, changed) or _restore(ast.Name(names[0]), before, changed))
     return None
 
 
@@ -198,14 +217,8 @@ def _count(client: Client, namespace: ast.Name, changed: ast.Expression) -> int:
     return int(count)
 
 
-def left_out(undo: Undo, result: Result) -> str | None:
-    """Return a message if the statement ``undo`` has restored fewer pairs than the change had written."""
-    count = undo.pairs - result.row_count
-    if count <= 0:
-        return None
-    if count == 1:
-        return "1 pair was not restored: it has changed again, or is as it was before"
-    return f"{count:,} pairs were not restored: they have changed again, or are as they were before"
+def _restore(namespace: ast.Name, before: ast.AsOf, where: ast.Expression) -> str:
+    return f"{unparse(ast.Restore(before, namespace=namespace, where=where))};"
 
 
 def _is(key: ast.Operand) -> ast.Expression:

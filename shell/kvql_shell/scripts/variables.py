@@ -11,6 +11,7 @@ from typing import Any
 
 from kvql import ast, errors
 from kvql.node import changed, replaced
+from kvql.parser.checks import walk
 from kvql.result import Result
 from kvql_shell.render.screen import cell
 
@@ -38,8 +39,6 @@ def compute(statement: ast.Let, source: str, run: Run, *, in_transaction: bool) 
 
 
 def _has_only_scalar_subqueries(value: ast.Expression) -> bool:
-    from kvql.parser.checks import walk
-
     rest = replaced(value, ast.Subquery, lambda _: ast.Literal(None))
     return rest != value and not any(isinstance(node, ast.Select) for node, _ in walk(rest))
 

@@ -7,12 +7,16 @@ import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files.positions import Positions
+from kvql.manual import functions
 from kvql.names import nearest
+from kvql.parser import Parsed, read_columns
+from kvql.parser.checks import walk
+from kvql.parser.scripts import Reading
 from kvql.redaction import redact
 from kvql.span import Span
 from kvql.visible import safe_data
@@ -21,9 +25,6 @@ from kvql_shell.display.output import Output
 from kvql_shell.scripts import sources
 from kvql_shell.session import Access
 
-if TYPE_CHECKING:
-    from kvql.parser import Parsed
-
 _ERRORS_MAX: Final = 1000
 
 # ── check ─────────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -31,11 +32,8 @@ _ERRORS_MAX: Final = 1000
 
 def check(name: str, output: Output) -> int:
     """Report every syntax error of a file and every function that does not exist. Return the exit code."""
-    from kvql.parser import Parsed, read_columns
-    from kvql.parser.scripts import Reading
-
     count = 0
-    with sources.opener(name)() as text:
+    with sources.opener(name) as text:
         positions = Positions(text.chunks)
         try:
             for parsed in read_columns(positions, Reading()):
@@ -64,9 +62,6 @@ def _unknown_functions(parsed: Parsed) -> list[Error]:
     """Return an error for each call of a function that does not exist."""
     if "(" not in parsed.text:
         return []
-    from kvql.manual import functions
-    from kvql.parser.checks import walk
-
     known = functions()
     return [
         errors.error(
@@ -90,9 +85,9 @@ def _unknown_functions(parsed: Parsed) -> list[Error]:
 
 def fmt(name: str, output: Output, *, write: bool, only_check: bool) -> int:
     """Print, check or rewrite a file, and return the exit code. A file with a syntax error is not changed."""
-    with sources.opener(name)() as opened:
+    with sources.opener(name) as opened:
         try:
-            text, formatted = _formatted(opened.chunks)
+            text, formatted = reformat(opened.chunks)
         except Error as e:
             output.error(e, opened.name if e.source is None else name)
             return exits.SYNTAX
@@ -108,17 +103,12 @@ def fmt(name: str, output: Output, *, write: bool, only_check: bool) -> int:
     return exits.FINE
 
 
-def formatted_text(text: str) -> str:
-    """Return the statements of ``text`` in the standard format. Raise the first syntax error.
+def reformat(chunks: Iterator[str]) -> tuple[str, str]:
+    """Return a text as it is, and in the standard format. Raise the first syntax error, and read no further.
 
     Comments and single empty lines are kept. A statement that contains a comment is not changed, because the comment
     could lose its meaning elsewhere.
     """
-    return _formatted(iter((text,)))[1]
-
-
-def _formatted(chunks: Iterator[str]) -> tuple[str, str]:
-    """Return a text as it is, and in the standard format. Read no further than the first error."""
     from kvql.parser import read_statements, tokens
     from kvql.printer import unparse
     from kvql_shell.subcommands.layout import broken
@@ -181,7 +171,7 @@ def _gap(gap: str, *, first: bool) -> str:
 # ── ping ──────────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def ping(access: Access, output: Output) -> int:
+def ping(access: Access) -> int:
     """Connect to the server, run one statement, and print how long both took."""
     start = time.perf_counter()
     with closing(access.connect()) as client:
