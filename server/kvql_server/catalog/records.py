@@ -101,7 +101,7 @@ def formula_in(path: tuple[str, ...]) -> str:
     return path[1] if len(path) == 2 and path[0] == FORMULA else ""
 
 
-class Index(msgspec.Struct, frozen=True, omit_defaults=True):
+class Index(msgspec.Struct, frozen=True, cache_hash=True, omit_defaults=True):
     """An index that CREATE INDEX has declared. ``paths`` are the paths of the indexed fields in the JSON values:
     ``address.city`` is ``("address", "city")``, and the whole value is ``()``."""
 
