@@ -155,7 +155,7 @@ async def _oldest(transaction: Transaction, call: Call, name: str, record: Names
     if not all(retention.of(record)):
         return "none is kept"
     storage, reach = record.storage_of(name), transaction.reach(name)
-    revision, time = await retention.oldest(call.engine, storage)
+    revision, time = await call.engine.find_oldest(storage)
     if time is None or revision <= record.since:
         return "the creation of the namespace"
     if reach is not None and reach.reads is not None:

@@ -16,7 +16,6 @@ from kvql_server.catalog.records import LAYOUT, Layout, Namespace
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
 from kvql_server.request.time_slices import aside
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.sql.history import retention
 from kvql_server.statements.admin.tables.schema import Schema, field_of, token
 from kvql_server.statements.write.admission import Admission
 
@@ -109,7 +108,7 @@ def _key_of(record: Namespace, value: Json) -> str:
 async def keep_layout(schema: Schema, table: str, before: Namespace) -> None:
     """Remember the fields that the table had ``before``, for AS OF. Forget those that are older than its history."""
     transaction, kept = schema.transaction, []
-    oldest, _ = await retention.oldest(schema.call.engine, transaction.storage(table))
+    oldest, _ = await schema.call.engine.find_oldest(transaction.storage(table))
     for layout in before.layouts:
         marker = await transaction.get(SYSTEM_NAMESPACE, layout.marker)
         if marker is not None and not marker.revision:
