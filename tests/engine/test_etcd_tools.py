@@ -18,6 +18,7 @@ from kvql_server.engines.etcd import files as files_module
 from kvql_server.engines.etcd import members, new_store
 from kvql_server.engines.etcd.presence import Standby
 from kvql_server.engines.hashtable import HashTableEngine
+from kvql_server.engines.hashtable.layers.engine import LayeredEngine
 from kvql_server.main import main
 from kvql_server.system import exits
 from kvql_server.system.gateway_reports import Gateways
@@ -52,8 +53,14 @@ def hash_of(place: object) -> str:
     return found[0]
 
 
-def test_a_copy_to_etcd_and_back(etcd: FakeEtcd, tmp_path: Path) -> None:
+@pytest.mark.parametrize("has_layers", [False, True])
+def test_a_copy_to_etcd_and_back(etcd: FakeEtcd, tmp_path: Path, has_layers: bool) -> None:
     store = killed_store(tmp_path / "data")
+    if has_layers:
+        layered = LayeredEngine.open(store)
+        layered.save()
+        commit(layered, Put("a", "logged", 1))
+        layered.close_now()
     done = run("copy", "--from", store, "--to", URL)
     assert done.exit_code == 0 and f"{URL}: store " in done.output and "verified" in done.output, done.output
     back = run("copy", "--from", URL, "--to", tmp_path / "back")
