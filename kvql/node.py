@@ -132,4 +132,4 @@ def found(node: Any, kind: type[_T]) -> list[_T]:
             waiting += one
         elif isinstance(one, Node):
             waiting += [value for name in one._fields if (value := getattr(one, name))]
-    return [one for one in waiting if type(one) is kind]
+    return [one for one in waiting if isinstance(one, kind)]

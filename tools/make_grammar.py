@@ -275,7 +275,7 @@ def check_builders(tables: Tables) -> list[str]:
     """
     sys.path.insert(0, str(ROOT))
     try:
-        from kvql.node import write_constructor
+        from kvql.node import Node, write_constructor
         from kvql.parser.build import ABSENT, builder, postgres
     except AttributeError as missing:
         return [f"kvql/parser/build has no builder for a rule: {missing}"]
@@ -284,13 +284,13 @@ def check_builders(tables: Tables) -> list[str]:
         if what.startswith("+"):
             continue
         names = list(children.values())
-        made_by = postgres.BUILDERS.get(what) or builder(what)
+        made_by = postgres.BUILDERS.get(what) or builder(what, " ".join(names))
         if made_by is None:
             wrong.append(f"kvql/parser/build has no builder for {what}")
             continue
         # if the builder is a ``functools.partial``, take the class that it calls
         node = getattr(made_by, "func", made_by)
-        if isinstance(node, type):
+        if isinstance(node, type) and issubclass(node, Node):
             write_constructor(node)
         try:
             taken = inspect.signature(made_by).bind(*names, span="span").arguments
@@ -344,6 +344,7 @@ def write_tables(tables: Tables) -> str:
         f"KEPT = {tuple(int(name in tables.kept) for name, _ in tables.terminals)!r}",
         f"SYMBOLS = {tuple(tables.symbols)!r}",
         _lines("RULES", [(tables.symbols.index(o), n, what, kept) for o, n, what, kept in tables.rules]),
+        f"CHILDREN = {tuple(' '.join(children.values()) for children in tables.children)!r}",
         _lines("ROWS", [" ".join(map(str, row)) for row in tables.rows]),
         f"STATES = {tuple(tables.states)!r}",
         _lines("GOTOS", [" ".join(str(x) for pair in sorted(g.items()) for x in pair) for g in tables.gotos]),

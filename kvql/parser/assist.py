@@ -10,7 +10,7 @@ from kvql import ast, errors
 from kvql.parser.checks import walk
 from kvql.parser.hints import misread
 from kvql.parser.loop import Check
-from kvql.parser.scripts import _blank, extent, parse
+from kvql.parser.scripts import _blank, _start, extent, parse
 from kvql.parser.tables import KEYWORDS, NAMES, ROWS, RULES, SYMBOLS
 from kvql.parser.trace import Seen, Trace, possible, skip, trace
 from kvql.span import Span
@@ -40,14 +40,8 @@ _KINDS: Final = {
     "DOLLAR_STRING": "text", "QUALIFIED": "name", "BRACKETED": "name", "_SCHEMA": "name", "SIGNED_INT": "number",
     "TILDE": "operator", "_ARROW": "operator", "OPERATOR_SIGNS": "operator",
 }  # fmt: skip
-_WORDS: Final = {
-    "bare_value": "text",
-    "key": "key",
-    "pair_key": "key",
-    "ttl_key": "key",
-    "pattern": "text",
-    "target": "name",
-}
+_WORDS: Final = {"pattern": "text", "target": "name"}
+"""The kinds of the words without quotes that are not keys, by their rules."""
 _NUMBER: Final = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?")
 _GAP: Final = re.compile(r"--[^\n]*|/\*[\s\S]*?(?:\*/|\Z)|[^\s]")
 _ROUGH: Final = re.compile(
@@ -68,28 +62,20 @@ def tokens(text: str, check: Check | None = None) -> list[Token]:
         if check is not None:
             check()
         end = min(extent(text, at).end + 1, len(text))
-        found.extend(_shifted(text[at:end], at, cached=check is None))
+        made = (_statement_tokens if check is None else _statement_tokens.__wrapped__)(text[at:end])
+        found += [Token(kind, start + at, stop + at) for kind, start, stop in made] if at else made
         at = end
     return found
-
-
-def _shifted(statement: str, offset: int, *, cached: bool) -> list[Token]:
-    made = (_statement_tokens if cached else _statement_tokens.__wrapped__)(statement)
-    if not offset:
-        return list(made)
-    return [Token(kind, start + offset, end + offset) for kind, start, end in made]
 
 
 @lru_cache(maxsize=2048)
 def _statement_tokens(text: str) -> tuple[Token, ...]:
     """Split one statement into words and signs. The result is cached, because an editor asks after each key stroke."""
     out: list[Token] = []
-    at = 1 if text.startswith("\ufeff") else 0
-    start = _start_of(text, at)
-    _gap(text, 0, start, out)
-    at = start
-    if text[start:] != "":
-        seen = misread(text, trace(text, start))
+    at = _start(text)
+    _gap(text, 0, at, out)
+    if at < len(text):
+        seen = misread(text, trace(text, at))
         for token in seen.tokens:
             _gap(text, at, token.start, out)
             _token(text, token, out)
@@ -99,10 +85,6 @@ def _statement_tokens(text: str) -> tuple[Token, ...]:
             at = _after_mistake(text, seen, out)
         _rough(text, at, out)
     return tuple(out)
-
-
-def _start_of(text: str, at: int) -> int:
-    return _blank(text, at).end()
 
 
 def _gap(text: str, start: int, end: int, out: list[Token]) -> None:
@@ -131,8 +113,7 @@ def _by_rule(text: str, token: Seen, kind: str) -> str:
         symbol, _, what, _ = RULES[~action]
         if what == "bare_value":
             word = text[token.start : token.end]
-            number = word in ("true", "false") or _NUMBER.fullmatch(word)
-            return "text" if not number else "constant" if word in ("true", "false") else "number"
+            return "constant" if word in ("true", "false") else "number" if _NUMBER.fullmatch(word) else "text"
         if kind == "key":
             return _WORDS.get(SYMBOLS[symbol], "key")
         if SYMBOLS[symbol] in ("key", "pair_key", "ttl_key") and kind == "text":
@@ -197,10 +178,10 @@ def expected(text: str, cursor: int) -> Expected:
     before = text[:cursor]
     at = 1 if before.startswith("\ufeff") else 0
     at, _ = _last(before, at)
-    start = _start_of(before, at)
-    if _in_comment(before, at, start):
-        return Expected((), (), cursor)
+    start = _blank(before, at).end()
     seen = trace(before, start)
+    if _in_comment(before, seen.tokens[-1].end if seen.tokens else at):
+        return Expected((), (), cursor)
     stack, place = seen.stack, cursor
     last = seen.tokens[-1] if seen.tokens else None
     if seen.complete or seen.at >= cursor:
@@ -226,12 +207,9 @@ def _expected(stack: list[int], place: int) -> Expected:
     return Expected(tuple(can.keywords), tuple(notions), place)
 
 
-def _in_comment(text: str, at: int, start: int) -> bool:
-    """Return whether the text ends inside a ``--`` comment. ``start`` is the start of its last statement."""
-    line = text[text.rfind("\n") + 1 :]
-    seen = trace(text, start)
-    rest = text[seen.tokens[-1].end if seen.tokens else at :]
-    return "--" in line and "--" in rest and skip(text, len(text) - len(rest)) == len(text) and not rest.endswith("\n")
+def _in_comment(text: str, at: int) -> bool:
+    """Return whether the text ends inside a ``--`` comment. ``at`` is the end of its last token."""
+    return "--" in text[text.rfind("\n") + 1 :] and "--" in text[at:] and skip(text, at) == len(text)
 
 
 def _last(text: str, at: int) -> tuple[int, int]:
@@ -246,9 +224,9 @@ def _last(text: str, at: int) -> tuple[int, int]:
 def is_complete(text: str) -> bool:
     """Return whether the last statement of ``text`` is complete. If not, the shell waits for more lines after Enter."""
     at, open_at = _last(text, 0)
-    start = _start_of(text, at)
+    start = _blank(text, at).end()
     if start >= len(text):
-        return not _open_comment(text, at)
+        return open_at < 0
     if open_at >= 0:
         return False
     seen = trace(text, start)
@@ -259,10 +237,6 @@ def open_quote(text: str) -> str:
     """Return the quotation mark that is not closed at the end of ``text``. It is empty if all are closed."""
     open_at = _last(text, 0)[1]
     return text[open_at] if open_at >= 0 and text[open_at] in "'\"" else ""
-
-
-def _open_comment(text: str, at: int) -> bool:
-    return extent(text, at).open_at >= 0
 
 
 # ── a server's errors ─────────────────────────────────────────────────────────────────────────────────────────────

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from kvql import ast, errors
-from kvql.node import Node, changed
+from kvql.node import Node, changed, found
 from kvql.parser.loop import Check, paced, too_deep
 from kvql.span import Span
 from kvql.values import NESTING_MAX
@@ -95,12 +95,11 @@ _PLACES: Final[dict[type, str]] = {
 
 def subqueries(node: Any) -> None:
     """Raise error 0A000 for a subquery in a statement or clause that does not support one."""
-    for place, _ in walk(node):
+    for place in found(node, Node):
         if type(place) in _PLACES:
-            for item, _ in walk(changed(place, query=None) if type(place) is ast.Export else place):
-                if type(item) is ast.Select:
-                    message, hint = no_subquery(type(place))
-                    raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=item.span)
+            for item in found(changed(place, query=None) if type(place) is ast.Export else place, ast.Select):
+                message, hint = no_subquery(type(place))
+                raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=item.span)
 
 
 def no_subquery(place: type) -> tuple[str, str]:
@@ -113,6 +112,4 @@ def places(node: Any, before: int) -> int:
 
     ``before`` is the number of ``?`` in the statements before this one.
     """
-    return max(
-        [before, *(item.name + 1 for item, _ in walk(node) if type(item) is ast.Param and type(item.name) is int)]
-    )
+    return max([before, *(item.name + 1 for item in found(node, ast.Param) if type(item.name) is int)])

@@ -35,7 +35,7 @@ def explain(text: str, start: int, check: Check | None = None, postgres: bool = 
     unclosed = _unclosed(text, at)
     if unclosed is not None:
         return unclosed
-    end = _word_end(text, at, wide=_takes_words(seen.stack[-1]))
+    end = _word_end(text, at, wide=not scans_words(ROWS[seen.stack[-1]]))
     mistake = Mistake(text, at, end, seen, possible(seen.stack))
     refused = hints.refused_by_name(mistake)
     if postgres and mistake.word in ("SCHEMA", "DATABASE") and len(seen.tokens) == 1:
@@ -71,10 +71,6 @@ _WIDE: Final = re.compile(r"[^\s;,'\"()\[\]{}]+")
 _TOKEN: Final = re.compile(
     r"""'[^']*(?:''[^']*)*'|"[^"]*"|[0-9][\w.]*|\.[0-9][\w.]*|\w+|[?:$@]\w*|::|&&|\|\||[-+*/%<>=!~^&|#\\`]|[\s\S]"""
 )
-
-
-def _takes_words(state: int) -> bool:
-    return not scans_words(ROWS[state])
 
 
 def _word_end(text: str, at: int, *, wide: bool) -> int:

@@ -317,13 +317,9 @@ def _operators(m: Mistake) -> str | None:
         return "comparisons do not chain: write a < b AND b < c"
     if piece[0] == "$":
         return f"write ?{piece[1:]}" if piece[1:].isdigit() else f"write :{piece[1:]} for a parameter"
-    if piece[0] == "@" and len(piece) > 1 and _value_missing(m.can):
+    if piece[0] == "@" and len(piece) > 1 and "expression" in m.can.notions:
         return f"write :{piece[1:]} for a parameter"
     return _OPERATORS.get(piece)
-
-
-def _value_missing(can: Possible) -> bool:
-    return "expression" in can.notions
 
 
 def _numbers(m: Mistake) -> str | None:
@@ -332,7 +328,7 @@ def _numbers(m: Mistake) -> str | None:
     if "duration" in m.can.notions and "expression" not in m.can.notions:
         digits = re.match(r"[0-9]+", m.piece)
         return f"a duration needs a unit: {digits[0] if digits else 60}s"
-    if _value_missing(m.can) or "number" in m.can.notions:
+    if "expression" in m.can.notions or "number" in m.can.notions:
         return f"trailing junk after a number: {m.piece}"
     return None
 

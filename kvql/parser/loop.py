@@ -20,6 +20,7 @@ from typing import Any, Final
 from kvql import errors
 from kvql.parser import build
 from kvql.parser.tables import (
+    CHILDREN,
     DEPENDS,
     END,
     END_STATES,
@@ -60,14 +61,17 @@ Recipe = tuple[int, int, int, Any]
 number of places to remove from the stack, the way to compute the rule's value, and data for this computation."""
 
 
-def _recipe(symbol: int, size: int, what: str, kept: tuple[int, ...], builder: build.Builder | None = None) -> Recipe:
+def _recipe(rule: int, preferred: dict[str, build.Builder]) -> Recipe:
+    symbol, size, what, kept = RULES[rule]
     mode = _MODES.get(what, BUILD)
     cells = tuple(3 * (k - size) + 1 for k in kept)
     extra: Any = cells
-    if mode == BUILD and len(cells) == 1:
-        mode, extra = BUILD_ONE, (builder or build.builder(what) or build.deferred(what), cells[0])
-    elif mode == BUILD:
-        extra = builder or build.builder(what) or build.deferred(what), itemgetter(*cells) if cells else _nothing
+    if mode == BUILD:
+        builder = preferred.get(what) or build.builder(what, CHILDREN[rule]) or build.deferred(what)
+        if len(cells) == 1:
+            mode, extra = BUILD_ONE, (builder, cells[0])
+        else:
+            extra = builder, itemgetter(*cells) if cells else lambda _: ()
     elif mode == PASS:
         extra = cells[0]
     elif mode == NONE:
@@ -75,11 +79,7 @@ def _recipe(symbol: int, size: int, what: str, kept: tuple[int, ...], builder: b
     return symbol << 10, 3 * size, mode, extra
 
 
-def _nothing(stack: list[Any]) -> tuple[()]:
-    return ()
-
-
-RECIPES: Final[list[Recipe]] = [_recipe(*rule) for rule in RULES]
+RECIPES: Final[list[Recipe]] = [_recipe(rule, {}) for rule in range(len(RULES))]
 _passes: Final = [r[2] == PASS and r[1] == 3 for r in RECIPES]
 _rows: Final[list[dict[int, int]]] = [{}] * STATES
 """The rows of the states that ``_jump`` has returned. A list is faster than ``ROWS``."""
@@ -93,7 +93,7 @@ def postgres_recipes() -> list[Recipe]:
     """Return the recipes for a text under PostgreSQL's rules."""
     from kvql.parser.build.postgres import BUILDERS
 
-    return [_recipe(symbol, size, what, kept, BUILDERS.get(what)) for symbol, size, what, kept in RULES]
+    return [_recipe(rule, BUILDERS) for rule in range(len(RULES))]
 
 
 def _jump(below: int, symbol: int, term: int) -> int:

@@ -164,11 +164,11 @@ def extent(text: str, at: int) -> _Split:
     split = _split(text, at)
     if not split.glued:
         return split
-    from kvql.parser.trace import acceptable, trace
+    from kvql.parser.trace import feed, trace
 
     seen = trace(text, at)
     behind = seen.tokens[-1].end if seen.tokens else at
-    if text[seen.at : seen.at + 1] == "'" and STRING in acceptable(seen.stack):
+    if text[seen.at : seen.at + 1] == "'" and feed(seen.stack, STRING) is not None:
         # a quoted text begins here, and its closing quote has not arrived yet
         return _Split(len(text), False, seen.at, True)
     return _split(text, behind)

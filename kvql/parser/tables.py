@@ -23,6 +23,8 @@ KEYWORDS: Final[dict[int, str]] = _gen.KEYWORDS
 NOTIONS: Final = _gen.NOTIONS
 SYMBOLS: Final = _gen.SYMBOLS
 RULES: Final = _gen.RULES
+CHILDREN: Final = _gen.CHILDREN
+"""For each rule, the names of the parts that its builder gets."""
 END: Final = len(TERMINALS)
 END_STATES: Final = _gen.END_STATES
 START_STATE: Final = 0

@@ -57,8 +57,6 @@ class Trace(NamedTuple):
     term: int | None
     """The kind of the token at which the syntax error is. It is None if the text there is not a token at all."""
     complete: bool
-    next: int
-    """The position after the ``;`` of the statement, if the statement is complete."""
 
 
 def skip(text: str, at: int) -> int:
@@ -80,7 +78,7 @@ def trace(text: str, at: int, check: Check | None = None, postgres: bool = False
         scan = scanner(state)
         m = scan.match(text, at)
         if m is None:
-            return Trace(tokens, stack, before, skip(text, at), None, False, at)
+            return Trace(tokens, stack, before, skip(text, at), None, False)
         group = m.lastindex or 0
         term: int | None = scan.terms[group]
         if term == -1:
@@ -91,9 +89,9 @@ def trace(text: str, at: int, check: Check | None = None, postgres: bool = False
         after = None if term is None else feed(stack, term)
         start, at = m.span(group)
         if after is None or len(after) * 3 > STACK_MAX:
-            return Trace(tokens, stack, before, start, term, False, at)
+            return Trace(tokens, stack, before, start, term, False)
         if term == END:
-            return Trace(tokens, stack, before, start, END, True, at)
+            return Trace(tokens, stack, before, start, END, True)
         assert term is not None
         before = stack
         if after[-1] in JSON_OPEN and text[start] in "[{":
@@ -134,15 +132,6 @@ def feed(stack: list[int], term: int) -> list[int] | None:
         states.append(GOTOS[states[-1]][shifted >> 10])
         if term == END and states[-1] in END_STATES:
             return states
-
-
-def acceptable(stack: list[int]) -> list[int]:
-    """Return the kinds of tokens that the grammar accepts next.
-
-    The parser's table can list too many of them, because the LALR algorithm merges similar states. So each kind is
-    tried.
-    """
-    return [term for term in ROWS[stack[-1]] if feed(stack, term) is not None]
 
 
 class Possible(NamedTuple):
@@ -188,7 +177,7 @@ def possible(stack: list[int]) -> Possible:
     notions: dict[str, None] = {}
     others: list[int] = []
     end = False
-    for term in ROWS[stack[-1]]:
+    for term in ROWS[stack[-1]]:  # the table can list too many, because the LALR algorithm merges similar states
         if (after := feed(stack, term)) is None:
             continue
         if term == END:

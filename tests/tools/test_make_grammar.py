@@ -5,6 +5,8 @@ from interegular import Comparator, parse_pattern
 from lark import Lark
 from lark.exceptions import LexError
 
+from kvql import ast
+from kvql.parser.build import builder
 from tools import collisions
 from tools.make_grammar import Tables, check_builders, child_names, compiled
 
@@ -21,7 +23,8 @@ def test_builders_take_the_children_of_their_rules(tables: Tables) -> None:
 @pytest.mark.parametrize(
     ("children", "message"),
     [
-        ({1: "ttl", 2: "key", 3: "comment"}, "and the grammar has (ttl, key, comment)"),
+        ({1: "time", 2: "key", 3: "comment"}, "and the grammar has (time, key, comment)"),
+        ({1: "ttl", 2: "comment"}, "and the grammar has (ttl, comment)"),
         ({1: "key"}, "does not take (key): missing a required argument: 'ttl'"),
         ({1: "key", 2: "ttl", 3: "comment", 4: "new"}, "does not take (key, ttl, comment, new): too many positional"),
     ],
@@ -34,6 +37,11 @@ def test_a_changed_rule(
     monkeypatch.setattr(tables, "children", changed)
     (wrong,) = check_builders(tables)
     assert message in wrong
+
+
+def test_a_class_takes_its_children_in_any_order() -> None:
+    key, ttl, build = ast.Param(0), ast.Param(1), builder("expire", "ttl key")
+    assert build is not None and build(ttl, key, span=None) == ast.Expire(key, ttl)
 
 
 def test_names_of_children() -> None:

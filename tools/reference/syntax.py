@@ -173,7 +173,7 @@ def _is_a_word(way: Any) -> bool:
     expansion, builder = way.children
     first = expansion.children[0].children[0]
     alone = len(expansion.children) == 1 and isinstance(first, LarkTerminal) and first.name in _ALSO_WORDS
-    return alone or builder.name == "plain_call"
+    return alone or builder.name == "call"
 
 
 def _use(name: str, rule: str) -> Node:

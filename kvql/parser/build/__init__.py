@@ -37,20 +37,24 @@ BUILDERS: Final = builders_in(*map(vars, (literals, expressions, calls, queries,
 name``), or else by the name of the rule. A function with that name needs no entry in its module's ``BUILDERS``."""
 
 
-def builder(name: str) -> Builder | None:
+def builder(name: str, children: str) -> Builder | None:
     """Return the function or class that makes the node for a rule of the grammar.
 
     If ``BUILDERS`` has no function for the name, it is the class with this name: ``ast.ShowKeys`` for ``show_keys``.
-    Return None for the rules of ``definitions`` and ``postgres``, which are loaded later.
+    The class gets the rule's ``children`` by their names. Return None for the rules of ``definitions`` and
+    ``postgres``, which are loaded later.
     """
-    if name in _NOT_BY_CLASS:
-        return None
-    return BUILDERS.get(name) or getattr(ast, name.title().replace("_", ""), None)
+    if name in BUILDERS or name in _NOT_BY_CLASS:
+        return BUILDERS.get(name)
+    kind, fields = getattr(ast, name.title().replace("_", ""), None), tuple(children.split())
+    if kind is None or fields == kind._fields[: len(fields)] or {*fields, *kind._defaults} != {*kind._fields}:
+        return kind
+    return lambda *parts, span: kind(**dict(zip(fields, parts, strict=True)), span=span)
 
 
 _NOT_BY_CLASS: Final = frozenset(
-    {"create_namespace", "alter_namespace", "drop_namespace", "create_index", "drop_index", "create_view"}
-    | {"create_sequence", "set_constraints", "field"}
+    {"create_namespace", "alter_namespace", "drop_namespace", "create_index", "create_sequence", "set_constraints"}
+    | {"field"}
 )
 """The rules of ``definitions`` that are named like a class."""
 

@@ -37,14 +37,18 @@ def call(
     over: Window | None = None,
     *,
     span: Span,
-) -> Call:
+) -> Call | Row:
     given, distinct, order = arguments
     if within and order:
         raise errors.error(errors.SYNTAX, "cannot use multiple ORDER BY clauses with WITHIN GROUP", span=span)
     name = name.lower()
-    if name == "unnest":
-        given = tuple(map(as_array, given))
-    return _call(name, given, distinct, filter, within or order, bool(within), over, span)
+    if name == "row" and len(given) > 1 and not (distinct or order or within or filter or over):
+        return Row(given, span=span)
+    return _call(name, with_arrays(name, given), distinct, filter, within or order, bool(within), over, span)
+
+
+def with_arrays(function: str, arguments: tuple[Expression, ...]) -> tuple[Expression, ...]:
+    return tuple(map(as_array, arguments)) if function == "unnest" else arguments
 
 
 def quoted_function(qname: str, *, span: Span) -> str:
@@ -55,21 +59,6 @@ def quoted_function(qname: str, *, span: Span) -> str:
 
 def named_argument(name: str, expr: Expression, *, span: Span) -> Call:
     return Call("=>", (Literal(name.lower(), span=span), expr), span=span)
-
-
-def call_or_row(
-    name: str,
-    arguments: _Arguments,
-    within: tuple[Order, ...],
-    filter: Expression | None,
-    over: Window | None,
-    *,
-    span: Span,
-) -> Call | Row:
-    made = call(name, arguments, within, filter, over, span=span)
-    if made.name == "row" and len(made.arguments) > 1 and made == Call("row", made.arguments):
-        return Row(made.arguments, span=span)
-    return made
 
 
 # ── keywords between the arguments ────────────────────────────────────────────────────────────────────────────────
@@ -123,13 +112,7 @@ def frame(unit: str, start: FrameEnd, end: FrameEnd | None = None, *, span: Span
     return Frame(unit, start, end or FrameEnd("CURRENT ROW", span=span), span=span)
 
 
-def frame_offset(offset: Expression, kind: str, *, span: Span) -> FrameEnd:
-    return FrameEnd(kind, offset, span=span)
-
-
 BUILDERS: Final[dict[str, Any]] = {
-    "call": call_or_row,
-    "plain_call": call,
     "trim": partial(trim, "BOTH"),
     "trim_side": trim,
     "current_row": partial(FrameEnd, "CURRENT ROW"),

@@ -144,12 +144,6 @@ def create_table(
     return ast.CreateNamespace(namespace, columns, options, if_not_exists, table, constraints, *filling, span=span)
 
 
-def create_view(
-    or_replace: bool, if_not_exists: bool, name: Name, columns: _Names, select: Select, *, span: Span
-) -> ast.CreateView:
-    return ast.CreateView(name, select, columns, or_replace, if_not_exists, span=span)
-
-
 def index_column(
     path: Expression, collation: object, operators: Name | None, direction: bool, nulls: object, *, span: Span
 ) -> tuple[Expression, bool]:
@@ -312,10 +306,6 @@ def drop_table(
     if kind == "TABLE" and len(names) == 1 and not cascade:
         return ast.DropNamespace(names[0], if_exists, purge, table, span=span)
     return ast.Drop(kind, names, if_exists, cascade, purge, span=span)
-
-
-def drop_index(if_exists: bool, name: Name, namespace: Name, *, span: Span) -> ast.DropIndex:
-    return ast.DropIndex(name, namespace, if_exists, span=span)
 
 
 def comment_on_column(dotted: _Names, text: ast.Operand | None, *, span: Span) -> ast.CommentOn:

@@ -78,20 +78,8 @@ Step = tuple[str, Any, int]
 name, index or type, and the position of its end."""
 
 
-def field_step(name: str, *, span: Span) -> Step:
-    return ".", name, span.end
-
-
-def index_step(index: Expression, *, span: Span) -> Step:
-    return "[", index, span.end
-
-
-def cast_step(operator: str, operand: TypeName, *, span: Span) -> Step:
+def _step(operator: str, operand: Any, *, span: Span) -> Step:
     return operator, operand, span.end
-
-
-def call_step(call: Call, *, span: Span) -> Step:
-    return "(", call, span.end
 
 
 def slice_step(low: Expression | None, high: Expression | None, *, span: Span) -> Step:
@@ -298,10 +286,6 @@ def case(
     return Case(operand, tuple(whens), otherwise, span=span)
 
 
-def when(condition: Expression, result: Expression, *, span: Span) -> tuple[Expression, Expression]:
-    return condition, result
-
-
 def type_(name: str, precision: str = "", scale: str = "", *, span: Span) -> TypeName:
     sizes = [size for size in (precision, scale) if size]
     if any(len(size) > 9 for size in sizes):
@@ -328,8 +312,10 @@ def type_array(item: TypeName, *, span: Span) -> TypeName:
 
 BUILDERS: Final[dict[str, Any]] = {
     "path": _column,
-    "or_": or_,
-    "and_": and_,
+    "cast_step": _step,
+    "field_step": partial(_step, "."),
+    "index_step": partial(_step, "["),
+    "call_step": partial(_step, "("),
     "is_not_test": partial(is_test, negated=True),
     "not_in_query": partial(in_query, negated=True),
     "quantified_equal": partial(quantified_by, "="),

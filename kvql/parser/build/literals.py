@@ -24,6 +24,14 @@ _name: Final = maker(Name)
 _param: Final = maker(Param)
 
 
+def _at(span: Span, read: Callable[[Any], Any], argument: Any) -> Any:
+    """Return ``read(argument)``. An error points at ``span``."""
+    try:
+        return read(argument)
+    except errors.Error as e:
+        raise e.at(span) from None
+
+
 # ── words and text ────────────────────────────────────────────────────────────────────────────────────────────────
 
 
@@ -108,10 +116,7 @@ def dollar_text(token: str, *, span: Span) -> Literal:
 
 def check_text(text: str, span: Span) -> None:
     """Raise error 22023 for a text that is not valid Unicode (it contains a lone surrogate) and cannot be sent."""
-    try:
-        limits.check_text(text)
-    except errors.Error as e:
-        raise e.at(span) from None
+    _at(span, limits.check_text, text)
 
 
 def bytes_(token: str, *, span: Span) -> Literal:
@@ -137,24 +142,13 @@ def integer(digits: str, *, span: Span) -> Literal:
     """Read a whole number as INTEGER, or as DECIMAL if it does not fit into 64 bits."""
     if len(digits) < 19:
         return _literal(int(digits), span)
-    return _literal(_big(digits, span), span)
-
-
-def _big(text: str, span: Span) -> int | Decimal:
-    number = _exact(text, span)
-    return int(number) if number <= INTEGER_MAX else number
-
-
-def _exact(text: str, span: Span) -> Decimal:
-    try:
-        return check_decimal(Decimal(text))
-    except errors.Error as e:
-        raise e.at(span) from None
+    number = _at(span, check_decimal, Decimal(digits))
+    return _literal(int(number) if number <= INTEGER_MAX else number, span)
 
 
 def decimal(digits: str, *, span: Span) -> Literal:
     """Read a number with a decimal point, such as ``0.1``, as an exact DECIMAL."""
-    return _literal(_exact(digits, span), span)
+    return _literal(_at(span, check_decimal, Decimal(digits)), span)
 
 
 def float_(digits: str, *, span: Span) -> Literal:
@@ -218,10 +212,7 @@ def typed_text(name: str, string: str, *, span: Span) -> Cast:
 
 def _read(parse: Callable[[str], Any], string: str, span: Span) -> Any:
     """Convert the text in quotes with which ``span`` ends. An error points at this text."""
-    try:
-        return parse(string[1:-1].replace("''", "'"))
-    except errors.Error as e:
-        raise e.at(Span(span.end - len(string), span.end)) from None
+    return _at(Span(span.end - len(string), span.end), parse, string[1:-1].replace("''", "'"))
 
 
 # ── names and parameters ──────────────────────────────────────────────────────────────────────────────────────────
@@ -296,14 +287,9 @@ def read_json(text: str, at: int, start: int, unreadable: set[int]) -> tuple[Lit
     return Literal(value, span=Span(start, start + end - at)), end
 
 
-def json_empty_object(read: Literal | None, *, span: Span) -> Literal:
-    """Return the node of ``{}``, or the JSON object that ``read_json`` has already read at this place."""
-    return Literal(Json("{}"), span=span) if read is None else read
-
-
-def json_empty_array(read: Literal | None, *, span: Span) -> Literal:
-    """Return the node of ``[]``, or the JSON array that ``read_json`` has already read at this place."""
-    return Literal(Json("[]"), span=span) if read is None else read
+def _whole_json(empty: str, read: Literal | None, *, span: Span) -> Literal:
+    """Return the node of ``{}`` or ``[]``, or the JSON value that ``read_json`` has already read at this place."""
+    return Literal(Json(empty), span=span) if read is None else read
 
 
 class _Piece(str):
@@ -331,13 +317,13 @@ def json_object(members: tuple[tuple[str, Any], ...], *, span: Span) -> Literal 
     parts = dict(members)
     if all(_is_constant(value) for value in parts.values()):
         text = ", ".join(f"{json.dumps(name, ensure_ascii=False)}: {_json_of(x)}" for name, x in parts.items())
-        return _json_literal("{" + text + "}", span)
+        return _literal(_at(span, Json.parse, "{" + text + "}"), span)
     return JsonObject(tuple((name, _node(x)) for name, x in parts.items()), span=span)
 
 
 def json_array(items: tuple[Any, ...], *, span: Span) -> Literal | JsonArray:
     if all(_is_constant(value) for value in items):
-        return _json_literal("[" + ", ".join([_json_of(x) for x in items]) + "]", span)
+        return _literal(_at(span, Json.parse, "[" + ", ".join(map(_json_of, items)) + "]"), span)
     return JsonArray(tuple([_node(x) for x in items]), span=span)
 
 
@@ -354,27 +340,15 @@ def _json_of(part: Any) -> str:
     return part if type(part) is _Piece else item_text(part.value)
 
 
-def _json_literal(text: str, span: Span) -> Literal:
-    try:
-        return Literal(Json.parse(text), span=span)
-    except errors.Error as e:
-        raise e.at(span) from None
-
-
 def _node(part: _Piece | Expression) -> Expression:
     """Return the node for a part of a JSON value that contains more than constants. A constant keeps its JSON type."""
     if not isinstance(part, _Piece):
         return part
-    if part[0] == '"':
+    if part[0] in '"tfn':
         return Literal(json.loads(part))
-    if part in _CONSTANTS:
-        return Literal(_CONSTANTS[part])
     number = check_decimal(Decimal(part))
     is_integer = part.lstrip("-").isdigit() and INTEGER_MIN <= number <= INTEGER_MAX
     return Literal(int(number) if is_integer else number)
-
-
-_CONSTANTS: Final[dict[str, bool | None]] = {"true": True, "false": False, "null": None}
 
 
 def _shorten(text: str) -> str:
@@ -387,6 +361,8 @@ BUILDERS: Final[dict[str, Any]] = {
     "true": partial(_literal, True),
     "false": partial(_literal, False),
     "null": partial(_literal, None),
+    "json_empty_object": partial(_whole_json, "{}"),
+    "json_empty_array": partial(_whole_json, "[]"),
     "json_true": partial(json_number, "true"),
     "json_false": partial(json_number, "false"),
     "json_null": partial(json_number, "null"),

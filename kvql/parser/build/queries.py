@@ -9,8 +9,8 @@ from kvql import ast, errors
 from kvql.ast import Expression, FromItem, Item, Joined, JoinStep, Name, Order, Select, Source, Star
 from kvql.names import exact, in_quotes
 from kvql.node import changed, maker
-from kvql.parser.build.calls import call
-from kvql.parser.build.expressions import SCHEMAS, bare_word
+from kvql.parser.build.calls import with_arrays
+from kvql.parser.build.expressions import SCHEMAS, bare_word, fixed
 from kvql.span import Span
 
 _item: Final = maker(Item)
@@ -48,10 +48,6 @@ def simple_select(
         items, distinct is True, source, where, group_by, group_all, having, (), None, None, on, windows, None,
         qualify, False, span,
     )  # fmt: skip
-
-
-def group_all(*, span: Span) -> tuple[Expression, ...]:
-    return GROUP_ALL
 
 
 def star_item(excluded: tuple[Name, ...], *, span: Span) -> Item:
@@ -176,24 +172,12 @@ def offset_first(offset: Expression, limit: _Limit, *, span: Span) -> _Limits:
     return limits(limit, offset, span=span)
 
 
-def with_ties(count: Expression, *, span: Span) -> _Limit:
-    return (count,)
-
-
-def row_lock(strength: bool, names: tuple[Name, ...] = (), *, span: Span) -> None:
-    return None
-
-
 def locks_first(locks: object, counts: _Limits | None = None, *, span: Span) -> _Limits | None:
     return counts
 
 
 def locks_last(counts: _Limits, locks: object, *, span: Span) -> _Limits:
     return counts
-
-
-def named_query(name: Name, columns: tuple[Name, ...], select: Select | ast.RowWrite, *, span: Span) -> ast.NamedQuery:
-    return ast.NamedQuery(name, select, columns, span=span)
 
 
 def with_statement(with_: ast.With, statement: Select | ast.RowWrite, *, span: Span) -> Any:
@@ -244,14 +228,6 @@ def joined(first: FromItem, steps: list[JoinStep], *, span: Span) -> Joined:
     return Joined(first, tuple(steps), span=span)
 
 
-def join_kind(word: str = "INNER", *, span: Span) -> str:
-    return word.upper()
-
-
-def join_using(kind: str, source: FromItem, names: tuple[Name, ...], *, span: Span) -> JoinStep:
-    return JoinStep(kind, source, using=names, span=span)
-
-
 def table(namespace: Name, alias: Name | None, *, history: bool = False, span: Span) -> Source:
     return _source(namespace, None, history, alias, (), span)
 
@@ -296,12 +272,9 @@ def unnamed_function(
 
 
 def _function(name: Name, arguments: tuple[Expression, ...], span: Span) -> ast.Call:
-    schema, _, own = name.text.partition(".")
-    return call(own if own and schema.lower() in SCHEMAS else name.text, (arguments, False, ()), span=span)
-
-
-def heading(alias: Name, columns: tuple[Name, ...], *, span: Span) -> _Heading:
-    return alias, columns
+    schema, _, own = name.text.lower().partition(".")
+    function = own if own and schema in SCHEMAS else name.text.lower()
+    return ast.Call(function, with_arrays(function, arguments), span=span)
 
 
 def derived(select: Select, heading: _Heading = (None, ()), *, lateral: bool = False, span: Span) -> ast.Derived:
@@ -351,10 +324,6 @@ def without_format(options: tuple[ast.Option, ...]) -> tuple[Name | None, tuple[
     return None, options
 
 
-def as_of_timestamp(timestamp: Expression, *, span: Span) -> ast.AsOf:
-    return ast.AsOf(timestamp=timestamp, span=span)
-
-
 BUILDERS: Final[dict[str, Any]] = {
     "item": _item,
     "order": maker(Order),
@@ -362,12 +331,10 @@ BUILDERS: Final[dict[str, Any]] = {
     "grouping_sets": partial(ast.Call, "grouping sets"),
     "one_row": partial(ast.Literal, 1),
     "with_recursive": partial(ast.With, recursive=True),
-    "join_inner": join_kind,
-    "join_outer": join_kind,
-    "join_on": JoinStep,
+    "group_all": partial(fixed, GROUP_ALL),
+    "join_inner": partial(fixed, "INNER"),
     "join_natural": partial(JoinStep, natural=True),
     "join_cross": partial(JoinStep, "CROSS"),
     "table_history": partial(table, history=True),
     "derived_lateral": partial(derived, lateral=True),
-    "as_of_revision": ast.AsOf,
 }

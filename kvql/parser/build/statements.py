@@ -10,15 +10,16 @@ from kvql import ast, errors
 from kvql.ast import Item, Literal, Name, Pair, Select
 from kvql.names import exact
 from kvql.node import changed, maker
+from kvql.parser.build.expressions import fixed
 from kvql.parser.build.queries import after_only, has_outer_clauses, without_format
 from kvql.span import Span
 
 BATCH_PAIRS: Final = 1000
+"""The number of pairs in each commit if BATCHES is written without OF."""
 
 
-def flag(value: bool, *, span: Span) -> bool:
-    """Return True or False for a clause that is only a keyword, such as PURGE or DESC."""
-    return value
+def together(*parts: Any, span: Span) -> tuple[Any, ...]:
+    return parts
 
 
 def keyword(word: str, *, span: Span) -> str:
@@ -123,12 +124,6 @@ def scope_joined(source: ast.FromItem, *, span: Span) -> _Scope:
     return source, None, None
 
 
-def scope_where(
-    source: ast.FromItem | None, where: ast.Expression, batches: ast.Operand | None, *, span: Span
-) -> _Scope:
-    return source, where, batches
-
-
 def update(
     namespace: Name,
     alias: Name | None,
@@ -167,11 +162,7 @@ def write_only(
 
 
 def arbiter(columns: tuple[ast.Column, ...], where: ast.Expression | None, *, span: Span) -> ast.OnConflict:
-    return ast.OnConflict(target=_names(columns), target_where=where)
-
-
-def arbiter_named(name: Name, *, span: Span) -> ast.OnConflict:
-    return ast.OnConflict(constraint=name)
+    return ast.OnConflict(target=tuple([".".join(map(exact, c.parts)) for c in columns]), target_where=where)
 
 
 def conflict(
@@ -184,42 +175,11 @@ def conflict(
     return changed(arbiter or ast.OnConflict(), assignments=assignments, where=where, span=span)
 
 
-def _names(columns: tuple[ast.Column, ...]) -> tuple[str, ...]:
-    return tuple([".".join(map(exact, c.parts)) for c in columns])
-
-
 def place_of_field(operand: ast.Expression, name: str, *, span: Span) -> ast.Field:
     return ast.Field(operand, exact(name), span=span)
 
 
-def usual_batches(*, span: Span) -> Literal:
-    """Return the number of pairs in each commit if BATCHES is written without OF."""
-    return Literal(BATCH_PAIRS, span=span)
-
-
-def restore_rows(
-    namespace: Name,
-    where: ast.Expression | None,
-    as_of: ast.AsOf,
-    batches: ast.Operand | None,
-    comment: ast.Operand | None,
-    *,
-    span: Span,
-) -> ast.Restore:
-    return ast.Restore(as_of, (), namespace, where, comment, batches, span=span)
-
-
-def restore_keys(
-    keys: tuple[ast.Operand, ...], as_of: ast.AsOf, comment: ast.Operand | None, *, span: Span
-) -> ast.Restore:
-    return ast.Restore(as_of, keys, comment=comment, span=span)
-
-
 # ── namespaces, users, rights, scripts ────────────────────────────────────────────────────────────────────────────
-
-
-def check_access_as(user: Name, statement: ast.Data, *, span: Span) -> ast.CheckAccess:
-    return ast.CheckAccess(statement, user, span=span)
 
 
 _LEVELS: Final = {
@@ -234,55 +194,20 @@ def begin(modes: tuple[str, ...] = (), *, span: Span) -> ast.Begin:
     return ast.Begin(access == "ONLY", level, access == "WRITE", span=span)
 
 
-def alter_user_options(user: Name, options: tuple[ast.Option, ...], *, span: Span) -> ast.AlterUser:
-    return ast.AlterUser(user, options=options, span=span)
-
-
-EVERY: Final = Name("*")
-
-
-def every_namespace(*, span: Span) -> Name:
-    return EVERY
-
-
-def grant(
-    privileges: tuple[str, ...],
-    namespace: Name,
-    key_like: ast.Operand | None,
-    grantee: Name,
-    *,
-    revoke: bool = False,
-    span: Span,
+def revoke(
+    privileges: tuple[str, ...], namespace: Name | None, key_like: ast.Operand | None, grantee: Name, *, span: Span
 ) -> ast.Grant:
-    return ast.Grant(privileges, None if namespace is EVERY else namespace, grantee, key_like, revoke, span=span)
+    return ast.Grant(privileges, namespace, grantee, key_like, revoke=True, span=span)
 
 
 # ── files ─────────────────────────────────────────────────────────────────────────────────────────────────────────
-
-
-def export(
-    namespace: Name | None,
-    where: ast.Expression | None,
-    path: ast.Operand,
-    format: Name | None,
-    options: tuple[ast.Option, ...],
-    *,
-    span: Span,
-) -> ast.Export:
-    return ast.Export(path, namespace, where, format, options, span=span)
-
-
-def export_query(
-    query: ast.Select, path: ast.Operand, format: Name | None, options: tuple[ast.Option, ...], *, span: Span
-) -> ast.Export:
-    return ast.Export(path, None, None, format, options, query, span=span)
 
 
 def copy(source: Name | ast.Select, path: ast.Operand, options: tuple[ast.Option, ...], *, span: Span) -> ast.Export:
     form, options = without_format(options)
     if isinstance(source, Name):
         return ast.Export(path, source, None, form, options, span=span)
-    return export_query(source, path, form, options, span=span)
+    return ast.Export(path, None, None, form, options, source, span=span)
 
 
 class Clause(NamedTuple):
@@ -292,10 +217,6 @@ class Clause(NamedTuple):
     word: str
     value: Any
     span: Span
-
-
-def clause(field: str, word: str, value: Any, *, span: Span) -> Clause:
-    return Clause(field, word, value, span)
 
 
 def import_(path: ast.Operand, clauses: tuple[Clause, ...], *, span: Span) -> ast.Import:
@@ -313,38 +234,26 @@ def option_on(name: Name, *, span: Span) -> ast.Option:
 
 BUILDERS: Final[dict[str, Any]] = {
     "pair": maker(Pair),
-    "import_into": partial(clause, "namespace", "INTO"),
-    "import_format": partial(clause, "format", "FORMAT"),
-    "import_keys": partial(clause, "key", "KEY"),
-    "import_with": partial(clause, "options", "WITH"),
-    "import_ttl": partial(clause, "ttl", "TTL"),
-    "import_conflict": partial(clause, "on_conflict", "ON CONFLICT"),
-    "import_comment": partial(clause, "comment", "COMMENT"),
+    "import_into": partial(Clause, "namespace", "INTO"),
+    "import_format": partial(Clause, "format", "FORMAT"),
+    "import_keys": partial(Clause, "key", "KEY"),
+    "import_with": partial(Clause, "options", "WITH"),
+    "import_ttl": partial(Clause, "ttl", "TTL"),
+    "import_conflict": partial(Clause, "on_conflict", "ON CONFLICT"),
+    "import_comment": partial(Clause, "comment", "COMMENT"),
     "put": maker(ast.Put),
     "upsert": maker(ast.Upsert),
     "get": maker(ast.Get),
-    "yes": partial(flag, True),
-    "no": partial(flag, False),
-    "ascending": partial(flag, False),
-    "descending": partial(flag, True),
-    "nulls_first": partial(flag, True),
-    "nulls_last": partial(flag, False),
-    "place_of_item": ast.Index,
-    "initial": partial(flag, True),
-    "purge": partial(flag, True),
+    "usual_batches": partial(Literal, BATCH_PAIRS),
+    "yes": partial(fixed, True),
+    "no": partial(fixed, False),
     "explain_analyze": partial(ast.Explain, analyze=True),
-    "unique": partial(flag, True),
-    "unless": partial(flag, True),
     "inserted_all": partial(inserted, (), ""),
     "inserted_overriding": partial(inserted, ()),
     "update_only": partial(write_only, update),
     "delete_only": partial(write_only, delete),
     "when_not_matched": partial(when_matched, matched=False),
     "merge_update": partial(ast.MergeClause, "UPDATE", True, None),
-    "if_exists": partial(flag, True),
-    "if_not_exists": partial(flag, True),
     "privilege": keyword,
-    "revoke": partial(grant, revoke=True),
     "revoke_role": partial(ast.GrantRole, revoke=True),
-    "cancel": ast.CancelSession,
 }
