@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, Final, assert_never
+from typing import Any, Final
 
 from kvql import ast, errors
+from kvql.commands import COMMANDS
 from kvql.compiler.expressions import compile_expression, encode_constants
 from kvql.compiler.operands import name_of, user_of
 from kvql.compiler.parameters import Parameters, encodable, text_of, value_of
@@ -20,17 +21,16 @@ _LISTS: Final[dict[type, pb.AccessListCommand.What.ValueType]] = {
     ast.ShowSessions: pb.AccessListCommand.SESSIONS,
     ast.ShowStatus: pb.AccessListCommand.STATUS,
 }
-_DEFINITIONS: Final[dict[type, str]] = {
-    ast.Alter: "alter", ast.Drop: "drop", ast.CreateView: "create_view", ast.CreateSequence: "create_sequence",
-    ast.CommentOn: "comment_on", ast.SetConstraints: "set_constraints",
-}  # fmt: skip
+_COMMANDS: Final = {name: command for command, known in COMMANDS.items() for name in known.statements}
+_NAMES: Final = {"namespace": name_of, **dict.fromkeys(("user", "role", "grantee", "session"), user_of)}
+"""The fields whose names must not be empty."""
+_TEXTS: Final = {"password": "a password", "text": "a comment"}
 
 
 def request(statement: ast.Management | ast.Definition, bound: Parameters) -> pb.Request:
     """Return the request for a statement about namespaces, users, rights or sessions."""
     if isinstance(statement, ast.Definition):
         bound.nested.is_newest = True
-        return pb.Request(**{_DEFINITIONS[type(statement)]: _message(statement, bound)})
     match statement:
         case ast.CreateNamespace():
             has_defaults = any(field.default is not None for field in statement.fields)
@@ -43,56 +43,25 @@ def request(statement: ast.Management | ast.Definition, bound: Parameters) -> pb
             alter.added.extend([_field(field, bound) for field in statement.added])
             alter.if_not_exists = statement.if_not_exists
             return pb.Request(alter_namespace=alter, language=2 if statement.added else 0)
-        case ast.Describe(namespace=namespace):
-            return pb.Request(describe=pb.DescribeCommand(namespace=name_of(namespace)))
-        case ast.DropNamespace(namespace=namespace, if_exists=if_exists, purge=purge):
-            drop = pb.DropNamespaceCommand(
-                namespace=name_of(namespace), if_exists=if_exists, purge=purge, table=statement.table
-            )
-            return pb.Request(drop_namespace=drop)
         case ast.RestoreNamespace(namespace=namespace, name=name):
             new = "" if name is None else name_of(name)
             return pb.Request(restore_namespace=pb.RestoreNamespaceCommand(namespace=name_of(namespace), name=new))
         case ast.CreateIndex():
             return pb.Request(create_index=_create_index(statement, bound))
-        case ast.DropIndex(name=index, namespace=namespace, if_exists=if_exists):
-            return pb.Request(
-                drop_index=pb.DropIndexCommand(
-                    namespace=name_of(namespace), name=encodable(index.text, index.span), if_exists=if_exists
-                )
-            )
-        case ast.CreateUser(user=user, password=password):
-            text = text_of(password, bound, "a password")
-            return pb.Request(create_user=pb.CreateUserCommand(user=user_of(user), password=text))
         case ast.AlterUser(user=user, password=changed, options=options):
             change = pb.AlterUserCommand(user=user_of(user))
             if changed is not None:
                 change.password = text_of(changed, bound, "a password")
             _options(options, bound, change)
             return pb.Request(alter_user=change)
-        case ast.DropUser(user=user):
-            return pb.Request(drop_user=pb.DropUserCommand(user=user_of(user)))
-        case ast.CreateRole(role=role):
-            return pb.Request(create_role=pb.CreateRoleCommand(role=user_of(role)))
-        case ast.DropRole(role=role):
-            return pb.Request(drop_role=pb.DropRoleCommand(role=user_of(role)))
         case ast.Grant():
             return pb.Request(grant=_grant(statement, bound))
-        case ast.GrantRole(role=role, grantee=grantee, revoke=revoke):
-            return pb.Request(grant=pb.GrantCommand(revoke=revoke, grantee=user_of(grantee), role=user_of(role)))
         case ast.ShowUsers() | ast.ShowRoles() | ast.ShowSessions() | ast.ShowStatus():
             return pb.Request(access_list=pb.AccessListCommand(what=_LISTS[type(statement)]))
         case ast.ShowGrants(user=of):
             grants = pb.AccessListCommand(what=pb.AccessListCommand.GRANTS, user="" if of is None else user_of(of))
             return pb.Request(access_list=grants)
-        case ast.CancelSession(session=session):
-            return pb.Request(cancel=pb.CancelCommand(session=user_of(session)))
-        case ast.Vacuum():
-            return pb.Request(vacuum=pb.VacuumCommand())
-        case ast.RotateKey():
-            return pb.Request(rotate_key=pb.RotateKeyCommand())
-        case _:
-            assert_never(statement)
+    return pb.Request(**{_COMMANDS[type(statement).__name__]: _message(statement, bound)})
 
 
 def _grant(statement: ast.Grant, bound: Parameters) -> pb.GrantCommand:
@@ -119,8 +88,12 @@ def _create_namespace(statement: ast.CreateNamespace, bound: Parameters) -> pb.C
     return out
 
 
-def _message(node: Any, bound: Parameters) -> Any:
-    """Convert a part of a definition for a message whose fields have the same names."""
+def _message(node: Any, bound: Parameters, field: str = "") -> Any:
+    """Convert a statement, or the content of one ``field`` in it, for a message whose fields have the same names."""
+    if field in _NAMES:
+        return _NAMES[field](node)
+    if field in _TEXTS:
+        return text_of(node, bound, _TEXTS[field])
     if isinstance(node, tuple):
         return [_message(item, bound) for item in node]
     if isinstance(node, ast.Expression):
@@ -134,11 +107,9 @@ def _message(node: Any, bound: Parameters) -> Any:
             return select(node, bound)
         case Node():
             fields = {
-                name: _message(value, bound) for name in node._fields if (value := getattr(node, name)) is not None
+                name: _message(own, bound, name) for name in node._fields if (own := getattr(node, name)) is not None
             }
-            if isinstance(node, ast.CommentOn) and node.text is not None:
-                fields["text"] = text_of(node.text, bound, "a comment")
-            elif stored := getattr(node, "check", None) or getattr(node, "select", None):
+            if stored := getattr(node, "check", None) or getattr(node, "select", None):
                 fields["text"] = _text(stored, bound)
             return fields
     return node

@@ -89,7 +89,10 @@ def compile_expression(
         if isinstance(item, _Step):
             op, arity, argument, flags, clauses, named, select = item
             if named:
-                argument = _intern(named, names, out)
+                if named not in names:
+                    names[named] = len(out.names)
+                    out.names.extend(named)
+                argument = names[named]
             elif select is not None:
                 argument = parameters.nested.add(select)
             if op >= pb.OP_EXISTS or (op == pb.OP_CALL and not named[0][:1].isalpha()):
@@ -121,7 +124,7 @@ def constant_array(node: ast.Array) -> Json | None:
     if node.word or len(values) < len(node.items):
         return None
     try:
-        return Json.parse("[" + ", ".join([one.text if type(one) is Json else as_json(one) for one in values]) + "]")
+        return Json.parse("[" + ", ".join(map(as_json, values)) + "]")
     except errors.Error as e:
         raise e.at(node.span) from None
 
@@ -131,7 +134,7 @@ def _folded(item: _Work) -> _Work:
     return item if array is None else _Constant(array, AS_WRITTEN)
 
 
-def step_spans(node: ast.Expression, subqueries: list[ast.Select] | None = None) -> list[Span | None]:
+def step_spans(node: ast.Expression, subqueries: list[ast.Select]) -> list[Span | None]:
     """Return, for each step of a compiled expression, the position in the statement's text that it comes from.
 
     With these positions, the client can mark the mistake if the server reports an error in a step. The subqueries in
@@ -145,7 +148,7 @@ def step_spans(node: ast.Expression, subqueries: list[ast.Select] | None = None)
             spans.append(item.span)
         elif isinstance(item, _Step):
             spans.append(span if item.select is None else span or item.select.span)
-            if item.select is not None and subqueries is not None:
+            if item.select is not None:
                 subqueries.append(item.select)
         elif isinstance(item, _Constant):
             spans.append(None)
@@ -178,18 +181,6 @@ def encode_constants(constants: list[Any], into: pb.Values) -> pb.Values:
         # a program has passed a value of another Python type, or invalid Unicode: convert each value, or raise an error
         into.Clear()
         return encode_values([v if isinstance(v, pb.Expression) else from_python(v) for v in constants], into)
-
-
-def _intern(parts: tuple[str, ...], names: dict[tuple[str, ...], int], out: pb.Expression) -> int:
-    """Return the index of a column's name in the list of names of the request. Add the name if it is missing.
-
-    ``parts`` are the parts of the name between the dots, and ``out`` is the message that contains the list.
-    """
-    place = names.get(parts)
-    if place is None:
-        place = names[parts] = len(out.names)
-        out.names.extend(parts)
-    return place
 
 
 def _flags(*pairs: tuple[object, int]) -> int:

@@ -6,7 +6,8 @@ step of the expressions".
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import re
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from kvql import ast
@@ -14,32 +15,105 @@ from kvql.compiler.expressions import step_spans
 from kvql.compiler.rewrites import grouping_sets, without_named_windows
 from kvql.compiler.sources import From, as_of_in, parts_of
 from kvql.compiler.writes import with_query
+from kvql.node import found
 from kvql.span import Span
+from kvql.v1 import kvql_pb2 as pb
 
-STEP, COLUMN, NAME, OPTION, OPTION_VALUE = 6, 7, 8, 9, 10
-"""The numbers with which an error of the server says what is wrong: a step of an expression, a column, a name, a
-setting or its value. They are those of ``Part`` in ``kvql.proto``. ``parser.assist`` has the numbers for keys and
-values."""
+STEP = pb.PART_STEP
 
 
-def span_of(statement: ast.Statement, item: int, part: int) -> Span | None:
+def span_of(statement: ast.Statement, item: int, part: int, message: str = "") -> Span | None:
     """Return the position in the text that an error of the server is about, or None if it is unknown.
 
-    ``part`` says what is wrong, such as a column or a step of an expression. ``item`` says which one, counted from 1.
+    ``part`` says what is wrong, such as a key or a step of an expression. ``item`` says which one, counted from 1. A
+    namespace inside a subquery has no number, and is found by its name in the error's ``message``.
     """
-    if isinstance(statement, ast.Explain | ast.DryRun) or (isinstance(statement, ast.CheckAccess) and part != NAME):
-        return span_of(statement.statement, item, part)
+    if isinstance(statement, ast.Explain | ast.DryRun) or (type(statement) is ast.CheckAccess and part != pb.PART_NAME):
+        statement = statement.statement
     if isinstance(statement, ast.Export) and statement.query is not None:
         statement = statement.query
-    if part in (COLUMN, NAME):
-        named = _names(statement)
-        return named[item - 1].span if 0 < item <= len(named) else None
-    if part in (OPTION, OPTION_VALUE):
-        options: tuple[ast.Option, ...] = ()
-        if isinstance(statement, ast.CreateNamespace | ast.AlterNamespace | ast.AlterUser):
-            options = statement.options
-        option = options[item - 1] if 0 < item <= len(options) else None
-        return None if option is None else (option.name if part == OPTION else option.value).span
+    node: object = None
+    match part:
+        case pb.PART_KEY | pb.PART_VALUE:
+            node = _operand(statement, max(item, 1) - 1, part)
+        case pb.PART_NAMESPACE:
+            named = _namespaces(statement)
+            node = _nth(named, min(item, len(named))) if item > 0 else _named_in(message, statement)
+        case pb.PART_PATTERN:
+            node = getattr(statement, "pattern", None) or getattr(statement, "key_like", None)
+        case pb.PART_TTL:
+            node = getattr(statement, "ttl", None)
+        case pb.PART_STEP:
+            return _step(statement, item)
+        case pb.PART_COLUMN | pb.PART_NAME:
+            node = _nth(_names(statement), item)
+        case pb.PART_OPTION | pb.PART_OPTION_VALUE if isinstance(statement, ast.Management):
+            option = _nth(getattr(statement, "options", ()), item)
+            node = option and (option.name if part == pb.PART_OPTION else option.value)
+    return getattr(node, "span", None)
+
+
+def _nth(nodes: Sequence[Any], item: int) -> Any:
+    return nodes[item - 1] if 0 < item <= len(nodes) else None
+
+
+def _namespaces(node: object) -> list[ast.Name | None]:
+    """Return the namespaces that a statement names outside its subqueries, in the order of its text.
+
+    A namespace that is left out is None.
+    """
+    match node:
+        case ast.Select(source=source) if source is not None:
+            return [part.name for part in parts_of(source) if part.name or part.file]
+        case ast.Insert(select=select) if select is not None:
+            return [node.namespace, *_namespaces(select)]
+        case ast.Update() | ast.Delete():
+            return [node.namespace, *[part.name for part in parts_of(node.source) if part.name or part.file]]
+    return [getattr(node, "namespace", None)]
+
+
+def _named_in(message: str, node: ast.Statement) -> ast.Name | None:
+    """Return the namespace that an error without a number is about."""
+    own = _namespaces(node)
+    nested = [
+        part.name for one in found(node, ast.Source) for part in parts_of(one) if part.name and part.name not in own
+    ]
+    if not nested:
+        return own[0] if own else None
+    words = re.findall(r"namespace (\w+)", message)
+    return next((name for name in (*own, *nested) if name and name.text in words), None)
+
+
+def _operand(node: ast.Statement, index: int, part: int) -> object:
+    """Return the node of one key or value of a statement. ``index`` counts the keys or the values from 0."""
+    if isinstance(node, ast.Insert):
+        return _inserted(node, index, part)
+    pairs = getattr(node, "pairs", None) or (getattr(node, "pair", None),)
+    if pairs[0] is not None:
+        return getattr(pairs[index], "key" if part == pb.PART_KEY else "value") if index < len(pairs) else None
+    keys = getattr(node, "keys", None) or (getattr(node, "key", None), getattr(node, "new_key", None))
+    return keys[index] if part == pb.PART_KEY and index < len(keys) else None
+
+
+def _inserted(node: ast.Insert, index: int, part: int) -> object:
+    rows = node.rows
+    if node.select is not None:
+        # the columns of * are not known here, so that a later column cannot be found
+        rows = (tuple([item.expression for item in node.select.items]),)
+        if any(isinstance(expression, ast.Star) for expression in rows[0]):
+            return None
+        if part == pb.PART_KEY:
+            index = 0
+    if not rows:  # DEFAULT VALUES
+        return None
+    if part != pb.PART_KEY:  # in an error, the server counts the values of INSERT over all rows, not in each row
+        row, place = divmod(index, len(rows[0]))
+        return rows[row][place] if row < len(rows) else None
+    names = [".".join(column.parts).lower() for column in node.columns] or ["key"]
+    return rows[index][names.index("key")] if index < len(rows) and "key" in names else None
+
+
+def _step(statement: ast.Statement, item: int) -> Span | None:
     statements = [statement]
     for one in statements:
         nested: list[Any] = []
@@ -65,28 +139,11 @@ def _names(statement: ast.Statement) -> tuple[ast.Name | ast.Expression | ast.As
             return tuple(field.name for field in fields)
         case ast.CreateIndex(columns=columns, name=index):
             return columns if index is None else (*columns, index)
-        case ast.DropIndex(name=name):
-            return (name,)
-        case ast.RestoreNamespace(name=ast.Name() as name):
-            return (name,)
-        case (
-            ast.CreateUser(user=name)
-            | ast.AlterUser(user=name)
-            | ast.DropUser(user=name)
-            | ast.CreateRole(role=name)
-            | ast.DropRole(role=name)
-            | ast.AlterNamespace(owner=ast.Name() as name)
-            | ast.ShowGrants(user=ast.Name() as name)
-            | ast.CancelSession(session=name)
-            | ast.CheckAccess(user=ast.Name() as name)
-        ):
-            return (name,)
-        case ast.Grant(grantee=grantee):
-            return (grantee,)
         case ast.GrantRole(role=role, grantee=grantee):
             return (grantee, role)
-        case ast.Savepoint(name=name) | ast.Release(name=name) | ast.Rollback(savepoint=ast.Name() as name):
-            return (name,)
+        case _ if isinstance(statement, ast.Admin | ast.Savepoint | ast.Release | ast.Rollback):
+            named = ("name", "user", "role", "owner", "grantee", "session", "savepoint")
+            return tuple([name for field in named if (name := getattr(statement, field, None))])
     return ()
 
 

@@ -6,7 +6,7 @@ from itertools import accumulate, compress, product
 from typing import Any, Final
 
 from kvql import ast, errors
-from kvql.node import Node, changed, replaced
+from kvql.node import changed, found, replaced
 
 _STRICT: Final = {"<": "<", "<=": "<", ">": ">", ">=": ">"}
 _EACH: Final[dict[str, type[ast.And | ast.Or]]] = {
@@ -51,15 +51,8 @@ def items_of(node: ast.Expression) -> tuple[ast.Expression, ...]:
     """Return the values of a row. Refuse rows inside it: each level would double the length of a comparison."""
     if not isinstance(node, ast.Row):
         return (node,)
-    waiting: list[Any] = [node.items]
-    while waiting:
-        item = waiting.pop()
-        if isinstance(item, ast.Row):
-            raise errors.error(errors.NOT_SUPPORTED, "a row cannot contain another row", span=item.span)
-        if isinstance(item, tuple):
-            waiting += item
-        elif isinstance(item, Node):
-            waiting += [getattr(item, name) for name in item._fields]
+    if inner := found(node.items, ast.Row):
+        raise errors.error(errors.NOT_SUPPORTED, "a row cannot contain another row", span=inner[0].span)
     return node.items
 
 

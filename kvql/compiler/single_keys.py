@@ -13,8 +13,8 @@ from typing import Any, Final, NamedTuple
 
 from kvql import ast
 from kvql.compiler.parameters import Given
+from kvql.compiler.statements import MODES
 from kvql.errors import Error
-from kvql.v1 import kvql_pb2 as pb
 from kvql.values import from_python
 from kvql.values.json_text import length_of
 from kvql.values.limits import check_text
@@ -75,12 +75,9 @@ class SingleKeyTemplate(NamedTuple):
         return SingleKeyStatement(self.mode, key, value, 16 + len(key) + length)
 
 
-_MODES: Final[dict[type, int]] = {ast.Put: pb.WRITE_MODE_PUT, ast.Upsert: pb.WRITE_MODE_UPSERT}
-
-
 def single_key_template(statement: ast.Statement) -> SingleKeyTemplate | None:
     """Return a reusable form of a GET, PUT or UPSERT of one key. Return None for any other statement."""
-    value: ast.Expression | None = None
+    value: ast.Expression = ast.Literal(None)
     if type(statement) is ast.Get:
         if len(statement.keys) != 1:
             return None
@@ -88,20 +85,14 @@ def single_key_template(statement: ast.Statement) -> SingleKeyTemplate | None:
     elif isinstance(statement, ast.Put | ast.Upsert):
         if len(statement.pairs) != 1 or statement.ttl is not None or statement.comment is not None:
             return None
-        mode, pair = _MODES[type(statement)], statement.pairs[0]
+        mode, pair = MODES[type(statement)], statement.pairs[0]
         key, value = pair.key, pair.value
     else:
         return None
-    indexes: list[int | None] = []
-    for node in (key, value):
-        if isinstance(node, ast.Param):
-            if not isinstance(node.name, int):
-                return None
-            indexes.append(node.name)
-        elif node is None or isinstance(node, ast.Literal):
-            indexes.append(None)
-        else:
-            return None
-    constants = [node.value if isinstance(node, ast.Literal) else None for node in (key, value)]
+    operands: list[Any] = [key, value]
+    indexes = [getattr(one, "name", None) for one in operands]
+    if not {ast.Literal, ast.Param}.issuperset(map(type, operands)) or str in map(type, indexes):
+        return None
+    constants = [getattr(one, "value", None) for one in operands]
     width = max((index + 1 for index in indexes if index is not None), default=0)
     return SingleKeyTemplate(mode, indexes[0], indexes[1], constants[0], constants[1], width)

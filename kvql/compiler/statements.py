@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from typing import Final, NamedTuple, cast, get_args
+from typing import Any, Final, NamedTuple, cast
 
 from kvql import ast, errors
 from kvql.compiler.expressions import encode_constants
@@ -67,12 +67,14 @@ def _compile(statement: ast.Statement, bound: Parameters) -> pb.Request:
             for key in statement.keys:
                 keys.append(key_of(key, bound))  # faster than a list for one key, which is usual
             return request
-        case ast.Put():
-            return _write(statement, pb.WRITE_MODE_PUT, bound)
-        case ast.Upsert():
-            return _write(statement, pb.WRITE_MODE_UPSERT, bound)
-        case ast.UpdateKey():
-            return _update_key(statement, bound)
+        case ast.Put() | ast.Upsert() | ast.UpdateKey():
+            pairs = pairs_of(statement)
+            if len(pairs) == 1:  # faster without loops
+                return write_request(
+                    statement, [key_of(pairs[0].key, bound)], [pair_value(pairs[0].value, bound)], bound
+                )
+            texts = [key_of(pair.key, bound) for pair in pairs]
+            return write_request(statement, texts, [pair_value(pair.value, bound) for pair in pairs], bound)
         case ast.Has(keys=keys):
             return pb.Request(has=pb.HasCommand(keys=[key_of(k, bound) for k in keys]))
         case ast.DeleteKeys(keys=keys):
@@ -142,16 +144,15 @@ def _compile(statement: ast.Statement, bound: Parameters) -> pb.Request:
             if isinstance(statement, ast.PostgresSession):
                 message = "this statement is supported only on the PostgreSQL port"
                 raise errors.error(errors.NOT_SUPPORTED, message, span=statement.span)
-            if not isinstance(statement, _ADMIN):  # the caller passed an object that is not a statement
+            if not isinstance(
+                statement, ast.Management | ast.Definition
+            ):  # the caller passed an object that is not a statement
                 raise errors.InterfaceError(
                     f"a statement is text or a syntax tree, not {type(statement).__name__}", sqlstate=errors.INVALID
                 )
             from kvql.compiler import administration
 
             return administration.request(statement, bound)
-
-
-_ADMIN: Final = get_args(ast.Admin | ast.Definition)
 
 
 _SCRIPTED: Final = {
@@ -206,29 +207,24 @@ def _in_mode(statement: ast.Data | ast.Write, bound: Parameters, mode: pb.Mode.V
     return request
 
 
-def _write(statement: ast.Put | ast.Upsert, mode: pb.WriteMode.ValueType, bound: Parameters) -> pb.Request:
+PairWrite = ast.Put | ast.Upsert | ast.UpdateKey
+MODES: Final = {ast.Put: pb.WRITE_MODE_PUT, ast.Upsert: pb.WRITE_MODE_UPSERT, ast.UpdateKey: pb.WRITE_MODE_UPDATE}
+
+
+def pairs_of(statement: PairWrite) -> tuple[ast.Pair, ...]:
+    return (statement.pair,) if isinstance(statement, ast.UpdateKey) else statement.pairs
+
+
+def write_request(model: PairWrite, keys: list[str], values: list[Any], bound: Parameters) -> pb.Request:
+    """Return the request that writes these pairs, with the kind, the time to live and the comment of ``model``."""
     request = pb.Request()
     write = request.write
-    write.mode = mode
-    pairs = statement.pairs
-    if len(pairs) == 1:
-        pair = pairs[0]
-        write.keys.append(key_of(pair.key, bound))
-        encode_constants([pair_value(pair.value, bound)], write.values)
-    else:
-        write.keys.extend([key_of(pair.key, bound) for pair in pairs])
-        encode_constants([pair_value(pair.value, bound) for pair in pairs], write.values)
-    if statement.ttl is not None:
-        write.ttl_ms = ttl_ms_of(statement.ttl, bound)
-    return request if statement.comment is None else commented(request, statement.comment, bound)
-
-
-def _update_key(statement: ast.UpdateKey, bound: Parameters) -> pb.Request:
-    request = pb.Request()
-    request.write.mode = pb.WRITE_MODE_UPDATE
-    request.write.keys.append(key_of(statement.pair.key, bound))
-    encode_constants([pair_value(statement.pair.value, bound)], request.write.values)
-    return commented(request, statement.comment, bound)
+    write.mode = MODES[type(model)]
+    write.keys.extend(keys)
+    encode_constants(values, write.values)
+    if (ttl := getattr(model, "ttl", None)) is not None:
+        write.ttl_ms = ttl_ms_of(ttl, bound)
+    return request if model.comment is None else commented(request, model.comment, bound)
 
 
 # ── transactions ──────────────────────────────────────────────────────────────────────────────────────────────────

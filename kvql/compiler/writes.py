@@ -7,32 +7,35 @@ from itertools import compress
 from typing import Any
 
 from kvql import ast, errors
-from kvql.compiler.expressions import compile_expression, encode_constants, step_spans
+from kvql.compiler.expressions import compile_expression, encode_constants
 from kvql.compiler.operands import commented, name_of, pair_value, projections
 from kvql.compiler.parameters import Parameters, encodable, key_of, number_of, ttl_ms_of
 from kvql.compiler.reads import as_of, select
 from kvql.compiler.sources import as_of_in, compile_sources
 from kvql.names import joined
-from kvql.node import changed
+from kvql.node import changed, found
 from kvql.v1 import kvql_pb2 as pb
 
 
 def row_write(statement: ast.RowWrite, bound: Parameters) -> pb.Request:
+    request = pb.Request()
+    if statement.with_ is not None:
+        bound.nested.define(statement.with_)
     match statement:
         case ast.Insert():
-            return insert(statement, bound)
+            _insert(with_query(statement), bound, request.insert)
         case ast.Update():
-            return update(statement, bound)
+            _assignments(statement.assignments, bound, request.update_rows.assignments)
+            _rest(statement, bound, request.update_rows)
         case ast.Delete():
-            return delete(statement, bound)
-    return merge(statement, bound)
+            _rest(statement, bound, request.delete_rows)
+        case ast.Merge():
+            _merge(statement, bound, request.merge)
+    return commented(request, statement.comment, bound)
 
 
-def insert(statement: ast.Insert, bound: Parameters) -> pb.Request:
+def _insert(statement: ast.Insert, bound: Parameters, command: pb.InsertCommand) -> None:
     """Compile INSERT. Raise error 42601 if the rows differ in length, or do not match the list of columns."""
-    request = pb.Request()
-    command, statement = request.insert, with_query(statement)
-    _with(statement, bound)
     if statement.namespace is not None:
         command.namespace = name_of(statement.namespace)
     command.columns.extend([encodable(joined(column.parts), column.span) for column in statement.columns])
@@ -61,17 +64,14 @@ def insert(statement: ast.Insert, bound: Parameters) -> pb.Request:
             compile_expression(conflict.target_where, bound, command.on_conflict.target_where)
             bound.nested.is_newest = True
     projections(statement.returning, bound, command.returning)
-    return commented(request, statement.comment, bound)
 
 
 def with_query(statement: ast.Insert) -> ast.Insert:
     """Return an INSERT whose values contain subqueries as one that inserts the query ``VALUES …``."""
-    found: list[ast.Select] = []
-    for row in statement.rows:
-        for value in row:
-            if type(value) is not ast.Literal and type(value) is not ast.Param:
-                step_spans(value, found)
-    if not found:
+    computed = [
+        one for row in statement.rows for one in row if type(one) is not ast.Literal and type(one) is not ast.Param
+    ]
+    if not computed or not found(tuple(computed), ast.Select):
         return statement
     # a query has no DEFAULT, so leave out the columns that have it in every row
     columns, rows = statement.columns, statement.rows
@@ -85,11 +85,6 @@ def with_query(statement: ast.Insert) -> ast.Insert:
 
 def _is_default(value: ast.Expression) -> bool:
     return type(value) is ast.Column and joined(value.parts).lower() == "default"
-
-
-def _with(statement: ast.RowWrite, bound: Parameters) -> None:
-    if statement.with_ is not None:
-        bound.nested.define(statement.with_)
 
 
 def _rest(
@@ -128,25 +123,7 @@ def _rows(statement: ast.Insert, bound: Parameters, command: pb.InsertCommand) -
     encode_constants([pair_value(v, bound, timed=timed) for row in statement.rows for v in row], command.values)
 
 
-def update(statement: ast.Update, bound: Parameters) -> pb.Request:
-    request = pb.Request()
-    _with(statement, bound)
-    _assignments(statement.assignments, bound, request.update_rows.assignments)
-    _rest(statement, bound, request.update_rows)
-    return commented(request, statement.comment, bound)
-
-
-def delete(statement: ast.Delete, bound: Parameters) -> pb.Request:
-    request = pb.Request()
-    _with(statement, bound)
-    _rest(statement, bound, request.delete_rows)
-    return commented(request, statement.comment, bound)
-
-
-def merge(statement: ast.Merge, bound: Parameters) -> pb.Request:
-    request = pb.Request()
-    command = request.merge
-    _with(statement, bound)
+def _merge(statement: ast.Merge, bound: Parameters, command: pb.MergeCommand) -> None:
     command.namespace, bound.nested.is_newest = name_of(statement.namespace), True
     command.alias = name_of(statement.alias) if statement.alias else ""
     compile_sources(statement.source, bound, command.sources)
@@ -159,7 +136,6 @@ def merge(statement: ast.Merge, bound: Parameters) -> pb.Request:
         out.columns.extend([encodable(joined(column.parts), column.span) for column in clause.columns])
         out.values.extend([compile_expression(value, bound) for value in clause.values])
     projections(statement.returning, bound, command.returning)
-    return commented(request, statement.comment, bound)
 
 
 def restore(statement: ast.Restore, bound: Parameters) -> pb.Request:

@@ -171,3 +171,13 @@ def test_rows_are_read_as_they_are_needed() -> None:
 def test_other_statements_are_sent_one_by_one() -> None:
     messages = list(RowRuns(ast.DeleteKeys((P(0),)), [["a"], ["b"]]))
     assert [m.request.WhichOneof("command") for m in messages if not isinstance(m, errors.Error)] == ["delete"] * 2
+
+
+def test_a_generator_may_fill_the_same_row_again() -> None:
+    def rows() -> Iterable[list[object]]:
+        row: list[object] = []
+        for n in range(3):
+            row[:] = f"k{n}", n
+            yield row
+
+    assert list(RowRuns(PUT, rows())) == list(RowRuns(PUT, [("k0", 0), ("k1", 1), ("k2", 2)]))

@@ -6,7 +6,8 @@ import random
 
 import pytest
 
-from kvql.parser import expected, is_complete, locate, tokens
+from kvql.compiler.places import span_of
+from kvql.parser import expected, is_complete, parse, tokens
 from kvql.parser.tables import END, KEYWORDS
 from kvql.parser.trace import trace
 from tests.language import corpus, derived
@@ -102,7 +103,7 @@ def test_colours() -> None:
     ],
 )
 def test_the_namespace_of_an_error(text: str, item: int, name: str | None) -> None:
-    span = locate(text, item, 3, message="namespace x does not exist")
+    span = span_of(parse(text)[0], item, 3, message="namespace x does not exist")
     assert (span and text[span.start : span.end]) == name
 
 
