@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.dbapi import Attempts, Connection, Row
+from kvql.names import in_quotes
 from kvql.pool import ConnectionPool
 from kvql.transport.target import MEMORY, parse_target
 from kvql.values.texts import shorten
@@ -73,7 +74,7 @@ class Store(MutableMapping[str, Any]):
     def __setstate__(self, state: tuple[ConnectionPool, str]) -> None:
         self._pool, self._namespace = state
         self._held = _Held()
-        self._name = '"' + self._namespace.replace('"', '""') + '"'
+        self._name = in_quotes(self._namespace)
 
     @contextmanager
     def connection(self) -> Iterator[Connection]:

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from kvql import ast, errors
 from kvql.files.host import Session
+from kvql.names import in_quotes
 from kvql.parser import parse
 from kvql.values import literal, sql_types
 
@@ -22,10 +23,6 @@ _SEQUENCE: Final = re.compile(
 _PARENT: Final = re.compile(rf"FOREIGN KEY \({_NAME}(?:, {_NAME})*\) REFERENCES ({_NAME})")
 _SERIALS: Final = {"int2": "smallserial", "int4": "serial", "int8": "bigserial"}
 _PRIMARY: Final = "PRIMARY KEY"
-
-
-def in_quotes(name: str) -> str:
-    return '"' + name.replace('"', '""') + '"'
 
 
 def only(text: str) -> Any:

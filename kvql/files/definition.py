@@ -157,7 +157,7 @@ def _without_qualifier(text: str, namespace: str) -> str:
     found = _INDEX.fullmatch(text)
     if where is None or found is None or (plain := replaced(where, ast.Column, own)) == where:
         return text
-    return text[: found.start(3)] + unparse(ast.Select((ast.Item(plain),))).removeprefix("SELECT ")
+    return text[: found.start(3)] + unparse(plain)
 
 
 def _field(name: str, kind: str) -> ast.FieldDef:

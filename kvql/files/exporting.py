@@ -124,31 +124,40 @@ class _Export:
 
     # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────────
 
+    def _select(self, *columns: ast.Expression) -> ast.Select:
+        statement = self._statement
+        table = None if statement.namespace is None else ast.Source(statement.namespace)
+        return ast.Select(tuple(map(ast.Item, columns)), source=table, where=statement.where)
+
+    @contextmanager
+    def _result(self, query: ast.Statement, source: str | None, *, tells_expiry: bool) -> Iterator[Result]:
+        session = self._host.session
+        told, session.tells_expiry, result = session.tells_expiry, tells_expiry, Result()
+        try:
+            yield (result := session.run(query, source=source))
+            self.notices[:0] = result.notices
+        finally:
+            session.tells_expiry = told
+            if close := getattr(result.rows, "close", None):
+                close()
+
     @contextmanager
     def _query(self) -> Iterator[Iterator[list[tuple[Any, ...]]]]:
         """Yield the pages of rows with a key, a value and a time of expiry. All are from one snapshot."""
         session, statement = self._host.session, self._statement
-        query: ast.Statement = ast.ShowData(statement.namespace, None, None)
-        if statement.where is not None:
-            expiry = [ast.Column((KEY, "expires_at"))] * self._definition.hides_pair
-            items = tuple(map(ast.Item, [*self._definition.pair, *expiry]))
-            table = None if statement.namespace is None else ast.Source(statement.namespace)
-            query = ast.Select(items, source=table, where=statement.where)
-        told, result, foreign = session.tells_expiry, Result(), session.foreign
-        session.tells_expiry = session.exports = True
+        columns = [*self._definition.pair, *[ast.Column((KEY, "expires_at"))] * self._definition.hides_pair]
+        query = ast.ShowData(statement.namespace) if statement.where is None else self._select(*columns)
+        session.exports, foreign = True, session.foreign
         if foreign is not None:
             foreign.exact, foreign.skips_expiring_fields = True, self._form == formats.KVQL
         try:
             self._host.check()
-            result = session.run(query, source=self._source)
-            yield self._pages(result.rows)
-            self.notices[:0] = result.notices
+            with self._result(query, self._source, tells_expiry=True) as result:
+                yield self._pages(result.rows)
         finally:
-            session.tells_expiry, session.exports = told, False
+            session.exports = False
             if foreign is not None:
                 foreign.exact, foreign.skips_expiring_fields = False, True
-            if close := getattr(result.rows, "close", None):
-                close()
 
     def _pages(self, rows: Any) -> Iterator[list[tuple[Any, ...]]]:
         every = iter(rows)
@@ -168,26 +177,12 @@ class _Export:
 
     def _write_rows(self, path: str) -> None:
         """Write the result of the statement's query, or else the pairs with a column for each field."""
-        statement, query = self._statement, self._statement.query
-        if query is None:
-            is_star = self._definition.view or self._definition.hides_pair
-            items = (ast.Item(ast.Star()),) if is_star else (ast.Item(ast.Column((KEY,))), ast.Item(ast.Star(VALUE)))
-            table = None if statement.namespace is None else ast.Source(statement.namespace)
-            query = ast.Select(items, source=table, where=statement.where)
-        session, told, result = self._host.session, self._host.session.tells_expiry, Result()
-        try:
-            session.tells_expiry = False
-            result = session.run(query, source=self._source if statement.query else None)
-            names, rows = (
-                [column.name for column in result.columns or ()],
-                chain.from_iterable(self._pages(result.rows)),
-            )
-            written = results.write(path, self._form, self._options, names, rows)
-            self.notices += [*result.notices, *written]
-        finally:
-            session.tells_expiry = told
-            if close := getattr(result.rows, "close", None):
-                close()
+        own, is_star = self._statement.query, self._definition.view or self._definition.hides_pair
+        query = own or (self._select(ast.Star()) if is_star else self._select(ast.Column((KEY,)), ast.Star(VALUE)))
+        with self._result(query, self._source if own else None, tells_expiry=False) as result:
+            names = [column.name for column in result.columns or ()]
+            rows = chain.from_iterable(self._pages(result.rows))
+            self.notices += results.write(path, self._form, self._options, names, rows)
 
     def _write_script(self, pages: Iterator[list[tuple[Any, ...]]], file: TextIO) -> None:
         from kvql.files.writers.script import pair

@@ -53,12 +53,12 @@ def is_named_like_data(path: str) -> bool:
     return bool(ending) and any(is_slip(ending, known) for known in (*texts, PARQUET, XLSX))
 
 
-def named(word: ast.Name, known: tuple[str, ...] = FORMATS) -> str:
+def named(word: ast.Name) -> str:
     """Return the format that the word after FORMAT means."""
     name = _OTHER_NAMES.get(word.text.lower(), word.text.lower())
-    if name not in known:
-        near = nearest(name, known)
-        hint = f"did you mean {near}?" if near else f"the formats are {', '.join(known)}"
+    if name not in FORMATS:
+        near = nearest(name, FORMATS)
+        hint = f"did you mean {near}?" if near else f"the formats are {', '.join(FORMATS)}"
         raise errors.error(errors.INVALID, f"unknown format {name}", hint=hint, span=word.span)
     return name
 

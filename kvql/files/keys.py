@@ -10,7 +10,7 @@ from kvql.errors import Error
 from kvql.files.options import Options
 from kvql.files.pages import NAME, Findings, Origin, Page
 from kvql.names import KEY, RESERVED, VALUE, exact, listed, nearest, quoted, short
-from kvql.node import replaced
+from kvql.node import found, replaced
 from kvql.values import Json, display
 
 _LOOKED_AT: Final = 20_000
@@ -35,15 +35,9 @@ class Pairs(NamedTuple):
         return self.page.origin(self.rows[at])
 
 
-def columns_in(key: ast.Expression | None) -> list[ast.Column]:
-    found: list[ast.Column] = []
-    replaced(key, ast.Column, found.append)
-    return found
-
-
 def names_in(key: ast.Expression | None) -> set[str]:
     """Return the names of the columns that the clause KEY may mean."""
-    parts = [[exact(part) for part in column.parts] for column in columns_in(key)]
+    parts = [[exact(part) for part in column.parts] for column in found(key, ast.Column)]
     return {name for one in parts for name in (one[0], ".".join(one))}
 
 
@@ -121,7 +115,7 @@ class Keys:
     def begin(self, page: Page, names: list[str]) -> None:
         """Decide by the first page where the keys come from."""
         self._is_pair = {*names} <= RESERVED
-        self._places = {column.parts: _place(column, names) for column in columns_in(self._key)}
+        self._places = {column.parts: _place(column, names) for column in found(self._key, ast.Column)}
         if isinstance(self._key, ast.Column):
             self._column = self._places[self._key.parts]
         elif self._key is None and self._findings.has_names and not self._generates:

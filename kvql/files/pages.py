@@ -133,8 +133,8 @@ class Findings:
 NAME: Final = "\0name"
 
 
-def too_long(line: int, hint: str | None = None) -> Error:
-    return errors.error(errors.TOO_COMPLEX, f"line {line} has more than {ROW_LENGTH_MAX:,} characters", hint=hint)
+def too_long(line: int) -> Error:
+    return errors.error(errors.TOO_COMPLEX, f"line {line} has more than {ROW_LENGTH_MAX:,} characters")
 
 
 def field_value(text: str) -> Any:

@@ -10,6 +10,7 @@ from typing import Any, Final
 import duckdb
 
 from kvql.files.parquet import Machine
+from kvql.names import in_quotes
 
 ERRORS: Final = (duckdb.Error,)
 _TEXT: Final = "{}::VARCHAR"
@@ -54,10 +55,6 @@ def _exact(path: str) -> str:
     return re.sub(r"([*?\[])", r"[\1]", os.path.abspath(path))
 
 
-def _quoted(name: str) -> str:
-    return '"' + name.replace('"', '""') + '"'
-
-
 class _File:
     def __init__(self, path: str) -> None:
         self._connection = _connect()
@@ -73,7 +70,7 @@ class _File:
         for column, found, *_ in self._connection.execute(f"FROM {self._source} LIMIT 0").description or ():
             _, kind, item = next(t for t in _TYPES if re.fullmatch(t[0], str(found), re.DOTALL))
             self.columns.append((column, kind))
-            self._items[column] = item.format(_quoted(column))
+            self._items[column] = item.format(in_quotes(column))
             if kind in ("integer", "decimal", "float") and "HUGE" not in str(found):
                 self._numbers[column] = int(str(found)[:-1].partition(",")[2]) if kind == "decimal" else None
 
@@ -84,7 +81,9 @@ class _File:
 
     def read(self, names: Sequence[str], start: int, count: int, *, as_arrays: bool) -> Sequence[Any]:
         numbers = self._numbers if as_arrays else {}
-        items = [f"{_quoted(name) if name in numbers else self._items[name]} AS c{at}" for at, name in enumerate(names)]
+        items = [
+            f"{in_quotes(name) if name in numbers else self._items[name]} AS c{at}" for at, name in enumerate(names)
+        ]
         rows = f"WHERE file_row_number BETWEEN {start} AND {start + count - 1}"
         if "file_row_number" in map(str.lower, self._items):  # it hides the numbers, with which DuckDB skips groups
             rows = f"LIMIT {count} OFFSET {start}"
@@ -106,7 +105,7 @@ def write(spool: str, path: str, columns: Sequence[tuple[str, str, int]], longes
     a type, and the digits after the point. ``longest`` is the length of the longest line."""
     items = [
         (f"unhex(c{at}[3:-2])" if kind == "bytes" else f"c{at}::{_COLUMNS[kind].format(fraction)}")
-        + ' AS "{}"'.format(name.replace('"', '""'))
+        + f" AS {in_quotes(name)}"
         for at, (name, kind, fraction) in enumerate(columns)
     ]
     target, texts = os.path.abspath(path).replace("'", "''"), [f"c{at}: 'VARCHAR'" for at in range(len(columns))]

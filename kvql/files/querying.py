@@ -15,7 +15,7 @@ from kvql.compiler.parameters import text_of
 from kvql.compiler.sources import parts_of, unquoted
 from kvql.errors import Error
 from kvql.files.host import STANDARD_INPUT, Host
-from kvql.files.reading import DataFile, Piece
+from kvql.files.reading import Active, DataFile
 from kvql.inputs import Input
 from kvql.names import exact, listed, quoted, short
 from kvql.node import changed, found, replaced
@@ -77,10 +77,12 @@ class Files:
         return opened
 
     def _input(self, node: ast.File, name: str) -> Input:
-        files: dict[str, DataFile] = {}
+        files, active = dict[str, DataFile](), Active()
         for path in matches(self._host, node.path, name):
             try:
-                file = DataFile(self._host, ast.Literal(path, span=node.path.span), node.format, node.options)
+                file = DataFile(
+                    self._host, ast.Literal(path, span=node.path.span), node.format, node.options, active=active
+                )
             except Error as e:
                 e.message = e.message if path in e.message or path == STANDARD_INPUT else f"{path}: {e.message}"
                 e.hint = e.hint or (unquoted(node) if e.sqlstate == errors.NO_SUCH_FILE else None)
@@ -90,8 +92,7 @@ class Files:
                 file.rest()
         self.notices += _notices(files, name, is_alone=self._is_one)
         names = list(dict.fromkeys([column for file in files.values() for column in file.names])) or ["column1"]
-        turn = _Turn()
-        pieces = [_Shared(piece, file, turn) for file in files.values() for piece in file.pieces]
+        pieces = [piece for file in files.values() for piece in file.pieces]
         return Input("standard input" if name == STANDARD_INPUT else safe(name), names, pieces)
 
 
@@ -167,34 +168,3 @@ def _named(statement: ast.Statement, node: ast.File, alias: ast.Name | None, col
     words.update([name.text.lower() for step in steps for name in step.using])
     words.update([".".join(path[-2:]) for path in paths])
     return [at for at, column in enumerate(columns) if column.lower() in words]
-
-
-class _Turn:
-    """The file of a source that was read last. Only this one keeps its descriptor, and a piece in memory."""
-
-    file: DataFile | None = None
-
-
-class _Shared:
-    """A piece of one of the files of a source."""
-
-    def __init__(self, piece: Piece, file: DataFile, turn: _Turn) -> None:
-        self._piece, self._file, self._turn = piece, file, turn
-
-    def __len__(self) -> int:
-        return len(self._piece)
-
-    def _entered(self) -> Piece:
-        last, self._turn.file = self._turn.file, self._file
-        if last is not None and last is not self._file:
-            last.rest()
-        return self._piece
-
-    def columns(self, names: Sequence[str]) -> Sequence[Any]:
-        return self._entered().columns(names)
-
-    def values(self, name: str) -> list[Any]:
-        return self._entered().values(name)
-
-    def documents(self, rows: Sequence[int] | None = None) -> list[Json]:
-        return self._entered().documents(rows)

@@ -81,6 +81,12 @@ def header_of(host: Host, path: ast.Operand) -> list[str]:
         return rows_of(source, form, chosen, Findings(), None, {}, as_pairs=False).first_names()
 
 
+class Active:
+    """Which of several files was read last. Only this one keeps its descriptor, and a piece in memory."""
+
+    file: DataFile | None = None
+
+
 class DataFile:
     """A file whose rows were checked and counted. Only the piece that was read last is in memory."""
 
@@ -91,9 +97,10 @@ class DataFile:
         format: ast.Name | None = None,
         options: Sequence[ast.Option] = (),
         as_pairs: bool = False,
+        active: Active | None = None,
     ) -> None:
         """Read the file once. ``as_pairs`` says that queries will see the rows as the pairs that IMPORT would write."""
-        findings = Findings()
+        findings, self._active = Findings(), active or Active()
         self._last: tuple[Part, QueryPage] | None = None
         with ExitStack() as ending:
             statement = ast.Import(path=path, format=format, options=tuple(options))
@@ -102,10 +109,8 @@ class DataFile:
             rejected = Rejected(None, is_strict=chosen.strict)
             self.names, parts = rows.parts(rejected.add)
             self.types, self.notices, self.rejected = findings.types, findings.notices, rejected.count
-            self.count, self.pieces = 0, list[Piece]()
-            for part in parts:
-                self.pieces += [Piece(self, part, self.count)] if part.size else []
-                self.count += part.size
+            self.pieces = [Piece(self, part) for part in parts if part.size]
+            self.count = sum(map(len, self.pieces))
             if not self.count:
                 rejected.check_any_left(findings)
             self.key: str | None = None
@@ -122,6 +127,9 @@ class DataFile:
             self._ending = ending.pop_all()
 
     def page(self, part: Part) -> QueryPage:
+        other, self._active.file = self._active.file, self
+        if other is not None and other is not self:
+            other.rest()
         last = self._last
         if last is None or last[0] is not part:
             last = self._last = None  # two pages would need twice the memory
@@ -145,10 +153,10 @@ class DataFile:
 
 
 class Piece:
-    """Some rows of a file. ``before`` is the number of earlier rows."""
+    """Some rows of a file."""
 
-    def __init__(self, file: DataFile, part: Part, before: int) -> None:
-        self._file, self.part, self.before = file, part, before
+    def __init__(self, file: DataFile, part: Part) -> None:
+        self._file, self.part = file, part
 
     def __len__(self) -> int:
         return self.part.size

@@ -11,7 +11,7 @@ from kvql.errors import Error
 from kvql.files.definition import Definition
 from kvql.files.host import Session
 from kvql.files.pages import Findings
-from kvql.node import replaced
+from kvql.node import found
 from kvql.values import display
 from kvql.values.sql_types import TYPE_NAMES
 from kvql.values.types import Type
@@ -125,9 +125,7 @@ def _read_as(declared: str) -> Type:
 
 
 def _constants(key: ast.Expression) -> list[str]:
-    found: list[ast.Literal] = []
-    replaced(key, ast.Literal, found.append)
-    return [display(one.value) for one in found]
+    return [display(one.value) for one in found(key, ast.Literal)]
 
 
 def _has_marks(texts: Sequence[str]) -> bool:

@@ -57,7 +57,8 @@ def expressions(nodes: tuple[ast.Expression, ...]) -> str:
 def _print(node: ast.Expression) -> tuple[Level, str]:
     match node:
         case ast.Literal():
-            return _literal(node)
+            text = words.constant(node.value)
+            return Level.UNARY if text[0] == "-" else Level.PRIMARY, text
         case ast.Param():
             return Level.PRIMARY, words.param(node)
         case ast.Column(parts=parts):
@@ -120,14 +121,6 @@ def _inside(node: ast.Select | ast.Expression) -> str:
     from kvql.printer.queries import select
 
     return f"({select(node) if isinstance(node, ast.Select) else expression(node)})"
-
-
-def _literal(node: ast.Literal) -> tuple[Level, str]:
-    value = node.value
-    text = words.constant(value)
-    if text[0] == "-":
-        return Level.UNARY, text
-    return Level.PRIMARY, text
 
 
 def _base(node: ast.Expression) -> str:

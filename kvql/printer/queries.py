@@ -11,18 +11,15 @@ from kvql.values import Type, quote, type_of
 
 
 def select(node: ast.Select) -> str:
-    parts = [_body(node), order_by(node.order_by), _count("LIMIT", node.limit), _count("OFFSET", node.offset)]
+    counts = _clause("LIMIT", node.limit, Level.CONCAT), _clause("OFFSET", node.offset, Level.CONCAT)
+    parts = [_body(node), order_by(node.order_by), *counts]
     if node.with_ties and node.limit is not None:
         parts[2] = f"FETCH FIRST ({expression(node.limit)}) ROWS WITH TIES"
     return with_(node.with_) + " ".join(filter(None, parts))
 
 
-def _clause(keyword: str, node: ast.Expression | None) -> str:
-    return "" if node is None else f"{keyword} {expression(node)}"
-
-
-def _count(keyword: str, node: ast.Expression | None) -> str:
-    return "" if node is None else f"{keyword} {expression(node, Level.CONCAT)}"
+def _clause(keyword: str, node: ast.Expression | None, at_least: Level = Level.EXPR) -> str:
+    return "" if node is None else f"{keyword} {expression(node, at_least)}"
 
 
 def _body(node: ast.Select) -> str:

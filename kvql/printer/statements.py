@@ -8,7 +8,7 @@ from kvql import ast, errors
 from kvql.ast import Expression, Name, Operand
 from kvql.printer import definitions, queries
 from kvql.printer.expressions import expression, json
-from kvql.printer.words import name, namespace, operand, param, path, short_value, word
+from kvql.printer.words import name, namespace, operand, path, short_value, word
 
 
 def statement(node: ast.Statement) -> str:
@@ -59,9 +59,7 @@ def _value(node: Expression) -> str:
         case ast.Literal(value=value):
             text = short_value(value)
             return f"({expression(node)})" if text is None else text
-        case ast.Param():
-            return param(node)
-        case ast.JsonObject() | ast.JsonArray():
+        case ast.Param() | ast.JsonObject() | ast.JsonArray():
             return json(node)
     return f"({expression(node)})"
 

@@ -9,7 +9,8 @@ from decimal import Decimal
 from typing import Final
 
 from kvql.ast import Name, Operand, Param
-from kvql.values import Value, bare_value, display, interval_text, literal, quote
+from kvql.names import in_quotes
+from kvql.values import Value, bare_value, display, literal, quote
 
 _BAREWORD: Final = re.compile(r"""(?![?:]|[^\s]*(?:--|/\*))[^\s;,'"()\[\]{}]+""")
 _NAME: Final = re.compile(r"[^\W\d]\w*")
@@ -72,18 +73,18 @@ def namespace(node: Name, *keywords: str) -> str:
         and first not in keywords
     ):
         return text
-    return _quoted(text)
+    return in_quotes(text)
 
 
 def name(text: str, *keywords: str) -> str:
     """Return the name of an alias, a field or a setting as it is written. Only the given keywords need quotes."""
-    return text if _NAME.fullmatch(text) and text.upper() not in keywords else _quoted(text)
+    return text if _NAME.fullmatch(text) and text.upper() not in keywords else in_quotes(text)
 
 
 def column(parts: Sequence[str]) -> str:
     """Return the name of a column as it is written in an expression, where some keywords need quotes."""
     first = parts[0]
-    return ".".join([_quoted(first) if first.upper() in _RESERVED_COLUMNS else _part(first), *map(_part, parts[1:])])
+    return ".".join([in_quotes(first) if first.upper() in _RESERVED_COLUMNS else _part(first), *map(_part, parts[1:])])
 
 
 def path(parts: Sequence[str]) -> str:
@@ -93,10 +94,6 @@ def path(parts: Sequence[str]) -> str:
 
 def _part(text: str) -> str:
     return text if text[:1] == '"' else name(text)
-
-
-def _quoted(text: str) -> str:
-    return '"' + text.replace('"', '""') + '"'
 
 
 _UNITS: Final = (("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1))
@@ -110,7 +107,7 @@ def duration(value: timedelta) -> str:
     """
     whole, rest = divmod(value, _MILLISECOND)
     if rest or whole < 0:
-        return f"INTERVAL '{interval_text(value)}'"
+        return literal(value)
     unit, size = next((u for u in _UNITS if whole and whole % u[1] == 0), _UNITS[3])
     return f"{whole // size}{unit}"
 

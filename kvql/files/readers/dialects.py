@@ -89,9 +89,7 @@ class Dialect(NamedTuple):
         if RULER(line) or line.isspace():
             return " "
         cells = PHRASE.findall(line)
-        if len(cells) == width:
-            return "\t".join(cells)
-        if len(cells) > width:
+        if len(cells) >= width:
             return "\t".join(cells)
         # some cells are empty if each of the others stands below a name of its own
         spans = [one.span() for one in PHRASE.finditer(line)]

@@ -40,7 +40,8 @@ from kvql.files.readers.json_shape import Layout, Shape, has_lines, shape_of
 from kvql.files.readers.json_tables import Arrays, transposed
 from kvql.files.source import Source
 from kvql.names import KEY, VALUE, counted, listed, nearest, short
-from kvql.values import NESTING_MAX, Json, Type, from_micros, quote, timestamp_text
+from kvql.values import Json, Type, from_micros, quote, timestamp_text
+from kvql.values.json_text import too_deep
 
 _PAGE_LENGTH: Final = 1 << 18
 _HEADER_MAX: Final = 100
@@ -241,15 +242,13 @@ class JsonRows:
         rows: list[Any] = written
         if "$" in (text := text or "".join(rows)) and _OF_MONGODB.search(text):
             rows = [self._changed("mongodb", line, row, _plain(row)) for line, row in zip(lines, rows, strict=True)]
-        if names is None:
-            rows = self._of_arrays(rows)
         if names is not None:
             if any("NaN" in row for row in rows):
                 rows = [
                     self._changed("NaN", line, row, _without_nan(row)) for line, row in zip(lines, rows, strict=True)
                 ]
             return _Members(lines, written, rows, names)
-        page = _Objects(lines, written)
+        rows, page = self._of_arrays(rows), _Objects(lines, written)
         try:
             page.rows, page.is_as_written = list(map(_decode_row, rows)), rows is written
         except (*_FAULTS, TypeError):
@@ -282,7 +281,7 @@ class JsonRows:
         try:
             return _decode_row(row)
         except RecursionError:
-            return errors.error(errors.TOO_COMPLEX, f"JSON is nested more than {NESTING_MAX} levels deep")
+            return too_deep()
         except _FAULTS as e:
             why = str(e)
         words = set(filter(None, _NOT_FINITE.findall(row)))

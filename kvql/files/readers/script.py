@@ -16,8 +16,9 @@ from kvql.files.source import Source
 from kvql.files.target import Target
 from kvql.files.writes import Statement
 from kvql.names import KEY
+from kvql.node import found
 from kvql.parser import Parsed, read_statements
-from kvql.parser.checks import SUBQUERY, walk
+from kvql.parser.checks import SUBQUERY
 
 _PAIRS: Final = (ast.Put, ast.Upsert, ast.Insert)
 
@@ -60,7 +61,7 @@ def _reads(parsed: Parsed) -> bool:
     statement = parsed.statement
     if not isinstance(statement, ast.Insert):
         return False
-    has_subquery = SUBQUERY(parsed.text) and any(isinstance(node, ast.Select) for node, _ in walk(statement))
+    has_subquery = SUBQUERY(parsed.text) and found(statement, ast.Select)
     return bool(has_subquery or statement.select or statement.returning)
 
 

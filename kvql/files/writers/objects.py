@@ -6,31 +6,21 @@ text in ISO 8601.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Collection, Iterable, Sequence
-from itertools import count
+from itertools import chain, count, islice
 from typing import Final
 
 from kvql.files.writers import Row, Write
 from kvql.values import as_json
 
 _BATCH_ROWS: Final = 500
-_text = json.JSONEncoder(ensure_ascii=False).encode
 
 
 def write(columns: Sequence[str], rows: Iterable[Row], out: Write, *, lines: bool) -> None:
     """Write a whole result as JSON: an object on each line if ``lines`` is true, otherwise an array."""
-    pattern = _pattern(columns)
-    batch: list[str] = []
-    begun = False
-    for row in rows:
-        batch.append(pattern % tuple(map(as_json, row)))
-        if len(batch) >= _BATCH_ROWS:
-            _flush(batch, out, lines, begun)
-            begun = True
-            batch.clear()
-    if batch:
-        _flush(batch, out, lines, begun)
+    rows, begun = iter(rows), False
+    for first in rows:
+        write_part(columns, chain([first], islice(rows, _BATCH_ROWS - 1)), out, lines=lines, begun=begun)
         begun = True
     if not lines:
         out("\n]\n" if begun else "[]\n")
@@ -42,14 +32,15 @@ def write_part(columns: Sequence[str], rows: Iterable[Row], out: Write, *, lines
     ``begun`` means that earlier parts were written. The caller must write the bracket that ends the JSON array.
     """
     pattern = _pattern(columns)
-    _flush([pattern % tuple(map(as_json, row)) for row in rows], out, lines, begun)
+    texts = [pattern % tuple(map(as_json, row)) for row in rows]
+    out("\n".join(texts) + "\n" if lines else (",\n  " if begun else "[\n  ") + ",\n  ".join(texts))
 
 
 def _pattern(columns: Sequence[str]) -> str:
     names: list[str] = []
     for name in columns:
         names.append(free_name(name, {*names, *columns}) if name in names else name)
-    return "{" + ", ".join(_text(name).replace("%", "%%") + ": %s" for name in names) + "}"
+    return "{" + ", ".join(as_json(name).replace("%", "%%") + ": %s" for name in names) + "}"
 
 
 def free_name(name: str, taken: Collection[str]) -> str:
@@ -58,10 +49,3 @@ def free_name(name: str, taken: Collection[str]) -> str:
     ``taken`` contains the names of the other columns.
     """
     return next(numbered for n in count(2) if (numbered := f"{name}_{n}") not in taken)
-
-
-def _flush(batch: list[str], out: Write, lines: bool, begun: bool) -> None:
-    if lines:
-        out("\n".join(batch) + "\n")
-    else:
-        out((",\n  " if begun else "[\n  ") + ",\n  ".join(batch))
