@@ -209,16 +209,6 @@ class Oracle:
         self._check()
         return self._journal(namespace).find_revision(time, self._clock.now(), self._revision)()
 
-    def oldest(self, namespace: str) -> int:
-        return self._journal(namespace).oldest(self._clock.now(), self._revision)
-
-    def oldest_time(self, namespace: str) -> int | None:
-        return self._journal(namespace).floor_time
-
-    def revision_at(self, namespace: str, time: int) -> int:
-        self._check()
-        return self._journal(namespace).revision_at(time, self._clock.now(), self._revision)
-
     def release(self, revision: int) -> None:
         """Note that a snapshot of ``revision`` was closed, and no longer needs old entries."""
         self._open[revision] -= 1

@@ -290,12 +290,9 @@ class Journal:
         self.trim(now)
         return self.floor
 
-    def revision_at(self, time: int, now: int, revision: int) -> int:
-        """Return the revision of the last change at or before ``time``. ``revision`` is the newest one of the store."""
-        return self.find_revision(time, now, revision)()
-
     def find_revision(self, time: int, now: int, revision: int) -> Callable[[], int]:
-        """Return a function for the result of :meth:`revision_at`. It may search all pairs, in any thread."""
+        """Return a function that finds the revision of the last change at or before ``time``. It may search all pairs,
+        in any thread. ``revision`` is the newest one of the store."""
         oldest = self.oldest(now, revision)
         if self.keep_us:
             if self.floor_time is None or time >= self.floor_time:

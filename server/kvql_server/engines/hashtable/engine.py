@@ -175,16 +175,6 @@ class HashTableEngine:
             store.journal_of(namespace).find_revision(time, self._clock.now(), store.revision)
         )
 
-    def oldest(self, namespace: str) -> int:
-        return self._store.journal_of(namespace).oldest(self._clock.now(), self._store.revision)
-
-    def oldest_time(self, namespace: str) -> int | None:
-        return self._store.journal_of(namespace).floor_time
-
-    def revision_at(self, namespace: str, time: int) -> int:
-        self._check()
-        return self._store.journal_of(namespace).revision_at(time, self._clock.now(), self._store.revision)
-
     @property
     def store_id(self) -> str:
         return self._folder.manifest.store
