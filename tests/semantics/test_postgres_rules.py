@@ -83,3 +83,26 @@ def test_a_long_array_keeps_the_meaning_of_null(store: TimedStore) -> None:
     items = ",".join(map(str, range(1500)))
     found = rows(store, f"SELECT n = ANY('{{{items}}}'), n <> ALL('{{{items},NULL}}') FROM main")
     assert found == [(True, False), (False, None), (None, None)]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("zone", ["", "Asia/Tokyo"])
+def test_an_index_finds_the_rows_for_a_computed_constant(store: TimedStore, zone: str) -> None:
+    kinds = {
+        ("date", "timestamp", "timestamptz"): ("2020-01-01", "2020-01-01 15:00", "2020-01-02", "2020-01-02 09:00"),
+        ("int2", "int8", "numeric", "float4", "float8"): ("1", "2", "3"),
+        ("text", "varchar(3)", "char(3)"): ("a", "a ", "b"),
+    }
+    for types, values in kinds.items():
+        for own in types:
+            rows(store, f"CREATE TABLE t (plain {own}, found {own})", zone)
+            rows(store, "CREATE INDEX ON t (found)", zone)
+            rows(store, "INSERT INTO t VALUES " + ", ".join([f"('{one}', '{one}')" for one in values]), zone)
+            for test in [f"{op} coalesce('{one}'::{sql})" for op in "=<>" for one in values[1:3] for sql in types]:
+                expected = outcome(store, f"SELECT plain FROM t WHERE plain {test}", zone)
+                for source in ("t", "(SELECT * FROM t) s"):
+                    assert outcome(store, f"SELECT plain FROM {source} WHERE found {test}", zone) == expected, (
+                        own,
+                        test,
+                    )
+            rows(store, "DROP TABLE t", zone)

@@ -146,7 +146,7 @@ def terms(where: pb.Expression | Condition, scope: Scope, found: Sequence[Restri
     """Return the terms that are TRUE for each pair that satisfies a condition. ``found`` are the restrictions in it: a
     field that is compared with a constant is not NULL."""
     condition = where if isinstance(where, Condition) else Condition.of(nodes_of(where)[-1:])
-    implied = [(pb.OP_IS_NULL, NEGATED, ("value", one.path)) for one in found]
+    implied = [(pb.OP_IS_NULL, NEGATED, ("value", one.path)) for one in found if one.written.operator != pb.OP_IS_NULL]
     return frozenset([*implied, *[reduced(one, partial(_term, condition, scope)) for one in condition.terms]])
 
 

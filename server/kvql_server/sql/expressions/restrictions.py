@@ -7,6 +7,7 @@ constants, such as ``email = 'ann@example.com'``.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from copy import copy
 from datetime import datetime
 from decimal import Decimal
 from typing import Any, Final, NamedTuple
@@ -14,7 +15,8 @@ from typing import Any, Final, NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.sql_types import SqlType, named
-from kvql_server.sql.expressions.items import EVERY, HAS_ESCAPE, INSENSITIVE, NEGATED
+from kvql_server.sql.expressions.constants import Known
+from kvql_server.sql.expressions.items import EVERY, HAS_ESCAPE, INSENSITIVE, NEGATED, Item
 from kvql_server.sql.expressions.library import arrays, casts, origins, readings, twins
 from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.operators import compare
@@ -26,7 +28,7 @@ MIRRORED: Final[dict[int, int]] = {
     pb.OP_EQ: pb.OP_EQ, pb.OP_LT: pb.OP_GT, pb.OP_LE: pb.OP_GE, pb.OP_GT: pb.OP_LT, pb.OP_GE: pb.OP_LE,
 }  # fmt: skip
 _COMPARISONS: Final = frozenset({*MIRRORED, pb.OP_BETWEEN, pb.OP_IN})
-_RESTRICTING: Final = _COMPARISONS | {pb.OP_ANY, pb.OP_LIKE, pb.OP_STARTS_WITH}
+_RESTRICTING: Final = _COMPARISONS | {pb.OP_ANY, pb.OP_IS_NULL, pb.OP_LIKE, pb.OP_STARTS_WITH}
 _RANGES: Final = _COMPARISONS - {pb.OP_EQ, pb.OP_IN}
 _COMPARABLE: Final = frozenset({int, float, Decimal, str, bool, bytes, datetime, Json, Quoted})
 
@@ -34,6 +36,7 @@ _COMPARABLE: Final = frozenset({int, float, Decimal, str, bool, bytes, datetime,
 _LISTED: Final = ("int2", "int4", "int8", "text", "varchar", "uuid")
 """The types for which an index finds the items of an array after ``= ANY``."""
 _ITEMS_MAX: Final = 1024
+_EXACT: Final = frozenset({Type.INTEGER, Type.DECIMAL})
 
 
 class Written(NamedTuple):
@@ -49,7 +52,8 @@ class Written(NamedTuple):
 
 class Restriction(NamedTuple):
     """A part of a condition that compares a field with constants. ``operator`` is ``OP_EQ`` (also for IN, with several
-    constants), ``OP_LT``, ``OP_LE``, ``OP_GT``, ``OP_GE``, ``OP_BETWEEN`` or ``OP_STARTS_WITH``."""
+    constants), ``OP_LT``, ``OP_LE``, ``OP_GT``, ``OP_GE``, ``OP_BETWEEN`` or ``OP_STARTS_WITH``. IS NULL is
+    ``OP_EQ`` with the constant None."""
 
     path: tuple[str, ...]
     operator: int
@@ -77,29 +81,104 @@ class Condition(NamedTuple):
     places: Mapping[Node, int]
     """For the node of each constant: the index of its value in ``constants``."""
     constants: Sequence[Any]
+    computed: Mapping[Node, Known[Any]]
+    """The constants that are results of expressions, such as ``now() - 1d``."""
     rules: Rules
 
     @classmethod
-    def of(cls, nodes: Sequence[Node], rules: Rules = OWN) -> Condition:
-        """Join conditions with AND. They must have been translated before, because this does not check them."""
+    def of(
+        cls,
+        nodes: Sequence[Node],
+        rules: Rules = OWN,
+        items: Mapping[Node, Item] = {},
+        indexed: Mapping[Node, tuple[str, ...]] = {},
+    ) -> Condition:
+        """Join conditions with AND. They must have been translated before, because this does not check them. ``items``
+        has the code of their nodes, and ``indexed`` the paths of those that are expressions of an index."""
         terms = [term for node in nodes for term in terms_of(node)]
-        constants = dict.fromkeys([node for node in walk(terms, bool) if node.op == pb.OP_CONSTANT])
-        places = {node: at for at, node in enumerate(constants)}
-        return cls(
-            terms, [_written(term, places, rules) for term in terms], places, [one.value for one in places], rules
-        )
+        reader = _Reader(rules, items, indexed)
+        for node in walk(terms, bool):
+            if node.op == pb.OP_CONSTANT:
+                reader.place(node, node.value)
+        written = [reader.either(term) if term.op == pb.OP_OR else reader.written(term) for term in terms]
+        return cls(terms, written, reader.places, reader.constants, reader.computed, rules)
 
     def restrictions(self) -> list[Restriction]:
         return [one for written in self.written if written for one in restricted(written, self.constants)]
 
 
-def _field(node: Node) -> _Field | None:
-    inside: list[str] = []
-    while node.op == pb.OP_FIELD:
-        inside.append(node.name)
-        [node] = node.children
-    found = node.field
-    return found and _Field((*found.path, *reversed(inside)), readings.OF_FIELD if inside else found.types)
+class _Reader:
+    """Finds the comparisons in a condition, and collects their constants."""
+
+    def __init__(self, rules: Rules, items: Mapping[Node, Item], indexed: Mapping[Node, tuple[str, ...]]) -> None:
+        self._rules, self._items, self._indexed = rules, items, indexed
+        self.places: dict[Node, int] = {}
+        self.constants: list[Any] = []
+        self.computed: dict[Node, Known[Any]] = {}
+
+    def place(self, node: Node, value: Any) -> None:
+        if self.places.setdefault(node, len(self.constants)) == len(self.constants):
+            self.constants.append(value)
+
+    def either(self, term: Node) -> Written | None:
+        """Read ``a = 1 OR a = 2`` as ``a IN (1, 2)``. In a list, constants of different types convert each other."""
+        found: list[Written] = []
+        for one in map(self.written, terms_of(term, pb.OP_OR)):
+            if one is None or one.operator not in (pb.OP_EQ, pb.OP_IN):
+                return None
+            found.append(one)
+        if len({(one.field, not one.casts, type(self.constants[at])) for one in found for at in one.places}) != 1:
+            return None
+        places, cast = [at for one in found for at in one.places], [sql for one in found for sql in one.casts]
+        return found[0]._replace(operator=pb.OP_IN, places=places, casts=cast)
+
+    def written(self, term: Node) -> Written | None:
+        step, op, children = term.step, term.op, term.children
+        if op not in _RESTRICTING or step.flags & (NEGATED | INSENSITIVE | HAS_ESCAPE):
+            return None
+        if op in MIRRORED and not children[0].slots:
+            op, children = MIRRORED[op], children[::-1]
+        if (field := self._field(children[0])) is None:
+            return None
+        if op == pb.OP_IS_NULL:  # in documents, the pairs without a value would make the field seem misspelt
+            return Written(op, field, ()) if (found := children[0].field) and found.declared else None
+        operands = [_uncast(one) if op == pb.OP_ANY else self._operand(one, field) for one in children[1:]]
+        if any(node not in self.places for node, _ in operands):
+            return None
+        return _typed(
+            step, op, field, [self.places[one] for one, _ in operands], [sql for _, sql in operands], self._rules
+        )
+
+    def _field(self, node: Node) -> _Field | None:
+        if node in self._indexed:
+            return _Field(self._indexed[node], self._items[node].types)
+        inside: list[str] = []
+        while node.op == pb.OP_FIELD:
+            inside.append(node.name)
+            [node] = node.children
+        found = node.field
+        return found and _Field((*found.path, *reversed(inside)), readings.OF_FIELD if inside else found.types)
+
+    def _operand(self, node: Node, field: _Field) -> tuple[Node, SqlType | None]:
+        item = None if node.op == pb.OP_CONSTANT else self._items.get(node)
+        if item is None or item.known is None or not _needs_no_conversion(item, field.types, self._rules):
+            return _uncast(node)
+        result = copy(node)  # an alias can be the same node beside another field
+        self.computed[result] = item.known
+        self.place(result, item.known.peek())
+        return result, None
+
+
+def _needs_no_conversion(item: Item, types: Types, rules: Rules) -> bool:
+    """Return whether a computed constant finds the same pairs as a literal of its value, in a field of these types."""
+    sql, own = origins.sql_type(item.types), origins.sql_type(types)
+    if sql is None or sql.name in ("json", "jsonb"):
+        return False
+    if item.kind is datetime:
+        return bool(types & {Type.TIMESTAMP, Type.TEXT}) and (not rules.zone or sql.name == "timestamptz")
+    if item.kind is str:
+        return Type.TEXT in types and (own is None or own.name in ("text", "varchar"))
+    return item.kind in (int, Decimal) and item.types <= _EXACT and bool(types & _EXACT)
 
 
 def _uncast(node: Node) -> tuple[Node, SqlType | None]:
@@ -113,18 +192,11 @@ def _uncast(node: Node) -> tuple[Node, SqlType | None]:
     return node, types[0] if types else None
 
 
-def _written(term: Node, constants: Mapping[Node, int], rules: Rules) -> Written | None:
-    step, op, children = term.step, term.op, term.children
-    if op not in _RESTRICTING or step.flags & (NEGATED | INSENSITIVE | HAS_ESCAPE):
-        return None
-    if op in MIRRORED and not children[0].slots:
-        op, children = MIRRORED[op], children[::-1]
-    if (field := _field(children[0])) is None:
-        return None
-    others, cast = zip(*map(_uncast, children[1:]), strict=True)
-    if any(other not in constants for other in others):
-        return None
-    own, places = origins.sql_type(field.types), [constants[other] for other in others]
+def _typed(
+    step: pb.Step, op: int, field: _Field, places: Sequence[int], cast: Sequence[SqlType | None], rules: Rules
+) -> Written | None:
+    """Return a comparison with the conversions that its constants need, or None if an index cannot follow them."""
+    own = origins.sql_type(field.types)
     if op == pb.OP_ANY:
         if own is None or own.name not in _LISTED or step.argument != pb.OP_EQ or step.flags & EVERY:
             return None
@@ -176,6 +248,8 @@ def values_of(written: Written, constants: Sequence[Any]) -> list[Any]:
 def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
     """Return the restriction of one comparison, if it has one with these constants of the condition."""
     op, field = pb.OP_IN if written.operator == pb.OP_ANY else written.operator, written.field
+    if op == pb.OP_IS_NULL:
+        return [Restriction(field.path, pb.OP_EQ, (None,), written)]
     values = values_of(written, constants)
     if not values:
         return []

@@ -53,8 +53,9 @@ class Evaluator:
         self._context, self._work, self._nodes = context, context.work, nodes
         self._rules = builder.rules
         steps, extra, builder.heavy = builder.steps, builder.extra, False
-        self._items: dict[Node, Item] = {}
-        self.items: list[Item] = [builder.translate(node, items=self._items) for node in nodes]
+        self.parts: dict[Node, Item] = {}
+        """The code of each node."""
+        self.items: list[Item] = [builder.translate(node, items=self.parts) for node in nodes]
         self.heavy, self.steps, self.extra = builder.heavy, builder.steps - steps, builder.extra - extra
         self.slots = frozenset[Slot]().union(*[node.slots for node in nodes])
         self.slow = Counter[str]()
@@ -93,7 +94,7 @@ class Evaluator:
             return None
         if self._terms is None:
             with self._context.under(self._rules):
-                self._terms = columnar().evaluation.Terms(self._context, self._nodes, self._items, self.slow)
+                self._terms = columnar().evaluation.Terms(self._context, self._nodes, self.parts, self.slow)
         return self._terms
 
     async def passing(self, batch: Batch, most: int | None, *, only_count: bool = False) -> tuple[Any, Error | None]:

@@ -190,11 +190,14 @@ class HashJoin(Join):
         self._is_matched = bytearray()
         self.indexed: tuple[Scan, Index, Slot] | None = None
         """While an index finds the rows for the hash table: their scan, the index, and the slot with its values."""
+        self.for_few_rows: tuple[Scan, Index, Slot] | None = None
+        """The arguments for ``look_up``, in case a later clause needs only the first rows."""
         self._looked_up = 0
 
     def look_up(self, scan: Scan, index: Index, values: Slot) -> None:
         """Let an index find only the partners of each batch, as long as this is faster than to read all pairs."""
         self.indexed, scan.lookup = (scan, index, values), index_choice.for_values(index, ())
+        self.detail = self.detail.replace("a hash table", "an index", 1)
 
     def _choose_pairs(self, batch: Batch, scan: Scan, index: Index, values: Slot) -> None:
         transaction, namespace = self.context.transaction, scan.table.namespace

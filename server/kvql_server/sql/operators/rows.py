@@ -48,14 +48,14 @@ class Compute(Operator):
 
     def __init__(self, source: Operator, nodes: Sequence[Node]) -> None:
         super().__init__(source.context, [source])
-        self._nodes, self.evaluator = nodes, Evaluator(self.context, nodes)
+        self.nodes, self.evaluator = nodes, Evaluator(self.context, nodes)
         self.added = [self.context.slot(item.types, item.type, name_of(item)) for item in self.evaluator.items]
         self.computed: list[Slot] = []
         self.slow = self.evaluator.slow
 
     def need(self, wanted: frozenset[Slot]) -> None:
         used = [at for at, slot in enumerate(self.added) if slot in wanted]
-        self.reads = frozenset[Slot]().union(*[self._nodes[at].slots for at in used])
+        self.reads = frozenset[Slot]().union(*[self.nodes[at].slots for at in used])
         self.computed = [self.added[at] for at in used]
         if used:
             self.evaluator.prepare_values(used)
@@ -240,7 +240,7 @@ class Subtract(Combine):
     def __init__(self, context: Context, sides: Sequence[Side], *, keeps_matches: bool, counts: bool) -> None:
         super().__init__(context, sides)
         self.name = ("intersect" if keeps_matches else "except") + " all" * counts
-        self._keeps_matches, self._counts = keeps_matches, counts
+        self.keeps_matches, self.counts = keeps_matches, counts
 
     async def run(self) -> Batches:
         self.memory.free()
@@ -275,8 +275,8 @@ class Subtract(Combine):
         slots, left = self.added, Counter[Hashable]()
         is_columnar, subtracted = await peeked(subtracted)
         has_vectors, stream = await peeked(stream)
-        if (is_columnar or has_vectors) and not self._counts:
-            found = columnar().grouping.subtracted(self, stream, subtracted, slots, keeps_matches=self._keeps_matches)
+        if (is_columnar or has_vectors) and not self.counts:
+            found = columnar().grouping.subtracted(self, stream, subtracted, slots, keeps_matches=self.keeps_matches)
             async for batch in found:
                 yield batch
         async for whole in subtracted:
@@ -289,9 +289,9 @@ class Subtract(Combine):
                 rows = []
                 for at, key in enumerate(batch.keys(slots)):
                     matches = left[key] > 0
-                    if matches and self._counts:
+                    if matches and self.counts:
                         left[key] -= 1
-                    if matches is self._keeps_matches:
+                    if matches is self.keeps_matches:
                         rows.append(at)
                 if rows:
                     yield batch.take(rows, self.wanted)

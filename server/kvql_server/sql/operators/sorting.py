@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from kvql.v1 import kvql_pb2 as pb
@@ -11,7 +12,7 @@ from kvql_server.sql.expressions.library.ordering import Descending, order_key
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Batches, Operator, chained, columnar
 from kvql_server.sql.operators.batches import Batch
-from kvql_server.sql.reading.indexed import Rows
+from kvql_server.sql.reading.indexed import Rows, TooFar
 from kvql_server.sql.reading.sorted_rows import ordered
 
 
@@ -49,11 +50,23 @@ class Sort(Operator):
         """The query whose LIMIT and OFFSET give ``count``."""
         self.received = Rows(count or 0)
         """Counts the rows of the input, for a scan that reads an index in order until there are enough."""
+        self.leave_index: Callable[[], None] = lambda: None
+        """Lets this scan read the pairs as it would without ORDER BY."""
 
     async def run(self) -> Batches:
+        skipped = dict(self.context.builder.skipped.types)
+        with suppress(TooFar):
+            async for batch in self._sorted(self.inputs[0].batches()):
+                yield batch
+            return
+        self.leave_index()
+        async for batch in self._sorted(self.again(self.inputs[0], skipped)):
+            yield batch
+
+    async def _sorted(self, source: Batches) -> Batches:
         self.memory.free()
         self.received.count, slots = 0, self.wanted | self.reads
-        rest = self._counted()
+        rest = self._counted(source)
         enough = math.inf if self.count is None else 4 * self.count + 1  # the sort keeps about so many rows
         fits, batches = await self.buffered(rest, slots, [key.slot for key in self.keys], enough)
         is_columnar, stream = bool(batches) and batches[0].is_columnar, chained(batches, rest)
@@ -65,8 +78,8 @@ class Sort(Operator):
             yield batch
         self.memory.free()
 
-    async def _counted(self) -> Batches:
-        async for batch in self.inputs[0].batches():
+    async def _counted(self, source: Batches) -> Batches:
+        async for batch in source:
             self.received.count += batch.size
             yield batch
 

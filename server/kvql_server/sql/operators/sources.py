@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import suppress
-from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
@@ -14,7 +13,7 @@ from kvql_server.catalog.records import Index
 from kvql_server.engines.base import Order, Page
 from kvql_server.request.memory import Overflow
 from kvql_server.request.time_slices import single
-from kvql_server.sql.expressions import access_path
+from kvql_server.sql.expressions import Item, access_path
 from kvql_server.sql.expressions.constants import EVERYWHERE
 from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.library import twins
@@ -26,7 +25,7 @@ from kvql_server.sql.operators.batches import ONE_ROW, Batch
 from kvql_server.sql.operators.rows import Combine, Seen, Side
 from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.reading.explain import described
-from kvql_server.sql.reading.index_choice import TERMS_MAX, Lookup, for_values
+from kvql_server.sql.reading.index_choice import TERMS_MAX, Lookup, Ordering, for_values
 from kvql_server.sql.reading.indexed import Rows
 from kvql_server.sql.reading.pushdown import Pushed
 
@@ -36,6 +35,7 @@ if TYPE_CHECKING:
     from kvql_server.sql.operators.spools import Spool
     from kvql_server.sql.operators.subqueries import Subquery
 
+_ALWAYS: Final = Condition.of(())
 FEW_PAIRS: Final = 256
 ROUNDS_MAX: Final = 100_000
 """The maximum number of times that the second query of WITH RECURSIVE runs."""
@@ -58,12 +58,16 @@ class Scan(Operator):
         self.given: Page | None = None
         """Pairs that the statement has read itself. The scan then returns only these."""
         self.lookup: Lookup | None = None
-        self.ordered_by: Sequence[tuple[str | int, ...]] = ()
+        self.ordered_by: Ordering | None = None
         """The fields of ORDER BY, if ``lookup`` reads an index in their order."""
         self.received: Rows | None = None
         """With ``ordered_by``: counts the rows that have reached the sort."""
         self.conditions: Sequence[Node] = ()
         """The conditions without subqueries that are checked for each pair."""
+        self.items: Mapping[Node, Item] = {}
+        """The code of their nodes."""
+        self.where = _ALWAYS
+        """The condition for which an index is chosen."""
         self.is_plain = False
         """Whether so little is done with the pairs that columns would not be faster."""
         self.pushed: Pushed | None = None
@@ -79,11 +83,6 @@ class Scan(Operator):
         reach = context.transaction.reach(table.namespace)
         context.hides_pairs |= reach is not None and reach.reads is not None
 
-    @cached_property
-    def where(self) -> Condition:
-        """The ``conditions``, for the choice of an index."""
-        return Condition.of(self.conditions, self.context.builder.rules)
-
     def field_of(self, node: Node) -> Found | None:
         """Return the meaning of an expression, if it names the value of these pairs or one of its fields."""
         return node.field if self.entries in node.slots else None
@@ -95,6 +94,11 @@ class Scan(Operator):
     def need(self, wanted: frozenset[Slot]) -> None:
         super().need(wanted)
         self.is_read = True
+
+    def read_by(self, lookup: Lookup | None, pushed: Pushed | None) -> None:
+        """Change the way to read while the plan runs."""
+        self.lookup, self.pushed = lookup, pushed
+        self.prepare()
 
     def prepare(self) -> None:
         """Choose between pairs and columns. Call this in the engine's thread, when the plan is complete."""
@@ -275,6 +279,10 @@ class Shared:
         self.readers = 0
         self.is_repeated = False
         """Whether a reader may run several times."""
+        self.is_private = False
+        """Whether the statement names the query only once."""
+        self.is_narrowed = False
+        """Whether rows may be missing that its first reader does not need."""
         self.kept: list[Batch | Spool] = []
         self._memory = source.context.memory.part(spills=True)
         self._file: Spill | None = None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial, reduce
 from operator import attrgetter
 from typing import Any, Final
@@ -10,17 +10,21 @@ from typing import Any, Final
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import named
-from kvql_server.catalog.records import Index
+from kvql_server.catalog.records import Index, formula_in
+from kvql_server.sql.expressions import Builder, Item
 from kvql_server.sql.expressions.access_path import EMPTY, FULL, Path, compared, intersect
 from kvql_server.sql.expressions.constants import EVERYWHERE, Known
 from kvql_server.sql.expressions.items import EVERY, NEGATED
 from kvql_server.sql.expressions.library.origins import sql_type
 from kvql_server.sql.expressions.restrictions import Condition
 from kvql_server.sql.expressions.trees import SUBQUERY, Node
+from kvql_server.sql.operators.rows import Filter
+from kvql_server.sql.operators.sorting import Sort
 from kvql_server.sql.operators.sources import Scan
 from kvql_server.sql.operators.subqueries import Subquery
 from kvql_server.sql.planning.flow import Flow, share
 from kvql_server.sql.reading import index_choice, pushdown
+from kvql_server.sql.reading.index_choice import Lookup, Ordering
 
 _AS_STORED: Final = frozenset({Type.INTEGER, Type.DECIMAL, Type.TEXT, Type.BOOLEAN})
 """The declared types whose values are read as JSON has them."""
@@ -77,31 +81,19 @@ def read(scan: Scan, conditions: Sequence[Node]) -> Flow:
     context, table, flow = scan.context, scan.table, Flow(scan)
     plain = [one for one in conditions if not one.contains & SUBQUERY]
     scan.conditions = plain
-    constants, paths = context.builder.constants, list[Known[Path]]()
-    for one in [one for one in plain if scan.keys in one.slots or not one.slots]:
-        item = context.builder.translate(one, scan.keys)
-        known = item.known if item.kind in (bool, type(None)) else None
-        path = item.path if known is None else constants.derive(_all_or_none, known)
-        if path is not EVERYWHERE:
-            paths.append(path)
-            if single_key(path) or constants.derive(attrgetter("exact"), path).value:
-                conditions = [other for other in conditions if other is not one]
-    if table.record.keyed and table.is_current and (primary := _by_primary_key(scan, plain)) is not None:
-        paths.append(primary[0])
-        conditions = [one for one in conditions if one not in primary[1]]
-    if paths:
-        scan.keys_to_read = reduce(partial(constants.derive, intersect), paths)
-        scan.path = scan.keys_to_read.peek()._replace(exact=False)
-        scan.size = len(scan.path.keys) if scan.path.keys is not None else scan.size / (1 if scan.path == FULL else 4)
+    decided = choose_keys(scan, context.builder, plain)
+    conditions = [one for one in conditions if one not in decided]
     compared_with = [found for one in conditions for found in _with_subquery(one)]
     subquery = next((one for column, one in compared_with if column.plain is scan.keys), None)
     if subquery is not None:
         scan.chosen, scan.size = subquery, min(scan.size, subquery.last.size)
     flow.filter(conditions)  # this reports errors with their positions, so it comes before the choice of an index
+    if table.record.indexes:
+        scan.items = next((one.condition.parts for one in flow.last.stream()[1:2] if isinstance(one, Filter)), {})
+        scan.where = condition_of(scan, plain if scan.path.keys is None else (), scan.items)
     if subquery is None and plain and scan.given is None and table.is_current and scan.path.keys is None:
-        lookup = index_choice.for_condition(table.record, scan.where) if table.record.indexes else None
-        if lookup and (not context.asks_engine or index_choice.finds_few(context.transaction, table.namespace, lookup)):
-            scan.lookup, flow.last.size = lookup, min(flow.last.size, narrowed(scan, plain)[1])
+        if choose_index(scan, scan.where):
+            flow.last.size = min(flow.last.size, narrowed(scan, plain)[1])
         if scan.lookup is None and table.can_push and (left := [one for one in conditions if one in plain]):
             scan.pushed = pushdown.of_condition(Condition.of(left, context.builder.rules))
     for column, values in compared_with if scan.is_whole and scan.pushed is None and scan.given is None else ():
@@ -113,12 +105,53 @@ def read(scan: Scan, conditions: Sequence[Node]) -> Flow:
     return flow
 
 
-def _by_primary_key(scan: Scan, conditions: Sequence[Node]) -> tuple[Known[Path], list[Node]] | None:
+def choose_keys(scan: Scan, builder: Builder, conditions: Sequence[Node]) -> set[Node]:
+    """Let a scan read only the keys that conditions allow. Return the conditions that need no further check."""
+    constants, paths, decided = builder.constants, list[Known[Path]](), set[Node]()
+    for one in [one for one in conditions if scan.keys in one.slots or not one.slots]:
+        item = builder.translate(one, scan.keys)
+        known = item.known if item.kind in (bool, type(None)) else None
+        path = item.path if known is None else constants.derive(_all_or_none, known)
+        if path is not EVERYWHERE:
+            paths.append(path)
+            if single_key(path) or constants.derive(attrgetter("exact"), path).value:
+                decided.add(one)
+    if scan.table.record.keyed and scan.table.is_current and (primary := _by_primary_key(scan, builder, conditions)):
+        paths.append(primary[0])
+        decided.update(primary[1])
+    if paths:
+        paths += [] if scan.keys_to_read is EVERYWHERE else [scan.keys_to_read]
+        scan.keys_to_read = reduce(partial(constants.derive, intersect), paths)
+        scan.path = scan.keys_to_read.peek()._replace(exact=False)
+        scan.size = len(scan.path.keys) if scan.path.keys is not None else scan.size / (1 if scan.path == FULL else 4)
+    return decided
+
+
+def condition_of(scan: Scan, conditions: Sequence[Node], items: Mapping[Node, Item]) -> Condition:
+    record, rules = scan.table.record, scan.context.builder.rules
+    if not any(formula_in(path) for index in record.indexes for path in index.paths):
+        return Condition.of(conditions, rules, items)
+    from kvql_server.sql.reading.formulas import indexed
+
+    return Condition.of(conditions, rules, items, indexed(record, items, rules))
+
+
+def choose_index(scan: Scan, where: Condition) -> bool:
+    """Let a scan read an index if one finds few pairs for a condition, and return whether it does."""
+    context, table = scan.context, scan.table
+    lookup = index_choice.for_condition(table.record, where)
+    if not lookup or (context.asks_engine and not index_choice.finds_few(context.transaction, table.namespace, lookup)):
+        return False
+    scan.where, scan.lookup, scan.pushed = where, lookup, None
+    return True
+
+
+def _by_primary_key(scan: Scan, builder: Builder, conditions: Sequence[Node]) -> tuple[Known[Path], list[Node]] | None:
     """Return the key of the only row, and the conditions that give it, if the whole primary key equals constants. Other
     types than integers and texts have several spellings, and use the index."""
     from kvql_server.sql.reading.row_keys import key_of
 
-    builder, primary, found = scan.context.builder, scan.table.record.primary_key, dict[str, tuple[Known[Any], Node]]()
+    primary, found = scan.table.record.primary_key, dict[str, tuple[Known[Any], Node]]()
     columns = primary.columns if primary else ()
     for one in [one for one in conditions if one.op == pb.OP_EQ and not one.contains]:
         for column, other in (one.children, one.children[::-1]):
@@ -139,18 +172,19 @@ def _all_or_none(truth: bool | None) -> Path:
     return Path(exact=True) if truth else EMPTY
 
 
-def in_order(scan: Scan, nodes: Sequence[Node], count: int, *, descending: bool) -> bool:
-    """Let a scan read an index in the order of these expressions, if there is one. The query needs ``count`` rows."""
+def index_in_order(scan: Scan, ordering: Ordering) -> Lookup | None:
+    """Return an index that has the pairs of a scan in an order, if there is one."""
     record = scan.table.record
-    if not (record.indexes and scan.table.is_current) or scan.path.keys is not None or scan.chosen is not None:
-        return False
-    fields = [field.path for field in map(scan.field_of, nodes) if field is not None]
-    if len(fields) < len(nodes) or count > index_choice.FOUND_MAX:
-        return False
-    lookup = index_choice.for_order(record, scan.where, scan.lookup, fields, descending=descending)
-    if lookup is not None:
-        scan.lookup, scan.pushed, scan.ordered_by = lookup, None, fields
-    return lookup is not None
+    if not (ordering.fields and record.indexes and scan.table.is_current) or scan.path.keys is not None or scan.chosen:
+        return None
+    lookup = index_choice.for_order(record, scan.where, scan.lookup, ordering)
+    return None if lookup and lookup.tied and scan.keys_to_read is not EVERYWHERE else lookup
+
+
+def read_in_order(scan: Scan, ordering: Ordering, lookup: Lookup, sort: Sort) -> None:
+    """Let a scan read the result of ``index_in_order`` until a sort has enough rows."""
+    sort.leave_index = partial(scan.read_by, scan.lookup, scan.pushed)
+    scan.lookup, scan.pushed, scan.ordered_by, scan.received = lookup, None, ordering, sort.received
 
 
 def is_never_null(scan: Scan, node: Node) -> bool:

@@ -94,6 +94,12 @@ def group(
     ):
         flow.last = Count(context, scan.table, [call.result for call in calls])
     else:
+        if keys is None and calls and all(call.name in ("min", "max") for call in calls):
+            from kvql_server.sql.planning.extremes import ends
+
+            if (rows := ends(source, calls)) is not None:
+                calls = [call._replace(arguments=[slot]) for call, slot in zip(calls, rows.added, strict=True)]
+                flow.last, rows.name = rows, ""
         flow.last = Aggregate(flow.last, [*number, *slots], calls, carried, is_whole=keys is None, outer=outer)
         if outer is None and not number:
             _push_down(source, keys or (), flow.last)

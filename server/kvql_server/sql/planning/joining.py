@@ -181,6 +181,10 @@ class Joiner:
         else:
             flow = self._full(unit)
         flow.filter(unit.filters)
+        if unit.source is not None and unit.source.inputs and unit.filters:
+            from kvql_server.sql.planning.narrowing import narrow
+
+            narrow(unit.source, unit.filters)
         return flow
 
     def _side(self, group: Group, more: Sequence[Node] = ()) -> Flow:
@@ -227,7 +231,8 @@ class Joiner:
                 may_be_few = unit.read == unit.size and (flow.last.depends or self._context.is_prepared)
                 if index and equality and (may_be_few or before * _INDEX_COST <= max(unit.read, _COST_FREE)):
                     join.look_up(scan, index, equality.left)
-                    join.detail = join.detail.replace("a hash table", "an index", 1)
+                elif index and equality and unit.read == unit.size:
+                    join.for_few_rows = scan, index, equality.left
         flow.last = join
         if unit.on is None:
             flow.filter(rest)

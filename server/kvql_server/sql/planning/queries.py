@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import weakref
+from collections import Counter
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Final
 
 from kvql import errors
@@ -152,17 +153,23 @@ class Planner:
             (last, first), definition.is_recursive = definition.last, True
             last.detail = f"of {name}"
             return self._renamed(index, name, first._replace(last=last, slots=last.added)), nest
-        if definition.shared is None:
+        if definition.shared is None or definition.shared[0].is_narrowed:
             definition.is_open = True
             plan = self._renamed(index, name, self.plan(index, nest, definition.outer))
             definition.is_open = definition.is_recursive = False
             if nest.imports or plan.last.depends:
                 return plan, nest
             definition.shared = Shared(plan.last, plan.slots), plan
+            definition.shared[0].is_private = self._uses[index] == 1
         shared, plan = definition.shared
         shared.is_repeated |= self._repeats > 0 or any(one.last for one in self._definitions.values())
         reader = Named(shared, name)
         return plan._replace(last=reader, slots=reader.added), nest
+
+    @cached_property
+    def _uses(self) -> Counter[int]:
+        """How often the statement names each query of WITH."""
+        return Counter([one.query for query in self.queries.values() for one in query.sources if one.kind == one.NAMED])
 
     def _renamed(self, index: int, name: str, plan: Plan) -> Plan:
         return plan._replace(names=renamed(plan.names, self.queries[index].command.column_names, name))

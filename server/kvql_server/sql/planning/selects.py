@@ -17,6 +17,7 @@ from kvql.values import INTEGER_MAX
 from kvql_server.request import expiry
 from kvql_server.sql.expressions import has_aggregate
 from kvql_server.sql.expressions.comparands import note
+from kvql_server.sql.expressions.constants import EVERYWHERE
 from kvql_server.sql.expressions.items import PLACE, malformed, names_of
 from kvql_server.sql.expressions.library.aggregates import AGGREGATES
 from kvql_server.sql.expressions.library.origins import declared as declared_type
@@ -33,9 +34,11 @@ from kvql_server.sql.expressions.trees import (
     terms_of,
     walk,
 )
+from kvql_server.sql.operators.joins import HashJoin, Join
 from kvql_server.sql.operators.rows import Compute, Distinct, Filter, Limit, Pass
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import Scan
+from kvql_server.sql.operators.subqueries import Apply
 from kvql_server.sql.planning import access, calls
 from kvql_server.sql.planning.binding import Aliases, refuse
 from kvql_server.sql.planning.flow import Flow
@@ -43,6 +46,8 @@ from kvql_server.sql.planning.joining import Group, Joiner
 from kvql_server.sql.planning.names import Named, Names, Nest, Pairs
 from kvql_server.sql.planning.opening import STATEMENT, Query
 from kvql_server.sql.planning.sources import From, Plan
+from kvql_server.sql.reading.index_choice import FOUND_MAX, Ordering
+from kvql_server.sql.reading.indexed import SPARE_MAX
 
 if TYPE_CHECKING:
     from kvql_server.sql.planning.queries import Planner
@@ -421,25 +426,43 @@ class Select:
             flow.sort_key(slot, order.descending, order.nulls_first) for slot, order in zip(slots, orders, strict=True)
         ]
         count = command.limit + command.offset if has_limit and command.HasField("limit") else 0
-        first, is_indexed = orders[0], False
-        if isinstance(scan, Scan) and all(isinstance(one, Filter | Compute | Pass) for one in flow.last.stream()[1:]):
-            as_in_index = [
-                key.nulls_first is not key.descending or access.is_never_null(scan, one.node)
-                for key, one in zip(keys, orders, strict=True)
-            ]
-            if count and all(as_in_index) and all(one.descending is first.descending for one in orders):
-                is_indexed = access.in_order(scan, [one.node for one in orders], count, descending=first.descending)
-            if is_indexed or not self._context.transaction.abilities.sorts_keys:
-                ties = [SortKey(scan.keys, first.descending)]
-        reverses_ties = not self._is_grouped and scan.has_pairs
-        flow.last = sort = Sort(flow.last, [*keys, *ties], count or None, reverses_ties=reverses_ties)
+        flow.last = sort = Sort(
+            flow.last, [*keys, *ties], count or None, reverses_ties=not self._is_grouped and scan.has_pairs
+        )
         sort.command = command if count else None
-        if isinstance(scan, Scan) and is_indexed:
-            scan.received = sort.received
+        if isinstance(scan, Scan):
+            _use_index(scan, sort, [one.node for one in orders])
         if self._context.explains:
             shown = ", ".join([self._context.text([one.node]) + _direction(one) for one in orders])
             flow.last.detail = f"{count} by {shown}" if count else shown
         flow.last.name, flow.last.size = ("top", min(count, flow.last.size)) if count else ("sort", flow.last.size)
+
+
+def _use_index(scan: Scan, sort: Sort, nodes: Sequence[Node]) -> None:
+    """Let the scan before a sort read only the first pairs of an index, if one has the order of the first keys."""
+    others = [one for one in sort.inputs[0].stream()[1:] if not isinstance(one, Filter | Compute | Pass)]
+    descending, fields = sort.keys[0].descending, list[tuple[str, ...]]()
+    for key, node in zip(sort.keys, nodes, strict=False):
+        has_other_nulls = key.nulls_first is descending and not access.is_never_null(scan, node)
+        if (field := scan.field_of(node)) is None or key.descending is not descending or has_other_nulls:
+            break
+        fields.append(field.path)
+    ordering, lookup = Ordering(fields, descending, has_more=len(fields) < len(nodes)), None
+    # before a join, a condition may have chosen the pairs better than the order does
+    may_pass = not others or (scan.keys_to_read is EVERYWHERE and all(isinstance(one, Join | Apply) for one in others))
+    if sort.count and sort.count <= FOUND_MAX and may_pass:
+        lookup = access.index_in_order(scan, ordering)
+    if lookup and others and scan.lookup and scan.lookup.declared.paths[0] != lookup.declared.paths[0]:
+        lookup = None
+    if lookup is not None:
+        access.read_in_order(scan, ordering, lookup, sort)
+        if others or lookup.tied:
+            sort.received.most = sort.received.wanted + SPARE_MAX
+        for join in others:
+            if isinstance(join, HashJoin) and join.for_few_rows is not None:
+                join.look_up(*join.for_few_rows)
+    if lookup is not None or not (others or scan.context.transaction.abilities.sorts_keys):
+        sort.keys, sort.reads = [*sort.keys, SortKey(scan.keys, descending)], sort.reads | {scan.keys}
 
 
 def _by_name(flow: Flow, slot: Slot) -> Slot:

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from itertools import product
-from math import prod
-from typing import Any, Final, Literal, NamedTuple
+from itertools import product, takewhile
+from math import inf, prod
+from operator import eq
+from typing import Any, Final, NamedTuple
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Index, Namespace, formula_in
 from kvql_server.engines.errors import Unusual
-from kvql_server.engines.index_entries import PART, Search, entries_of
+from kvql_server.engines.index_entries import NULL, PART, Search, entries_of
 from kvql_server.sql.expressions import Scope, index_terms, partial
 from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.library import twins
@@ -23,6 +24,8 @@ from kvql_server.transaction import Transaction
 FOUND_MAX: Final = 8192
 """If an index finds more pairs than this, the query reads the whole namespace. To find and sort so many keys takes
 about two milliseconds."""
+_NULLS_MAX: Final = 256
+"""The same for IS NULL. It is often true for most pairs, and then other ways to read are faster."""
 TERMS_MAX: Final = 1024
 """The maximum number of combinations of values that a query looks up in an index."""
 PLAIN: Final = {"int2": int, "int4": int, "int8": int, "text": str, "varchar": str}
@@ -30,6 +33,16 @@ PLAIN: Final = {"int2": int, "int4": int, "int8": int, "text": str, "varchar": s
 _RANGES: Final = frozenset({pb.OP_LT, pb.OP_LE, pb.OP_GT, pb.OP_GE, pb.OP_BETWEEN})
 
 _Range = tuple[str, str | None]
+
+
+class Ordering(NamedTuple):
+    """The first keys of ORDER BY, as far as they are fields with one direction."""
+
+    fields: Sequence[tuple[str, ...]]
+    descending: bool
+    has_more: bool = False
+    takes_any: bool = False
+    """Whether it does not matter which of the pairs with equal ``fields`` come first."""
 
 
 class Lookup(NamedTuple):
@@ -43,6 +56,8 @@ class Lookup(NamedTuple):
     skipped."""
     equal: int
     """The number of fields that must equal constants."""
+    tied: int = 0
+    """For a search in order: the number of first fields after which ORDER BY has another order than the index, or 0."""
 
     def described(self, namespace: str) -> str:
         """Return the text that EXPLAIN shows, such as ``index orders (email)``."""
@@ -55,11 +70,16 @@ def for_condition(record: Namespace, where: Condition) -> Lookup | None:
     """Return the best way to find the pairs for a condition by an index, or None if no index helps."""
     found = where.restrictions()
     best: Lookup | None = None
-    best_score = 0
+    best_score = 0.0
     for index in _usable(record, where, found):
         equal = _equal(index, found)
         rest = [r for r in found if r.path in index.paths[len(equal) : len(equal) + 1] and r.operator != pb.OP_EQ]
-        score = 4 * len(equal) + 2 * bool(rest) + (index.unique and len(equal) == len(index.paths))
+        score = (
+            4 * len(equal)
+            - 3.5 * equal.count([NULL])
+            + 2 * bool(rest)
+            + (index.unique and len(equal) == len(index.paths))
+        )
         if score > best_score and prod(map(len, equal)) <= TERMS_MAX:
             doubted = _equal(index, found, with_doubted=True)
             lookup = _lookup(index, doubted if prod(map(len, doubted)) <= 4 * TERMS_MAX else equal, rest)
@@ -80,19 +100,17 @@ def for_values(index: Index, values: Iterable[Any]) -> Lookup:
     return Lookup(index, Search(index, tuple(ranges), FOUND_MAX), None, 1)
 
 
-def repeated(
-    record: Namespace, where: Condition, lookup: Lookup, fields: Sequence[tuple[str | int, ...]]
-) -> Callable[..., Lookup]:
+def repeated(record: Namespace, where: Condition, lookup: Lookup, ordering: Ordering | None) -> Callable[..., Lookup]:
     """Return a fast function that reads the same index for other constants of the condition, which have the same types.
-    It raises ``Unusual`` if they restrict other fields of the index. ``fields`` are those of ``for_order``."""
+    It raises ``Unusual`` if they restrict other fields of the index."""
     index, count, order = lookup.declared, lookup.equal, lookup.search.order
 
     def anew(*constants: Any) -> Lookup:
         other = where._replace(constants=constants)
         made = for_condition(record, other)
-        if fields:
-            made = for_order(record, other, made, fields, descending=order == "last")
-        if made is None:
+        if ordering is not None:
+            made = for_order(record, other, made, ordering)
+        if made is None or made.tied != lookup.tied:
             raise Unusual
         return made
 
@@ -162,29 +180,23 @@ def _are_unordered(equal: Sequence[Sequence[str]], rest: Sequence[Restriction]) 
     return any(len(parts) != 1 for parts in equal) or any(one.allows_others for one in rest)
 
 
-def for_order(
-    record: Namespace,
-    where: Condition,
-    chosen: Lookup | None,
-    fields: Sequence[tuple[str | int, ...]],
-    *,
-    descending: bool,
-) -> Lookup | None:
-    """Return an index that has the pairs in the order of these fields, or None. The first fields of the index may equal
+def for_order(record: Namespace, where: Condition, chosen: Lookup | None, ordering: Ordering) -> Lookup | None:
+    """Return the index whose order agrees longest with ORDER BY, or None. The first fields of the index may equal
     constants in the condition. ``chosen`` is the best index for the condition alone."""
-    found = where.restrictions()
-    for index in _usable(record, where, found):
-        first = len(index.paths) - len(fields)
-        if first < 0 or list(index.paths[first:]) != fields or (chosen and chosen.equal > first):
+    found, fields, fitting = where.restrictions(), ordering.fields, list[Lookup]()
+    for index in [index for index in _usable(record, where, found) if fields[0] in index.paths]:
+        first = index.paths.index(fields[0])
+        own, equal = index.paths[first:], _equal(index, found)[:first]
+        shared = len([*takewhile(bool, map(eq, own, fields))])
+        is_exact = shared == len(fields) and not ordering.has_more and (shared == len(own) or ordering.takes_any)
+        if chosen and (chosen.equal > first or not (is_exact or chosen.declared.paths[0] == index.paths[0])):
             continue
-        equal = _equal(index, found)[:first]
         if len(equal) == first and all(len(parts) == 1 for parts in equal):
-            rest = [r for r in found if r.path == index.paths[first] and r.operator != pb.OP_EQ]
-            lookup = _lookup(index, equal, [r for r in rest if not r.allows_others])
-            if lookup is not None:
-                order: Literal["first", "last"] = "last" if descending else "first"
-                return lookup._replace(search=lookup.search._replace(order=order))
-    return None
+            rest = [r for r in found if r.path == own[0] and r.operator != pb.OP_EQ and not r.allows_others]
+            if (lookup := _lookup(index, equal, rest)) is not None:
+                search = lookup.search._replace(order="last" if ordering.descending else "first")
+                fitting.append(lookup._replace(search=search, tied=0 if is_exact else first + shared))
+    return max(fitting, key=lambda one: one.tied or inf, default=None)
 
 
 def _usable(record: Namespace, where: Condition, found: Sequence[Restriction]) -> Sequence[Index]:
@@ -220,7 +232,8 @@ def _lookup(index: Index, equal: Sequence[Sequence[str]], rest: Sequence[Restric
         ranges: list[_Range] = [("", None)]
         if equal:
             ranges = [entries_of(term) if whole else (term + PART, term + index_terms.UNTIL) for term in terms_found]
-        return Lookup(index, Search(index, tuple(ranges), FOUND_MAX), None, len(equal))
+        most = _NULLS_MAX if terms_found == [NULL] else FOUND_MAX
+        return Lookup(index, Search(index, tuple(ranges), most), None, len(equal))
     first = type(rest[0].constants[0])
     rest = [r for r in rest if not r.allows_others] or [r for r in rest if type(r.constants[0]) is first]
     bounds = [_bounds(one) for one in rest]

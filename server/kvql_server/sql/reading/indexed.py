@@ -2,30 +2,39 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from typing import Final
 
 from kvql_server.engines.base import Order, Page
-from kvql_server.engines.index_entries import AFTER_NULL, Search
+from kvql_server.engines.index_entries import AFTER_NULL, PART, Found, Search, term_of
 from kvql_server.engines.indexes import BUILD_PAIRS
 from kvql_server.sql.expressions.access_path import Path
+from kvql_server.sql.expressions.index_terms import UNTIL
 from kvql_server.sql.reading import pairs
 from kvql_server.sql.reading.index_choice import FOUND_MAX, Lookup, is_ordered
 from kvql_server.transaction import Transaction
 
 _PAGE: Final = 256
 _SAMPLE: Final = 100
+SPARE_MAX: Final = 1000
+"""The number of needless pairs that are read by an index in about the time of a small scan."""
+
+
+class TooFar(Exception):
+    """An index that is read in order does not find the first rows soon. The sort must read its input in another way."""
 
 
 class Rows:
     """Counts the rows of a statement that satisfy its condition. Reading in the order of ORDER BY stops when there are
     enough."""
 
-    __slots__ = ("count", "wanted")
+    __slots__ = ("count", "most", "wanted")
 
     def __init__(self, wanted: int = 0) -> None:
         self.wanted = wanted
         self.count = 0
+        self.most = FOUND_MAX
+        """The number of pairs after which the index is given up."""
 
 
 async def read(
@@ -94,46 +103,61 @@ async def _pages(transaction: Transaction, namespace: str, path: Path, keys: Seq
 async def _in_order(
     transaction: Transaction, namespace: str, path: Path, lookup: Lookup, rows: Rows
 ) -> AsyncIterator[Page]:
-    """Yield pairs in the order of an index until there are enough rows, and perhaps some others. If too many pairs do
-    not satisfy the condition, read the whole namespace."""
-    rows.count = changed = 0
-    seen: dict[str, None] = {}
-    search, others = (
-        first_round(lookup, rows.wanted, transaction.is_block),
-        await _others(transaction, namespace, lookup),
-    )
-    if others is not None:
-        seen |= dict.fromkeys(others)
-        async for page in _pages(transaction, namespace, path, list(seen)):
-            yield page
-    while others is not None and len(seen) <= FOUND_MAX:
-        found = await transaction.find(namespace, search)
-        if found is None:
-            break
-        earlier = [key for key in dict.fromkeys(found.changed) if key not in seen]
-        seen |= dict.fromkeys(earlier)
-        changed += len(earlier)
-        new = [*earlier, *[key for key in found.keys if key not in seen]]
-        seen |= dict.fromkeys(new)
-        async for page in _pages(transaction, namespace, path, new):
-            yield page
-        # A pair that has changed since the snapshot may belong anywhere in the order, so do not count on it.
-        if found.rest is None or (rows.count >= rows.wanted + changed and is_ordered(found.rest)):
+    """Yield pairs in the order of an index until there are enough rows, and perhaps some others. Raise ``TooFar`` if
+    too many pairs do not satisfy the condition."""
+    rounds = Rounds(lookup.search, lookup.tied, rows.wanted, lambda: rows.count, transaction.is_block)
+    if (others := await _others(transaction, namespace, lookup)) is None:
+        raise TooFar
+    rounds.seen.update(others)
+    async for page in _pages(transaction, namespace, path, [*dict.fromkeys(others)]):
+        yield page
+    while len(rounds.seen) <= rows.most and (found := await transaction.find(namespace, rounds.search)) is not None:
+        for keys in rounds.keys(found):
+            async for page in _pages(transaction, namespace, path, keys):
+                yield page
+        if not rounds.advance(found.rest):
             return
-        search = next_round(search, found.rest)
-    async for page in pairs.read(transaction, namespace, path, "any"):
-        yield Page.of(pair for pair in page if pair[0] not in seen)
+    raise TooFar
 
 
-def first_round(lookup: Lookup, wanted: int, is_block: bool) -> Search:
-    """Return the first search of an index that is read in order. An index cannot answer if more pairs have changed
-    since the snapshot than the search asks for, so an open transaction asks for more."""
-    name, ranges, _, order = lookup.search
-    return Search(name, ranges, max(2 * wanted, 64) if is_block else wanted, order)
+class Rounds:
+    """The searches that read an index in order until a query has ``wanted`` rows. ``count`` returns how many it has.
+    For ``tied``, see ``Lookup``."""
 
+    __slots__ = ("_count", "_tied", "_wanted", "search", "seen")
 
-def next_round(search: Search, last: str) -> Search:
-    """Return the search for the entries after ``last``."""
-    [(start, end)] = search.ranges
-    rest = (last + "\0", end) if search.order == "first" else (start, last)
-    return search._replace(ranges=(rest,), limit=min(4 * search.limit, FOUND_MAX))
+    def __init__(self, search: Search, tied: int, wanted: int, count: Callable[[], int], is_block: bool) -> None:
+        # An index cannot answer if more pairs have changed since the snapshot than the search asks for, so an open
+        # transaction asks for more.
+        self.search = Search(search.name, search.ranges, max(2 * wanted, 64) if is_block else wanted, search.order)
+        self.seen: set[str] = set()
+        self._tied, self._wanted, self._count = tied, wanted, count
+
+    def keys(self, found: Found) -> Iterator[list[str]]:
+        """Yield the keys that no earlier round had. Compute the rows of each list before you take the next."""
+        if found.changed:
+            # A pair that has changed since the snapshot may belong anywhere in the order, so its rows do not count.
+            before = self._count()
+            yield self._new([*dict.fromkeys(found.changed)])
+            self._wanted += self._count() - before
+        yield self._new(found.keys)
+
+    def _new(self, keys: list[str]) -> list[str]:
+        new = [key for key in keys if key not in self.seen] if self.seen else keys
+        self.seen.update(new)
+        return new
+
+    def advance(self, last: str | None) -> bool:
+        """Let ``search`` find the entries after ``last``. Return False if the query needs none of them."""
+        has_enough = last is not None and self._count() >= self._wanted and is_ordered(last)
+        if last is None or (has_enough and not self._tied):
+            return False
+        name, [(start, end)], limit, order = self.search
+        if has_enough:  # only the pairs that tie with the last one are missing
+            start = PART.join(term_of(last).split(PART)[: self._tied])
+            end = start + UNTIL
+        rest = ((last + "\0", end) if order == "first" else (start, last),)
+        self.search = (
+            Search(name, rest, SPARE_MAX) if has_enough else Search(name, rest, min(4 * limit, FOUND_MAX), order)
+        )
+        return True

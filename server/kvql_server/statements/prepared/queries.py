@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from decimal import Decimal
 from functools import partial
@@ -17,13 +18,14 @@ from kvql_server.request.context import step
 from kvql_server.sql.expressions.access_path import Path
 from kvql_server.sql.expressions.constants import EVERYWHERE
 from kvql_server.sql.expressions.library.aggregates import make
+from kvql_server.sql.expressions.library.operators import divide_decimal
 from kvql_server.sql.expressions.library.ordering import Descending, group_key, order_key
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.aggregation import Aggregate
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.operators.joins import Expand, HashJoin, Join, KeyJoin
-from kvql_server.sql.operators.rows import Append, Compute, Distinct, Filter, Limit, Pass
+from kvql_server.sql.operators.rows import Append, Compute, Distinct, Filter, Limit, Pass, Subtract
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import Count, Given, Named, OneRow, Scan, keys_in, part_for
 from kvql_server.sql.operators.subqueries import Apply, Lateral, Subquery, result_of
@@ -39,6 +41,7 @@ _AFTER_ALL: Final = ((AFTER_NULL, None),)
 _INTEGERS: Final = frozenset({int})
 _OF_INTEGERS: Final[dict[str, Callable[[list[int]], Any]]] = {
     "count": len, "min": min, "max": max, "sum": lambda values: Decimal(sum(values)),
+    "avg": lambda values: divide_decimal(Decimal(sum(values)), Decimal(len(values))),
 }  # fmt: skip
 
 
@@ -138,6 +141,11 @@ class Loops:
                 sides = [self.rows(*side) for side in operator.sides]
                 code.add(f"{(rows := code.name('r'))} = {' + '.join(sides)}")
                 return rows, operator.added
+            case Subtract():
+                sides = [self.rows(*side) for side in operator.sides]
+                subtract = code.bind(partial(_subtracted, operator.keeps_matches, operator.counts))
+                code.add(f"{(rows := code.name('r'))} = {subtract}({', '.join(sides)})")
+                return rows, operator.added
         raise Unusual
 
     def _kept(self, operator: Operator, slots: Sequence[Slot] | None) -> list[Slot]:
@@ -165,10 +173,9 @@ class Loops:
         if scan.chosen is not None:
             chosen, read = self._result(scan.chosen, ()), code.bind(partial(_chosen, scan.chosen_by))
             pairs = f"{read}(io, {storage}, {path}, {chosen}, {scan.chosen.use}, {scan.order!r})"
-        elif scan in self._sorted:
-            pairs = (
-                f"{code.bind(_in_order)}(io, {storage}, {path}, {self._lookup(scan)}, {self._sorted[scan]}, {wanted})"
-            )
+        elif scan.lookup is not None and scan in self._sorted:
+            rest = f"{self._lookup(scan)}, {scan.lookup.tied}, {self._sorted[scan]}, {wanted}"
+            pairs = f"{code.bind(_in_order)}(io, {storage}, {path}, {rest})"
         elif scan.lookup is not None:
             is_declared = scan.lookup.declared.paths[0] in [(one.name,) for one in scan.table.record.fields]
             lookup = self._joined.get(scan) or self._lookup(scan)
@@ -183,7 +190,9 @@ class Loops:
         """Return the code that finds the part of an index to read."""
         code, lookup, constants = self._code, scan.lookup, self._code.translate()
         assert lookup is not None
-        known = [constants.given(node.step.arity, node.value) for node in scan.where.places]
+        known = [
+            scan.where.computed.get(node) or constants.given(node.step.arity, node.value) for node in scan.where.places
+        ]
         if all(one.is_fixed for one in known):
             return code.bind(lookup)
         again = index_choice.repeated(scan.table.record, scan.where, lookup, scan.ordered_by)
@@ -268,7 +277,7 @@ class Loops:
     def _result(self, subquery: Subquery, outer: Sequence[Slot]) -> str:
         """Write the code of a subquery for one row, and return the code of its result."""
         code = self._code
-        if outer and subquery.outer is not None:
+        if outer:
             code.add(f"{_names(subquery.outer.added)} = {_names(outer)}")
         if subquery.number is not None:
             code.add(f"{subquery.number.variable} = 0")
@@ -418,21 +427,29 @@ def _found(io: Reader, storage: str, path: Path, lookup: Lookup, order: str, is_
     return io.by_keys(storage, keys, io.look_up)
 
 
-def _in_order(io: Reader, storage: str, path: Path, lookup: Lookup, rows: list[Any], wanted: int) -> Pairs:
+def _in_order(io: Reader, storage: str, path: Path, lookup: Lookup, tied: int, rows: list[Any], wanted: int) -> Pairs:
     """Yield the pairs that ``indexed.read`` does, until the sort has ``wanted`` rows."""
     need(path.keys is None and wanted <= io.left)
     if lookup.others:
         _check_others(io, storage, lookup)
-    search = indexed.first_round(lookup, wanted, io.is_block)
+    rounds = indexed.Rounds(lookup.search, tied, wanted, rows.__len__, io.is_block)
     while True:
-        found = io.find(storage, search)
-        need(not found.changed)
-        keys = list(filter(path.holds, found.keys)) if path.start or path.end is not None else found.keys
-        yield from io.by_keys(storage, keys, io.look_up)
-        if found.rest is None or (len(rows) >= wanted and index_choice.is_ordered(found.rest)):
+        found = io.find(storage, rounds.search)
+        for keys in rounds.keys(found):
+            yield from io.by_keys(storage, list(filter(path.holds, keys)), io.look_up)
+        if not rounds.advance(found.rest):
             return
         io.left -= 1
-        search = indexed.next_round(search, found.rest)
+
+
+def _subtracted(keeps_matches: bool, counts: bool, rows: list[Any], others: list[Any]) -> list[Any]:
+    """Return the rows that ``Subtract`` yields."""
+    left, out = Counter([tuple(map(group_key, row)) for row in others]), []
+    for row in rows:
+        if (left[key := tuple(map(group_key, row))] > 0) is keeps_matches:
+            out.append(row)
+        left[key] -= counts
+    return out
 
 
 def _result(use: int, work: Any, rows: list[tuple[Any, ...]]) -> Any:

@@ -11,7 +11,7 @@ import re
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable
 from datetime import datetime, timedelta
-from decimal import ROUND_HALF_UP, Context, Decimal, DecimalException
+from decimal import ROUND_DOWN, ROUND_HALF_UP, Context, Decimal, DecimalException
 from fractions import Fraction
 from typing import Any, Final
 
@@ -530,8 +530,9 @@ def divide_decimal(a: Decimal, b: Decimal) -> Decimal:
     (weight_a, first_a), (weight_b, first_b) = _weight(a), _weight(b)
     weight = weight_a - weight_b - (first_a <= first_b)
     scale = min(max(16 - weight * 4, scale_of(a), scale_of(b), 0), DECIMAL_DIGITS_MAX)
-    wide = Context(prec=DECIMAL_DIGITS_MAX * 4, rounding=ROUND_HALF_UP)
-    return _exact(lambda _: wide.divide(a, b).quantize(Decimal(1).scaleb(-scale), context=wide))
+    # compute two digits more than the result has, and cut off the rest, so that it is rounded only once
+    wide = Context(prec=max(1, a.adjusted() - b.adjusted() + scale + 3), rounding=ROUND_DOWN)
+    return _exact(lambda _: wide.divide(a, b).quantize(Decimal(1).scaleb(-scale), ROUND_HALF_UP, wide))
 
 
 def chain(first: Any, *rest: Any) -> Any:

@@ -1,0 +1,74 @@
+"""Find ``min`` and ``max`` at the ends of the keys or of an index, as ``ORDER BY … LIMIT 1`` does."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Type
+from kvql_server.sql.expressions.constants import EVERYWHERE
+from kvql_server.sql.expressions.items import NEGATED
+from kvql_server.sql.expressions.scope import Found
+from kvql_server.sql.operators.aggregation import Call
+from kvql_server.sql.operators.base import Operator
+from kvql_server.sql.operators.rows import Append, Filter, Limit, Side
+from kvql_server.sql.operators.sorting import Sort, SortKey
+from kvql_server.sql.operators.sources import Scan
+from kvql_server.sql.planning import access
+from kvql_server.sql.reading.index_choice import Ordering
+from kvql_server.sql.reading.indexed import SPARE_MAX
+
+_CALLS_MAX: Final = 8
+_ONE_SPELLING: Final = ({Type.INTEGER}, {Type.TEXT}, {Type.TIMESTAMP})
+"""The types whose equal values look the same. Of 1 and 1.0, an aggregate returns the one with the first key."""
+
+
+def ends(source: Operator, calls: Sequence[Call]) -> Append | None:
+    """Return a plan with a column for each call of ``min`` or ``max``, whose only value is the result. Return None if
+    one of them must read all rows of ``source``."""
+    scan = source.inputs[0] if isinstance(source, Filter) else source
+    if not isinstance(scan, Scan) or not scan.table.is_current or scan.path.keys is not None or len(calls) > _CALLS_MAX:
+        return None
+    if isinstance(source, Filter) and source.condition.parts is not scan.items:
+        return None  # it has other conditions than those of the scan
+    if not all(_has_order(scan, call, has_filter=source is not scan) for call in calls):
+        return None
+    return Append(scan.context, [_end(scan, call, calls) for call in calls])
+
+
+def _ordering(field: Found, call: Call) -> Ordering:
+    takes_any, descending = field.declared is not None and field.types in _ONE_SPELLING, call.name == "max"
+    return Ordering([field.path], descending, has_more=descending and not takes_any, takes_any=takes_any)
+
+
+def _has_order(scan: Scan, call: Call, *, has_filter: bool) -> bool:
+    """Return whether the keys or an index have the order for a call, and also decide the whole condition."""
+    node, *clauses = call.node.children
+    if clauses or (field := scan.field_of(node)) is None:
+        return not (clauses or has_filter) and node.plain is scan.keys and scan.context.transaction.abilities.sorts_keys
+    if scan.keys_to_read is not EVERYWHERE or (lookup := access.index_in_order(scan, _ordering(field, call))) is None:
+        return False
+    # a condition on fields of documents can have notices for any pair
+    used = {(one.name,) for one in scan.table.record.fields}.intersection(lookup.declared.paths[: lookup.equal + 1])
+    return all(one is not None and one.field.path in used for one in scan.where.written)
+
+
+def _end(whole: Scan, call: Call, calls: Sequence[Call]) -> Side:
+    scan, nodes = Scan(whole.context, whole.table, whole.keys, whole.entries), whole.context.nodes
+    flow, [node], one_row = access.read(scan, whole.conditions), call.node.children, pb.SelectCommand(limit=1)
+    [slot] = flow.slots([node])
+    if (field := scan.field_of(node)) is None:
+        scan.order, scan.is_plain, flow.last = "reverse" if call.name == "max" else "key", True, Limit(scan, one_row)
+    else:
+        ordering = _ordering(field, call)
+        if not access.is_never_null(scan, node):
+            flow.filter([nodes.operator(pb.OP_IS_NULL, [node], flags=NEGATED)])
+        keys = [SortKey(slot, ordering.descending), *([] if ordering.takes_any else [SortKey(scan.keys)])]
+        flow.last = sort = Sort(flow.last, keys, 1)
+        sort.command, sort.received.most = one_row, SPARE_MAX
+        sort.name, sort.detail = "top", f"1 by {flow.context.text([node])}" + " DESC" * ordering.descending
+        if (lookup := access.index_in_order(scan, ordering)) is not None:
+            access.read_in_order(scan, ordering, lookup, sort)
+    slots = flow.slots([node if one is call else nodes.constant(None) for one in calls])
+    return flow.last, slots

@@ -1,0 +1,41 @@
+"""Find the expressions of indexes, such as ``lower(email)``, in the condition of a query."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Mapping
+from typing import Final
+
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.catalog.records import Namespace, formula_in
+from kvql_server.sql.expressions import Item, Scope
+from kvql_server.sql.expressions.library.environment import Rules
+from kvql_server.sql.expressions.library.origins import sql_type
+from kvql_server.sql.expressions.partial import decoded
+from kvql_server.sql.expressions.trees import Node, nodes_of, walk
+from kvql_server.sql.reading.index_choice import PLAIN
+
+_UNDER_ALL_RULES: Final = ("lower", "upper")
+
+
+def indexed(record: Namespace, items: Mapping[Node, Item], rules: Rules) -> dict[Node, tuple[str, ...]]:
+    """Return the nodes among ``items`` whose texts or integers an index has, each with its path in the index."""
+    scope, found = Scope("", record.fields), dict[Node, tuple[str, ...]]()
+    for index, path in [(one, own) for one in record.indexes for own in one.paths if formula_in(own)]:
+        stored = [*walk(nodes_of(decoded(formula_in(path)))[-1:], bool)]
+        if rules != Rules(index.postgres) and not all(one.parts or one.name in _UNDER_ALL_RULES for one in stored):
+            continue
+        for node, item in items.items():
+            pairs = zip(stored, walk([node], bool), strict=True)
+            is_same = node.op == stored[0].op and all(_meaning(a, scope) == _meaning(b, scope) for a, b in pairs)
+            if is_same and (sql := sql_type(item.types)) is not None and sql.name in PLAIN:
+                found[node] = path
+                for known in filter(None, [items[one].known for one in walk([node], bool)]):
+                    known.is_read = True  # with another constant, a prepared statement has another expression
+    return found
+
+
+def _meaning(node: Node, scope: Scope) -> Hashable:
+    if node.op == pb.OP_COLUMN:
+        found = scope.find(node.parts) if node.reference is None else node.reference.found
+        return found.column, found.path
+    return node.op, node.step.flags, len(node.children), node.name, repr(node.value)

@@ -1,0 +1,171 @@
+"""Each plan that reads only a part of a table answers as a scan does, also when it is prepared."""
+
+import random
+import re
+from datetime import UTC, datetime
+from decimal import Decimal
+
+import pytest
+from kvql_server.sql.reading import indexed
+from kvql_server.statements.prepared import kept
+
+import kvql
+
+TABLES = """
+CREATE TABLE t (id INTEGER PRIMARY KEY, a INTEGER, b TEXT, d DECIMAL, at TIMESTAMP);
+CREATE TABLE u (id INTEGER PRIMARY KEY, a INTEGER);
+CREATE NAMESPACE docs;
+CREATE VIEW v AS SELECT id AS n, a, b AS name FROM t WHERE a <> 3;
+CREATE VIEW w AS SELECT name, n FROM v ORDER BY a;
+"""
+INDEXES = (
+    "t (a, b)",
+    "t (b)",
+    "t (d)",
+    "t (at)",
+    "t (lower(b))",
+    "t (left(b, 1), a)",
+    "u (a)",
+    "docs (x)",
+    "docs (x, y)",
+)
+TEXTS = ["a", "A", "ab", "b", "B", "c", "5", "", "[1]", "x" * 300 + "a", "x" * 300 + "b"]
+MIXED = [1, Decimal("1.0"), 9, Decimal("9.00"), 5, None, "5", "a", True, [1], {"z": 1}]
+DAYS = [datetime(2020, 1, day, tzinfo=UTC) for day in range(1, 9)]
+VALUES = {"#": range(12), "$": TEXTS, "@": DAYS, "&": MIXED, "^": range(1, 5), "!": range(90)}
+"""The sign of each kind of parameter, with its values."""
+SHORT = (
+    "SELECT id FROM t WHERE a = # + 1",
+    "SELECT id FROM t WHERE b = lower($) AND a BETWEEN # - 5 AND 9",
+    "SELECT id FROM t WHERE at > @ - INTERVAL '1 day'",
+    "SELECT id FROM t WHERE d = # * 1.0",
+    "SELECT id FROM t WHERE b LIKE 'a' || $ || '%'",
+    "SELECT key FROM docs WHERE x = upper($)",
+    "SELECT key FROM docs WHERE x >= abs(#)",
+    "SELECT id FROM t WHERE a = # OR # = a OR a IN (#, # + 1)",
+    "SELECT id FROM t WHERE a IS NULL",
+    "SELECT id FROM t WHERE a = # AND b IS NULL",
+    "SELECT id FROM t WHERE lower(b) = $",
+    "SELECT id FROM t WHERE left(b, 1) = $ AND a > #",
+    "SELECT * FROM v WHERE n = !",
+    "SELECT * FROM w WHERE name = $",
+    "SELECT key FROM (SELECT * FROM docs) s WHERE x > #",
+    "SELECT k FROM (SELECT key AS k FROM docs WHERE key > '3') s WHERE k <= !::text",
+    "WITH s AS (SELECT * FROM t WHERE a = #) SELECT id FROM s WHERE b > $",
+    "SELECT id FROM t WHERE a >= # ORDER BY a LIMIT ^",
+    "SELECT id FROM t ORDER BY a DESC, b LIMIT ^ OFFSET #",
+    "SELECT id FROM t WHERE a = # ORDER BY b DESC, d DESC LIMIT ^",
+    "SELECT id FROM t WHERE id % 9 = # ORDER BY b, id + 1 DESC LIMIT ^",
+    "SELECT key FROM docs ORDER BY x DESC, y LIMIT ^ OFFSET !",
+    "SELECT t.id, u.id FROM t LEFT JOIN u ON u.a = t.a WHERE t.at > @ ORDER BY t.at DESC LIMIT ^ OFFSET !",
+    "SELECT t.id, u.a FROM t JOIN u ON u.id = t.a WHERE t.id > ! ORDER BY t.id LIMIT ^",
+    "SELECT min(a), max(a), min(d), max(d), max(at), max(b) FROM t",
+    "SELECT min(b), max(b) FROM t WHERE a = #",
+    "SELECT max(d) + 1 FROM t WHERE d < #",
+    "SELECT min(x), max(x) FROM docs",
+    "SELECT min(key), max(key) FROM docs WHERE key < !::text",
+    "SELECT b FROM t WHERE a = # EXCEPT ALL SELECT b FROM t WHERE a = #",
+    "SELECT d FROM t WHERE a = # INTERSECT SELECT a FROM u WHERE a = #",
+    "SELECT avg(id) FROM t WHERE a = #",
+)
+"""Statements that read no table whole."""
+OTHERS = (
+    "SELECT key FROM docs WHERE x = & OR x = &",
+    "SELECT key FROM docs WHERE x = coalesce(&, 1)",
+    "SELECT key FROM docs WHERE x IS NULL",
+    "SELECT id FROM t WHERE a = # OR d = #",
+    "SELECT id FROM t WHERE left(b, ^) = $",
+    "SELECT id FROM (SELECT * FROM t ORDER BY d LIMIT 20) s WHERE a = #",
+    "SELECT id FROM (SELECT DISTINCT ON (b) * FROM t) s WHERE a = #",
+    "SELECT n FROM (SELECT id, row_number() OVER () AS n FROM t) s WHERE id = !",
+    "SELECT n FROM (SELECT u.id AS n, t.a FROM t FULL JOIN u ON u.id = t.d) s WHERE a IS NULL ORDER BY 1",
+    "SELECT u.id, v.n FROM u LEFT JOIN v ON v.a = u.a AND v.name = $ WHERE u.id < 5",
+    "WITH s AS (SELECT * FROM t) SELECT id FROM s WHERE a = # UNION ALL SELECT id FROM s WHERE b = $",
+    "SELECT max(a) FILTER (WHERE id < #), min(a) FROM t",
+    "SELECT max(a) FROM t WHERE id % 20 = #",
+    "SELECT (SELECT max(b) FROM t WHERE t.a = u.a) FROM u WHERE id = #",
+    "SELECT id FROM t ORDER BY a NULLS LAST, b LIMIT ^",
+)
+
+
+class Stores:
+    """A store with indexes that prepares statements, one that does not prepare them, and one that only scans."""
+
+    def __init__(self, connections, monkeypatch, seed):
+        self.connections, self._patch, self.chance = connections, monkeypatch, random.Random(seed)
+        for connection in connections:
+            connection.executescript(TABLES)
+        for connection in connections[:2]:
+            connection.executescript(";".join([f"CREATE INDEX i{at} ON {one}" for at, one in enumerate(INDEXES)]))
+        for number in range(90):
+            self.write(number)
+
+    def write(self, number):
+        row = [self.chance.choice([*one, None]) for one in (range(12), TEXTS, MIXED[:5], DAYS)]
+        document = {name: self.chance.choice(MIXED) for name in "xy"}
+        for connection in self.connections:
+            connection.execute("INSERT OR REPLACE INTO t VALUES (?, ?, ?, ?, ?)", [number, *row])
+            connection.execute("INSERT OR REPLACE INTO u VALUES (?, ?)", [number // 2, row[0]])
+            connection.execute("INSERT OR REPLACE INTO docs VALUES (?, ?)", [str(number), document])
+
+    def bound(self, text):
+        return re.sub("[#$@&^!]", "?", text), [self.chance.choice(VALUES[sign]) for sign in text if sign in VALUES]
+
+    def compare(self, text, given=()):
+        answers = []
+        for at, connection in enumerate(self.connections):
+            with self._patch.context() as patch:
+                patch.setattr(kept, "AFTER", 10**9 if at else 2)
+                if at == 2:
+                    patch.setattr("kvql_server.sql.planning.narrowing.narrow", lambda *_: None)
+                    patch.setattr("kvql_server.sql.planning.extremes.ends", lambda *_: None)
+                    patch.setattr("kvql_server.sql.planning.access.index_in_order", lambda *_: None)
+                cursor = connection.execute(text, given)
+                answers.append((cursor.columns, repr(cursor.fetchall()) if cursor.description else None))
+        assert answers[0] == answers[1] == answers[2], (text, given)
+
+
+@pytest.fixture
+def connections(monkeypatch):
+    monkeypatch.setattr(kept, "SLOW_S", 60)
+    made = [kvql.connect(":memory:", autocommit=True) for _ in range(3)]
+    yield made
+    for one in made:
+        one.close()
+
+
+@pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 4)]])
+def test_the_answers_are_those_of_a_scan(connections, monkeypatch, seed):
+    stores = Stores(connections, monkeypatch, seed)
+    if seed % 2:  # the index is given up early
+        monkeypatch.setattr(indexed, "SPARE_MAX", 4)
+    for text in (*SHORT, *OTHERS):
+        for step in range(16):
+            if step == 9:
+                stores.compare("BEGIN")
+            if step > 6:
+                stores.write(stores.chance.randrange(90))
+            stores.compare(*stores.bound(text))
+        stores.compare(stores.chance.choice(["COMMIT", "ROLLBACK"]))
+
+
+def test_short_statements_read_no_table_whole(connections, monkeypatch):
+    stores = Stores(connections[:1], monkeypatch, 0)
+    for text in SHORT:
+        plan = connections[0].execute(*stores.bound(f"EXPLAIN {text}")).fetchall()
+        assert "full" not in plan[0][1], text
+
+
+def test_a_condition_outside_a_view_never_sees_a_row_that_it_hides(connections, monkeypatch):
+    Stores(connections[:1], monkeypatch, 0)
+    for number in range(90):
+        connections[0].execute("SELECT n FROM v WHERE 1 / (a - 3) < 5 AND n = ?", [number]).fetchall()
+
+
+def test_a_pair_that_the_transaction_has_moved_does_not_end_the_search_with_its_many_partners(connections):
+    con = connections[0]
+    con.executescript(f"{TABLES} CREATE INDEX ON t (d)")
+    con.execute("INSERT INTO t (id, d, a) SELECT n, n, (n > 150)::integer FROM generate_series(1, 200) n")
+    con.executescript("BEGIN; UPDATE t SET d = 999, a = 9 WHERE id = 1")
+    assert con.execute("SELECT id FROM t, generate_series(1, a) ORDER BY d LIMIT 2").fetchall() == [(151,), (152,)]
+    con.execute("ROLLBACK")
