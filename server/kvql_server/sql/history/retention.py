@@ -13,10 +13,10 @@ from heapq import heapify, heappush
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql_server.catalog.records import DROPPED, NAMESPACE, ROLE, STORAGE, USER, Catalog, Dropped, Namespace, decode
-from kvql_server.engines import base, peers
+from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, Write
 from kvql_server.engines.index_entries import Definition
-from kvql_server.engines.management import ManagedEngine, file_reading
+from kvql_server.engines.management import ManagedEngine
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call, step
 from kvql_server.transaction import Transaction
@@ -49,19 +49,6 @@ async def apply(engine: ManagedEngine, catalog: Catalog, name: str) -> None:
     with closing(Transaction(engine, "", tracked=False, read_only=True)) as transaction:
         record = await catalog.namespace(transaction, name) or Namespace("")
     engine.keep_history(record.storage_of(name), *of(record))
-
-
-async def oldest(engine: ManagedEngine, storage: str) -> tuple[int, int | None]:
-    """Return ``Engine.oldest`` and ``Engine.oldest_time``."""
-    shared = peers.of(engine) or file_reading(engine)
-    return (
-        (engine.oldest(storage), engine.oldest_time(storage)) if shared is None else await shared.find_oldest(storage)
-    )
-
-
-async def revision_at(engine: ManagedEngine, storage: str, time: int) -> int:
-    shared = peers.of(engine) or file_reading(engine)
-    return engine.revision_at(storage, time) if shared is None else await shared.find_revision(storage, time)
 
 
 def follow(call: Call, writes: Iterable[Write]) -> bool:
