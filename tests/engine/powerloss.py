@@ -195,7 +195,7 @@ class Explorer:
             return
         number = self.counts.openings
         namespace = HISTORIES[number // 3 % len(HISTORIES)]
-        begins = max(map(engine.oldest, HISTORIES))
+        begins = max(step(engine.find_oldest(name))[0] for name in HISTORIES)
         if begins:
             raise Violation(f"history begins at revision {begins} instead of 0")
         earlier = [revision for revision in photo.states if revision < known[0]][-8:] or [0]
