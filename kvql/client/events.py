@@ -9,6 +9,7 @@ from kvql import ast, errors
 from kvql.client.lane import located
 from kvql.client.rows import as_python
 from kvql.errors import Error
+from kvql.node import found
 from kvql.transport import Watched
 from kvql.transport.fetching import position_after
 
@@ -166,8 +167,6 @@ def _is_plain(select: ast.Select) -> bool:
     """Return whether a SELECT has only the parts ``SELECT * [FROM ns] [WHERE e]``, so that it can be watched."""
     if select.items != (ast.Item(ast.Star()),):
         return False
-    from kvql.parser.checks import walk
-
     source = ast.Source(select.source.namespace) if isinstance(select.source, ast.Source) else None
-    has_subquery = any(isinstance(node, ast.Select) for node, _ in walk(select.where))
+    has_subquery = found(select.where, ast.Select)
     return select == ast.Select(select.items, source=source, where=select.where) and not has_subquery

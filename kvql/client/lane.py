@@ -176,12 +176,10 @@ def located(error: Error, source: str | None) -> Error:
     if error.source is None:
         error.source = source
     if error.span is None and (error.item or error.part):
-        from kvql.compiler import places
-        from kvql.parser import locate, parse
+        from kvql.compiler.places import span_of
+        from kvql.parser import parse
 
-        if error.part >= places.STEP:
-            with contextlib.suppress(Error):
-                error.span = places.span_of(parse(source)[0], error.item, error.part)
-        else:
-            error.span = locate(source, error.item, error.part, message=error.message)
+        with contextlib.suppress(Error):
+            for statement in parse(source)[:1]:
+                error.span = span_of(statement, error.item, error.part, error.message)
     return error
