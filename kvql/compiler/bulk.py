@@ -10,17 +10,18 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from itertools import islice
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple, TypeGuard, cast
 
 from kvql import ast
-from kvql.codec import encode_values
 from kvql.compiler.expressions import encode_constants
 from kvql.compiler.operands import pair_value
-from kvql.compiler.parameters import Given, Parameters, encodable, key_of, text_of, ttl_ms_of
-from kvql.compiler.statements import Prepared, compile_statement
+from kvql.compiler.parameters import Given, Parameters, encodable, key_of
+from kvql.compiler.statements import PairWrite, Prepared, compile_statement, pairs_of, write_request
 from kvql.errors import Error
+from kvql.node import found
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, check_decimal, sum_in
+from kvql.values.json_text import length_of
 
 PAIRS_MAX: Final = 2000
 """The maximum number of pairs that are written with one message.
@@ -30,20 +31,17 @@ and 5.6 ms while it writes 5,000.
 """
 BYTES_MAX: Final = 1024 * 1024
 
-MODES: Final = {ast.Put: pb.WRITE_MODE_PUT, ast.Upsert: pb.WRITE_MODE_UPSERT, ast.UpdateKey: pb.WRITE_MODE_UPDATE}
-_RunWrite = ast.Put | ast.Upsert | ast.UpdateKey
-
 
 class Run:
     """Collects a run: a series of writes of the same kind, such as PUT, which the client sends in one message."""
 
-    __slots__ = ("_bytes", "_comment", "_keys", "_mode", "_ttl", "_values", "sizes", "statements_max")
+    __slots__ = ("_bytes", "_form", "_keys", "_model", "_values", "sizes", "statements_max")
 
     def __init__(self, statements_max: int = PAIRS_MAX) -> None:
         self.statements_max = statements_max
-        self._mode: type | None = None
-        self._ttl: ast.Operand | None = None
-        self._comment: ast.Operand | None = None
+        self._model: PairWrite | None = None
+        self._form: object = None
+        """The kind, the time to live and the comment of ``_model``, which all statements must share."""
         self._keys: list[str] = []
         self._values: list[Any] = []
         self.sizes: list[int] = []
@@ -59,57 +57,43 @@ class Run:
         It does not fit if the message is full, or if it differs from the other statements in its kind, time to live or
         comment.
         """
-        mode = type(statement)
-        if type(statement) is ast.Put or type(statement) is ast.Upsert:
-            pairs, ttl = statement.pairs, statement.ttl
-        elif type(statement) is ast.UpdateKey:
-            pairs, ttl = (statement.pair,), None
-        else:
+        if not isinstance(statement, PairWrite):
             return False
-        if mode is not ast.Put and len(pairs) == 1:
+        pairs, form = pairs_of(statement), (type(statement), getattr(statement, "ttl", None), statement.comment)
+        if type(statement) is not ast.Put and len(pairs) == 1:
             new = pairs[0].value
             if type(new) is ast.Literal and type(new.value) is str and sum_in(new.value):
                 # send this write alone: the server answers it with a notice, and writes that share a message get none
                 return False
-        comment = statement.comment
-        if (mode is not self._mode or ttl != self._ttl or comment != self._comment) and (
-            self.sizes or not self._begin(mode, ttl, comment)
-        ):
-            return False
+        if form != self._form:
+            if self.sizes:
+                return False
+            try:
+                write_request(statement, [], [], Parameters())
+            except Error:  # the time to live or the comment is invalid, or a parameter
+                return False
+            self._model, self._form = statement, form
         if self.sizes and (
             self._bytes > BYTES_MAX
             or len(self._keys) + len(pairs) > PAIRS_MAX
             or len(self.sizes) >= self.statements_max
         ):
             return False
-        before, size = len(self._keys), self._bytes
+        keys, values, size = [], [], self._bytes
         for pair in pairs:
             key, value = pair.key, pair.value
-            if (
-                type(key) is not ast.Literal
-                or type(key.value) is not str
-                or type(value) is not ast.Literal
-                or not (
-                    type(value.value) in _MERGED
-                    or type(value.value) is Json
-                    or (type(value.value) is Decimal and _is_exact(value.value))
-                )
-            ):
-                del self._keys[before:], self._values[before:]
-                self._bytes = size
+            if type(key) is not ast.Literal or type(key.value) is not str or type(value) is not ast.Literal:
                 return False
-            self._keys.append(key.value)
-            self._values.append(value.value)
-            self._bytes += 4 * len(key.value) + 16
-            if isinstance(value.value, str | bytes):
-                self._bytes += 4 * len(value.value)
-            elif type(value.value) is Json:
-                self._bytes += 4 * len(value.value.text)
-        if self.sizes and self._bytes > 2 * BYTES_MAX:
-            # remove this write again: the message would be too long, and the server would refuse all its statements
-            del self._keys[before:], self._values[before:]
-            self._bytes = size
+            if type(value.value) not in _MERGED and type(value.value) is not Json and not _is_exact(value.value):
+                return False
+            keys.append(key.value)
+            values.append(value.value)
+            size += 16 + 4 * (len(key.value) + length_of(value.value))
+        if self.sizes and size > 2 * BYTES_MAX:  # the server would refuse the message, with all its statements
             return False
+        self._keys += keys
+        self._values += values
+        self._bytes = size
         self.sizes.append(len(pairs))
         return True
 
@@ -120,8 +104,8 @@ class Run:
         empty, at least one statement is added.
         """
         if not self.sizes:
-            self._mode, self._ttl, self._comment = kind, None, None
-        elif kind is not self._mode or self._ttl is not None or self._comment is not None:
+            self._model, self._form = kind(()), (kind, None, None)
+        elif self._form != (kind, None, None):
             return 0
         room = min(PAIRS_MAX - len(self._keys), self.statements_max - len(self.sizes))
         if room <= 0 or self._bytes > BYTES_MAX:
@@ -146,31 +130,14 @@ class Run:
             self._bytes += 16 + 4 * (len(key) + (len(value) if type(value) is str else 0))
         return len(keys)
 
-    def _begin(self, mode: type, ttl: ast.Operand | None, comment: ast.Operand | None) -> bool:
-        """Start a new message with its first statement, and keep the kind, time to live and comment for comparison.
-
-        Return False if the time to live or the comment is invalid, or a parameter.
-        """
-        try:
-            _options(pb.Request(), ttl, comment)
-        except Error:
-            return False
-        self._mode, self._ttl, self._comment = mode, ttl, comment
-        return True
-
     def request(self) -> pb.Request:
         """Return the protobuf message that executes all collected statements."""
-        assert self._mode is not None
-        request = pb.Request()
-        write = request.write
-        write.mode = MODES[self._mode]
-        write.keys.extend(self._keys)
-        encode_constants(self._values, write.values)
+        assert self._model is not None
+        request = write_request(self._model, self._keys, self._values, Parameters())
         if set(self.sizes) == {1}:
-            write.each = True
+            request.write.each = True
         else:
-            write.statement_sizes.extend(self.sizes)
-        _options(request, self._ttl, self._comment)
+            request.write.statement_sizes.extend(self.sizes)
         return request
 
 
@@ -178,23 +145,15 @@ _MERGED: Final = frozenset({str, int, bool, float, type(None), bytes})
 _SIZED: Final = frozenset({str, bytes})
 
 
-def _is_exact(number: Decimal) -> bool:
-    """Return whether KVQL can store this decimal number.
+def _is_exact(number: object) -> bool:
+    """Return whether a value is a decimal number that KVQL can store.
 
     It cannot store NaN or a number with more than 1,000 digits. The parser never makes these, but a program can.
     """
     try:
-        check_decimal(number)
+        return type(number) is Decimal and check_decimal(number) is number
     except Error:
         return False
-    return True
-
-
-def _options(request: pb.Request, ttl: ast.Operand | None, comment: ast.Operand | None) -> None:
-    if ttl is not None:
-        request.write.ttl_ms = ttl_ms_of(ttl, Parameters())
-    if comment is not None:
-        request.comment = text_of(comment, Parameters(), "a comment")
 
 
 def compiled_pairs(model: ast.Put | ast.Insert, keys: list[str], values: list[Any]) -> ast.Statement:
@@ -202,17 +161,12 @@ def compiled_pairs(model: ast.Put | ast.Insert, keys: list[str], values: list[An
     clauses; an INSERT must have the columns key and value."""
 
     def request() -> pb.Request:
+        if isinstance(model, ast.Put):
+            encodable("".join(keys), None)
+            return write_request(model, keys, values, Parameters())
         made = compile_statement(model)
-        if isinstance(model, ast.Insert):
-            made.insert.values.Clear()
-            encode_constants([one for pair in zip(keys, values, strict=True) for one in pair], made.insert.values)
-            return made
-        try:
-            made.write.keys.extend(keys)
-        except ValueError:
-            for key in keys:
-                encodable(key, None)
-        encode_constants(values, made.write.values)
+        made.insert.values.Clear()
+        encode_constants([one for pair in zip(keys, values, strict=True) for one in pair], made.insert.values)
         return made
 
     return cast(ast.Statement, Prepared(request))
@@ -233,9 +187,28 @@ class Message(NamedTuple):
     merged: bool = True
 
 
-def merges(statement: ast.Statement) -> bool:
-    """Return whether many executions of a statement can become one request."""
-    return _places(statement) is not None
+def merges(statement: ast.Statement) -> TypeGuard[PairWrite]:
+    """Return whether many executions of a statement can become one request, as those of ``PUT ? ?`` can."""
+    if not isinstance(statement, PairWrite):
+        return False
+    clauses = getattr(statement, "ttl", None), statement.comment
+    kinds = [(type(pair.key), type(pair.value)) for pair in pairs_of(statement)]
+    return kinds == [(ast.Param, ast.Param)] and ast.Param not in map(type, clauses)
+
+
+def chunks(rows: Iterable[Given], size: int) -> Iterator[list[Any]]:
+    """Yield the rows in lists. If ``rows`` raises an exception, yield those before it first."""
+    # a generator may fill the same list or dict again for its next row
+    copies = (row.copy() if type(row) is list or type(row) is dict else row for row in rows)
+    rest = iter(rows) if type(rows) in _ROWS else copies
+    for first in rest:
+        chunk = [first]
+        try:
+            chunk.extend(islice(rest, size - 1))
+        except Exception:
+            yield chunk
+            raise
+        yield chunk
 
 
 class RowRuns:
@@ -248,27 +221,15 @@ class RowRuns:
 
     def __init__(self, statement: ast.Statement, rows: Iterable[Given]) -> None:
         self._statement = statement
-        self._rows = iter(rows)
+        self._rows = rows
         self._next = 0
-        self._places = _places(statement)
 
     def __iter__(self) -> Iterator[Message | Error]:
-        if self._places is None:
-            yield from self._one_by_one()
+        if merges(statement := self._statement):
+            for chunk in chunks(self._rows, PAIRS_MAX):
+                for outcome in _at_once(statement, chunk) or _row_by_row(statement, chunk):
+                    yield self._numbered(outcome)
             return
-        while True:
-            chunk: list[Any] = []
-            try:
-                chunk.extend(islice(self._rows, PAIRS_MAX))
-            except Exception:
-                if chunk:
-                    yield from self._messages(chunk)
-                raise
-            if not chunk:
-                return
-            yield from self._messages(chunk)
-
-    def _one_by_one(self) -> Iterator[Message | Error]:
         for index, row in enumerate(self._rows):
             try:
                 request = compile_statement(self._statement, row)
@@ -278,113 +239,65 @@ class RowRuns:
             else:
                 yield Message(index, 1, request, merged=False)
 
-    def _messages(self, chunk: list[Any]) -> Iterator[Message | Error]:
-        columns = self._columns(chunk)
-        if columns is None:
-            yield from self._looking_at_each(chunk)
-            return
-        keys, values, size = columns
-        step = -(-len(chunk) // min(len(chunk), size // BYTES_MAX + 1))
+    def _numbered(self, outcome: pb.Request | Error) -> Message | Error:
+        first = self._next
+        if isinstance(outcome, Error):
+            outcome.statement, self._next = first, first + 1
+            return outcome
+        outcome.write.each = True
+        self._next += len(outcome.write.keys)
+        return Message(first, self._next - first, outcome)
+
+
+def _at_once(statement: PairWrite, chunk: list[Any]) -> list[pb.Request] | None:
+    """Return the requests for some rows of parameters, or None if the rows are unusual, and each must be checked."""
+    key, value = (param.name for param in found(statement, ast.Param))
+    if isinstance(key, str) or isinstance(value, str):
+        return None
+    if not set(map(type, chunk)) <= _ROWS or set(map(len, chunk)) != {max(key, value) + 1}:
+        return None
+    keys = [row[key] for row in chunk]
+    values = [row[value] for row in chunk]
+    kinds = set(map(type, values))
+    if set(map(type, keys)) != {str} or not kinds <= _MERGED:
+        return None
+    size = 4 * sum(map(len, keys)) + 16 * len(keys)
+    if kinds & _SIZED:
+        lengths = [len(v) for v in values if type(v) in _SIZED]
+        # a very large value would make its message much longer than the others: so check the size of each row
+        if max(lengths) > BYTES_MAX // 16:
+            return None
+        size += 4 * sum(lengths)
+    step = -(-len(chunk) // min(len(chunk), size // BYTES_MAX + 1))
+    parts = [slice(at, at + step) for at in range(0, len(keys), step)]
+    try:
+        return [write_request(statement, keys[part], values[part], Parameters()) for part in parts]
+    except (ValueError, Error):  # a key or a value is invalid, such as a text with a lone surrogate
+        return None
+
+
+def _row_by_row(statement: PairWrite, chunk: list[Any]) -> Iterator[pb.Request | Error]:
+    [pair] = pairs_of(statement)
+    keys, values, size = list[str](), list[Any](), 0
+    for row in chunk:
+        failed = None
         try:
-            requests = [self._message(keys[i : i + step], values[i : i + step]) for i in range(0, len(keys), step)]
-        except ValueError:  # a value is invalid, such as an integer of more than 64 bits; check each row to find it
-            yield from self._looking_at_each(chunk)
-            return
-        for request in requests:
-            yield self._numbered(request)
-
-    def _numbered(self, request: pb.Request) -> Message:
-        first, size = self._next, len(request.write.keys)
-        self._next += size
-        return Message(first, size, request)
-
-    def _columns(self, chunk: list[Any]) -> tuple[list[str], list[Any], int] | None:
-        """Return the keys and the values in some rows of parameters as two lists, and their maximum size in bytes.
-
-        Return None if the rows are unusual, and each must be checked separately.
-        """
-        assert self._places is not None
-        key, value, width = self._places
-        if not set(map(type, chunk)) <= _ROWS or set(map(len, chunk)) != {width}:
-            return None
-        keys = [row[key] for row in chunk]
-        values = [row[value] for row in chunk]
-        kinds = set(map(type, values))
-        if set(map(type, keys)) != {str} or not kinds <= _MERGED:
-            return None
-        size = 4 * sum(map(len, keys)) + 16 * len(keys)
-        if kinds & _SIZED:
-            lengths = [len(v) for v in values if type(v) in _SIZED]
-            # a very large value would make its message much longer than the others: so check the size of each row
-            if max(lengths) > BYTES_MAX // 16:
-                return None
-            size += 4 * sum(lengths)
-        return keys, values, size
-
-    def _message(self, keys: list[str], values: list[Any]) -> pb.Request:
-        statement = self._statement
-        request = pb.Request()
-        write = request.write
-        write.mode = MODES[type(statement)]
-        write.keys.extend(keys)
-        encode_values(values, write.values)
-        write.each = True
-        assert isinstance(statement, _RunWrite)
-        _options(request, getattr(statement, "ttl", None), statement.comment)
-        return request
-
-    def _looking_at_each(self, chunk: list[Any]) -> Iterator[Message | Error]:
-        statement = self._statement
-        assert isinstance(statement, _RunWrite)
-        pair = statement.pair if isinstance(statement, ast.UpdateKey) else statement.pairs[0]
-        keys: list[str] = []
-        values: list[Any] = []
-        size = 0
-        failed: Error | None = None
-        for row in chunk:
-            try:
-                bound = Parameters.of(row)
-                key, value = key_of(pair.key, bound), pair_value(pair.value, bound)
-                bound.finish(statement.span)
-            except Error as e:
-                failed = e
-            if keys and (failed or size > BYTES_MAX):
-                yield self._numbered(self._message(keys, values))
-                keys, values, size = [], [], 0
-            if failed:
-                failed.statement = self._next
-                yield failed
-                failed = None
-                self._next += 1
-                continue
-            keys.append(key)
-            values.append(value)
-            content = value.text if type(value) is Json else value
-            size += len(key) + (4 * len(content) if type(content) in _SIZED else 64)
-        if keys:
-            yield self._numbered(self._message(keys, values))
+            bound = Parameters.of(row)
+            key, value = key_of(pair.key, bound), pair_value(pair.value, bound)
+            bound.finish(statement.span)
+        except Error as e:
+            failed = e
+        if keys and (failed or size > BYTES_MAX):
+            yield write_request(statement, keys, values, Parameters())
+            keys, values, size = [], [], 0
+        if failed:
+            yield failed
+            continue
+        keys.append(key)
+        values.append(value)
+        size += len(key) + (4 * length_of(value) or 64)
+    if keys:
+        yield write_request(statement, keys, values, Parameters())
 
 
 _ROWS: Final = frozenset({tuple, list})
-
-
-def _places(statement: ast.Statement) -> tuple[Any, Any, int] | None:
-    """Return the index of the key and of the value in a row of parameters, and the length of a row.
-
-    Return None if the statement is not of a form like ``PUT ? ?``. Its rows are then sent one by one.
-    """
-    if isinstance(statement, ast.UpdateKey):
-        pair, ttl = statement.pair, None
-    elif isinstance(statement, ast.Put | ast.Upsert) and len(statement.pairs) == 1:
-        pair, ttl = statement.pairs[0], statement.ttl
-    else:
-        return None
-    if isinstance(ttl, ast.Param) or isinstance(statement.comment, ast.Param):
-        return None
-    if not (isinstance(pair.key, ast.Param) and isinstance(pair.value, ast.Param)):
-        return None
-    key, value = pair.key.name, pair.value.name
-    if isinstance(key, int) and isinstance(value, int):
-        return key, value, max(key, value) + 1
-    # parameters with names (``PUT :k :v``): a length of -1 fits no row, so each row is checked separately
-    return key, value, -1

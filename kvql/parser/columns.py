@@ -126,7 +126,7 @@ def take(text: str, at: int, offset: int, window: int) -> Columns | None:
     first = form.match(text, at)
     if first is None:
         return None
-    if form.kind is Upsert and _sum_at([first[_QUOTED_VALUE]] if first[_BARE_VALUE] is None else _read(first)) == 0:
+    if form.kind is Upsert and _sum_at(_column([first[_BARE_VALUE]], [first[_QUOTED_VALUE]], bare_values)) == 0:
         return None
     piece = text[at : at + window]
     found = _words(piece) or _splits(piece, form)
@@ -142,10 +142,6 @@ def take(text: str, at: int, offset: int, window: int) -> Columns | None:
     if not piece.isascii() and not _is_unicode(piece[:length]):
         return None
     return Columns(form.kind, keys, values, text, at, at + length, offset)
-
-
-def _read(match: re.Match[str]) -> list[Any]:
-    return bare_values([match[_BARE_VALUE]])
 
 
 def _sum_at(values: list[Any]) -> int | None:
