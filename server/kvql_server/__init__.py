@@ -8,6 +8,7 @@ LATER = """
     kvql_server.sql.expressions.postgres.conversions kvql_server.sql.expressions.postgres.operators
     kvql_server.sql.expressions.postgres.rows kvql_server.sql.operators.bounds kvql_server.sql.operators.grouping_sets
     kvql_server.sql.operators.inputs kvql_server.sql.operators.spilling kvql_server.sql.operators.summary
+    kvql_server.sql.planning.extremes kvql_server.sql.planning.narrowing kvql_server.sql.reading.formulas
     kvql_server.sql.planning.literals kvql_server.sql.planning.records kvql_server.sql.planning.stars
     kvql_server.sql.schemas kvql_server.sql.session_functions kvql_server.statements.admin.access_lists
     kvql_server.statements.admin.check_access kvql_server.statements.admin.indexes
