@@ -42,7 +42,7 @@ def test_statements_of_all_protocols_are_counted(admin, web):
     assert grown["statements_total", "get", "02000"] == grown["statements_total", "select", "22012"] == 1
     assert grown["statement_seconds_count", "select"] == 1 and grown["statement_seconds_sum", "select"] > 0
     assert grown["conflicts_total",] == 1 and grown["commits_total",] >= 4 and grown["sync_seconds_count",] >= 2
-    assert (after["pairs",], after["leader",]) == (3, 1) and after["watches",] >= 1 and after["sessions",] >= 3
+    assert (grown["pairs",], after["leader",]) == (3, 1) and after["watches",] >= 1 and after["sessions",] >= 3
     assert 30 < after["certificate_days",] < 4000
 
 

@@ -26,7 +26,7 @@ from tests.server.busy import BusyStore
 from tests.server.with_indexes import forced
 from tests.servers import ADMIN, PASSWORD, WAIT_S, Server
 
-SHOWS_INDEXES = re.compile("EXPLAIN|DESCRIBE", re.IGNORECASE)
+SHOWS_INDEXES = re.compile("EXPLAIN|DESCRIBE|pg_indexes", re.IGNORECASE)
 OF_OTHER_ROWS = re.compile("^NOTICE: .* would have another result as a time\nHINT: .*\n", re.MULTILINE)
 """A notice about a pair that does not match, which an index does not read."""
 COMPARED = re.compile(r"\b([a-z]\w*(?:\.[a-z]\w*)*) *(?:[<>=^]|IN|LIKE|BETWEEN)", re.IGNORECASE)
