@@ -249,7 +249,7 @@ def measured(case: Case, connection: kvql.Connection, peer: sqlite3.Connection) 
 
 
 def inprocess() -> list[Figure]:
-    results = []
+    results: list[tuple[str, list[dict[str, float]]]] = []
     with databases() as both:
         for cases in (FIRST, OTHERS, TABLES):
             found = [measured(case, *both) for case in cases]

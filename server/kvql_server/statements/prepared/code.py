@@ -62,8 +62,8 @@ def _member(path: FieldPath, present: Callable[[Any], Any]) -> Callable[[Any], A
 
     def member(value: Any) -> Any:
         if type(value) is Json and type(row := decoder.decoded if value is decoder.last else decode(value)) is dict:
-            kind = type(found := row.get(name))
-            if kind is str or (kind is int and -(2**63) <= found < 2**63):
+            found = row.get(name)
+            if type(found) is str or (type(found) is int and -(2**63) <= found < 2**63):
                 path.found = True
                 return found
         return present(path(value))

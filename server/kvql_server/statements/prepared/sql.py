@@ -32,6 +32,7 @@ from kvql_server.statements.prepared.queries import Loops
 from kvql_server.statements.read import planned
 from kvql_server.statements.write import insert, insert_rows
 from kvql_server.statements.write.assignments import Assignments, value_code
+from kvql_server.statements.write.insert import Conflicts
 from kvql_server.statements.write.insert_rows import Converter
 from kvql_server.statements.write.returning import Returning
 from kvql_server.statements.write.runs import DEFAULT_TTL
@@ -136,7 +137,7 @@ class Statements(ByKeys):
         code, call, transaction = self._code, self._call, self._transaction
         namespace, record = self._open(command.namespace)
         code.translate()
-        conflicts = insert.Conflicts(transaction, call, namespace, record, 0, transaction.time)
+        conflicts = Conflicts(transaction, call, namespace, record, 0, transaction.time)
         convert, rows, is_one = self._given(command, namespace, record)
         need(not convert.reserved and (is_one or not (conflicts.indexes or convert.columns != convert.named)))
         need(all(one.not_null or one.identity != ON_NULL for one in convert.counted))
@@ -221,7 +222,7 @@ class Statements(ByKeys):
             default, self._transaction.time, field, zone * field.postgres, self._code.translate()
         )[1]
 
-    def _rival(self, namespace: str, conflicts: insert.Conflicts) -> None:
+    def _rival(self, namespace: str, conflicts: Conflicts) -> None:
         """Set ``k`` and ``e`` to the pair that a row conflicts with in a unique index, if there is one."""
         code, transaction = self._code, self._transaction
         need(
@@ -255,7 +256,9 @@ class Statements(ByKeys):
             raise Unusual
         need(self._transaction.reach(namespace) is None)
         index = sequences.followed_index(sequence, record)
-        take = partial(sequences.take_directly, field.sequence, sequence, index and definition(index, record.fields))
+        take = partial(
+            sequences.take_directly, field.sequence, sequence, definition(index, record.fields) if index else None
+        )
         code.add(f"{(number := code.name('t'))} = {code.bind(take)}(io, {self._storage}, writes)")
         return number
 
