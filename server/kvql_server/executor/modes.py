@@ -16,12 +16,11 @@ from kvql.values import Type
 from kvql_server.catalog.auth import READ, WRITE
 from kvql_server.executor.executor import Statement
 from kvql_server.request.context import Call, Pages
-from kvql_server.sql import expressions
 from kvql_server.sql.expressions import access_path
 from kvql_server.sql.expressions.access_path import FULL
 from kvql_server.sql.reading.explain import Stage, described, explained, with_totals
 from kvql_server.sql.reading.sorted_rows import in_order
-from kvql_server.statements import constraints
+from kvql_server.statements import constraints, lists
 from kvql_server.statements.write import runs
 from kvql_server.transaction import Transaction
 
@@ -89,16 +88,12 @@ async def _stages(transaction: Transaction, call: Call, command: str) -> list[St
 
 
 def _list_stages(command: pb.ListCommand, namespace: str) -> list[Stage]:
-    path, test = FULL, ""
-    if command.HasField("pattern"):
-        like = expressions.compiled_like(command.pattern, "\\", False)
-        path = expressions.like_path(like, command.pattern)
-        test = "" if path.exact else f"key LIKE '{command.pattern}'"
+    path, test = lists.keys_of(command)
     if command.what == pb.ListCommand.COUNT and path == FULL and not test:
         return [Stage("count", f"all pairs of namespace {namespace}")]
     stages = [Stage("read", described(path, namespace, "key"))]
     if test:
-        stages.append(Stage("filter", test))
+        stages.append(Stage("filter", f"key LIKE '{command.pattern}'"))
     if command.what == pb.ListCommand.COUNT:
         stages.append(Stage("aggregate", "count"))
     elif command.HasField("limit"):

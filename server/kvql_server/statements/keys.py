@@ -3,18 +3,20 @@ UPSERT are in the module ``writes``."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from typing import Any, Final, TypeVar
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Type
+from kvql.values import Type, from_micros
 from kvql_server.catalog.auth import WRITE
+from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Entry
 from kvql_server.model import rules
 from kvql_server.model.rules import KeyRule
+from kvql_server.request import expiry
 from kvql_server.request.context import Call
 from kvql_server.statements.key_rule import check_keys, padded, rule_of
 from kvql_server.transaction import Transaction
@@ -45,33 +47,32 @@ async def many(call: Call, count: int, function: Callable[..., T], *arguments: A
 async def get(transaction: Transaction, call: Call) -> Result:
     """Carry out ``GET k, …``: return a row for each key, in the order of the keys. Raise 02000 if a key does not
     exist."""
-    keys: Sequence[str] = call.request.get.keys
     if call.request.get.each:
-        return await _get_each(transaction, call, keys)
-    namespace = call.namespace()
-    record = await call.access.with_pairs(transaction, call.principal, namespace)
-    keys = padded(record, keys)
-    if len(keys) == 1:
-        key = keys[0]
-        check_keys(transaction, namespace, record, (key,))
-        entry = await transaction.get(namespace, key)
-        if entry is None:
-            raise missing(key, 1)
-        if not call.request.tell_expiry:
-            return Result(KEY_VALUE, [(key, entry.value)], 1, revision=_shown(transaction, call, entry.revision))
-        return _pairs(call, [(key, entry)])
-    await many(call, len(keys), check_keys, transaction, namespace, record, keys)
-    result = _pairs(call, ())
+        return await _get_each(transaction, call, call.request.get.keys)
+    namespace, _, keys = await _opened(transaction, call, call.request.get.keys)
     rows: list[tuple[Any, ...]] = []
+    if len(keys) == 1 and not call.request.tell_expiry:
+        if (entry := await transaction.get(namespace, keys[0])) is None:
+            raise missing(keys[0], 1)
+        return Result(KEY_VALUE, [(keys[0], entry.value)], 1, revision=_shown(transaction, call, entry.revision))
     async for at, some, entries in _read(transaction, call, namespace, keys):
-        pairs = []
-        for item, (key, entry) in enumerate(zip(some, entries, strict=True), at + 1):
-            if entry is None:
-                raise missing(key, item)
-            pairs.append((key, entry))
-        rows += _pairs(call, pairs).rows
-    result.rows, result.row_count = rows, len(rows)
-    return result
+        if None in entries:
+            raise missing(some[entries.index(None)], at + entries.index(None) + 1)
+        rows += rows_of(call, zip(some, entries, strict=True))
+    return Result(columns_of(call), rows, len(rows))
+
+
+async def _opened(
+    transaction: Transaction, call: Call, keys: Sequence[str], *, writes: bool = False
+) -> tuple[str, Namespace, Sequence[str]]:
+    """Check the user's rights and the keys. Return the namespace in use, its record, and the keys that are meant."""
+    namespace = call.namespace()
+    if writes:
+        record = await call.access.existing(transaction, call.principal, namespace, WRITE)
+    else:
+        record = await call.access.with_pairs(transaction, call.principal, namespace)
+    await many(call, len(keys), check_keys, transaction, namespace, record, keys := padded(record, keys))
+    return namespace, record, keys
 
 
 async def _read(
@@ -88,16 +89,15 @@ async def _read(
         yield at, some, await transaction.get_many(namespace, some)
 
 
-def _pairs(call: Call, pairs: Sequence[tuple[str, Entry]]) -> Result:
-    """Return the pairs as rows for the client. If the client has asked for expiry times, the rows have a column for
-    them."""
-    from kvql_server.request import expiry
-    from kvql_server.sql.expressions.runtime import time_of
+def columns_of(call: Call) -> tuple[ResultColumn, ...]:
+    return (*KEY_VALUE, expiry.COLUMN) if call.request.tell_expiry else KEY_VALUE
 
+
+def rows_of(call: Call, pairs: Iterable[tuple[str, Any]]) -> list[tuple[Any, ...]]:
+    """Return keys and their entries as rows, with the times of expiry if the client has asked for them."""
     if call.request.tell_expiry:
-        rows = [(key, entry.value, time_of(entry.expires_at)) for key, entry in pairs]
-        return Result((*KEY_VALUE, expiry.COLUMN), rows, len(rows))
-    return Result(KEY_VALUE, [(key, entry.value) for key, entry in pairs], len(pairs))
+        return [(key, one.value, None if one.expires_at is None else from_micros(one.expires_at)) for key, one in pairs]
+    return [(key, one.value) for key, one in pairs]
 
 
 async def _get_each(transaction: Transaction, call: Call, keys: Sequence[str]) -> Result:
@@ -140,11 +140,7 @@ def _shown(transaction: Transaction, call: Call, newest: int) -> int:
 
 async def has(transaction: Transaction, call: Call) -> Result:
     """Carry out ``HAS k, …``: return for each key whether it exists."""
-    keys: Sequence[str] = call.request.has.keys
-    namespace = call.namespace()
-    record = await call.access.with_pairs(transaction, call.principal, namespace)
-    keys = padded(record, keys)
-    await many(call, len(keys), check_keys, transaction, namespace, record, keys)
+    namespace, _, keys = await _opened(transaction, call, call.request.has.keys)
     transaction.will_read(())
     rows: list[tuple[str, bool]] = []
     async for _, some, entries in _read(transaction, call, namespace, keys):
@@ -155,12 +151,7 @@ async def has(transaction: Transaction, call: Call) -> Result:
 async def delete(transaction: Transaction, call: Call) -> Result:
     """Carry out ``DELETE k, …``: delete the pairs and return them. Every key must exist when it is deleted, so it is an
     error to name a key twice."""
-    keys: Sequence[str] = call.request.delete.keys
-    namespace = call.namespace()
-    record = await call.access.existing(transaction, call.principal, namespace, WRITE)
-    keys = padded(record, keys)
-    await many(call, len(keys), check_keys, transaction, namespace, record, keys)
-    result = _pairs(call, ())
+    namespace, _, keys = await _opened(transaction, call, call.request.delete.keys, writes=True)
     rows: list[tuple[Any, ...]] = []
     size = reply_bytes = 0
     for at in range(0, len(keys), AT_ONCE_MAX):
@@ -175,25 +166,21 @@ async def delete(transaction: Transaction, call: Call) -> Result:
             transaction.delete(namespace, key)
             pairs.append((key, entry))
             size += len(key) + (len(entry.value) if isinstance(entry.value, str | bytes) else 32)
-        page = [*_pairs(call, pairs).rows]
+        page = rows_of(call, pairs)
         reply_bytes = call.work.check_reply(page, reply_bytes)
         rows += page
-    result.rows, result.row_count = rows, len(rows)
     if size > call.settings.transaction_bytes_max:
         raise errors.error(
             errors.LIMIT, "the deleted pairs are too large to be returned", hint="delete fewer keys in one statement"
         )
-    return result
+    return Result(columns_of(call), rows, len(rows))
 
 
 async def rename(transaction: Transaction, call: Call) -> Result:
     """Carry out ``RENAME KEY a TO b``. In the history and for WATCH, this is a deletion and a new pair with the same
     revision."""
-    command = call.request.rename
-    namespace = call.namespace()
-    record = await call.access.existing(transaction, call.principal, namespace, WRITE)
-    key, new_key = padded(record, (command.key, command.new_key))
-    check_keys(transaction, namespace, record, (key,))
+    namespace, record, [key] = await _opened(transaction, call, [call.request.rename.key], writes=True)
+    [new_key] = padded(record, [call.request.rename.new_key])
     wrong = rules.key_error(new_key, 2, rule_of(transaction, namespace, record))
     if wrong is not None:
         raise wrong
@@ -213,10 +200,7 @@ async def expire(transaction: Transaction, call: Call) -> Result:
     command = call.request.expire
     if command.ttl_ms:
         rules.check_ttl(command.ttl_ms)
-    namespace = call.namespace()
-    record = await call.access.existing(transaction, call.principal, namespace, WRITE)
-    [key] = padded(record, (command.key,))
-    check_keys(transaction, namespace, record, (key,))
+    namespace, _, [key] = await _opened(transaction, call, [command.key], writes=True)
     entry = await transaction.get(namespace, key)
     if entry is None:
         raise missing(key, 1)

@@ -9,16 +9,14 @@ from typing import Any, Final
 from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
-from kvql_server.catalog.records import PUBLIC, Namespace
+from kvql_server.catalog.records import PUBLIC
 from kvql_server.engines.base import DamagedLayer, Page
-from kvql_server.request import expiry
 from kvql_server.request.context import Call, Pages
 from kvql_server.sql import expressions
 from kvql_server.sql.expressions.access_path import FULL, Path
-from kvql_server.sql.expressions.runtime import time_of
 from kvql_server.sql.reading.pairs import read
+from kvql_server.statements import keys
 from kvql_server.statements.admin import dropped
-from kvql_server.statements.keys import KEY_VALUE
 from kvql_server.transaction import Transaction
 
 COUNT: Final = (ResultColumn("count", Type.INTEGER),)
@@ -36,81 +34,39 @@ PUBLIC_NAMESPACES: Final = (
 Rows = list[tuple[Any, ...]]
 
 
+def keys_of(command: pb.ListCommand) -> tuple[Path, Callable[[str], bool] | None]:
+    """Return the keys to read, and a test if not all of them match."""
+    if not command.HasField("pattern"):
+        return FULL, None
+    like = expressions.compiled_like(command.pattern, "\\", False)
+    path = expressions.like_path(like, command.pattern)
+    return path, None if path.exact else like.matches
+
+
 async def show(transaction: Transaction, call: Call) -> Result:
     """Carry out COUNT, SHOW KEYS and SHOW DATA. The returned rows are sorted by key."""
     command = call.request.list
     namespace = call.namespace(command.namespace)
     record = await call.access.with_pairs(transaction, call.principal, namespace)
-    path, matches = FULL, None
-    if command.HasField("pattern"):
-        like = expressions.compiled_like(command.pattern, "\\", False)
-        path = expressions.like_path(like, command.pattern)
-        matches = None if path.exact else like.matches
-    if command.what == pb.ListCommand.COUNT:
-        transaction.will_read(())
-        return Result(COUNT, [(await _count(transaction, call, namespace, path, matches),)], 1)
-    limit = command.limit if command.HasField("limit") else None
-    if command.what == pb.ListCommand.KEYS:
-        return rows_of(transaction, call, namespace, record, path, KEY, _keys(matches), limit=limit)
-    if call.request.tell_expiry:
-        columns = (*KEY_VALUE, expiry.COLUMN)
-        return rows_of(transaction, call, namespace, record, path, columns, _expiring(matches), limit=limit)
-    return rows_of(transaction, call, namespace, record, path, KEY_VALUE, _pairs(matches), limit=limit)
+    path, matches = keys_of(command)
 
-
-async def _count(
-    transaction: Transaction, call: Call, namespace: str, path: Path, matches: Callable[[str], bool] | None
-) -> int:
-    if path == FULL and matches is None:
-        return await transaction.count(namespace, call.work.turn)
-    total = 0
-    async for page in read(transaction, namespace, path):
-        await call.work.turn()
-        total += len(page) if matches is None else sum(map(matches, page.keys))
-    return total
-
-
-def _keys(matches: Callable[[str], bool] | None) -> Callable[[Page], Rows]:
-    if matches is None:
-        return lambda page: list(zip(page.keys, strict=True))
-    return lambda page: [(key,) for key in page.keys if matches(key)]
-
-
-def _pairs(matches: Callable[[str], bool] | None) -> Callable[[Page], Rows]:
-    if matches is None:
-        return lambda page: [(key, entry.value) for key, entry in page]
-    return lambda page: [(key, entry.value) for key, entry in page if matches(key)]
-
-
-def _expiring(matches: Callable[[str], bool] | None) -> Callable[[Page], Rows]:
-    return lambda page: [
-        (key, entry.value, None if entry.expires_at is None else time_of(entry.expires_at))
-        for key, entry in page
-        if matches is None or matches(key)
-    ]
-
-
-def rows_of(
-    transaction: Transaction,
-    call: Call,
-    namespace: str,
-    record: Namespace,
-    path: Path,
-    columns: tuple[ResultColumn, ...],
-    page_rows: Callable[[Page], Rows],
-    *,
-    limit: int | None = None,
-) -> Result:
-    """Return a result whose rows are computed only while the caller reads them. The snapshot with the pairs stays open
-    until the last row is read."""
-    shared = transaction.share()
-
-    async def pages() -> AsyncIterator[Rows]:
-        left, stream = limit, read(transaction, namespace, path)
-        while left != 0 and (page := await anext(stream, None)) is not None:
+    async def pairs() -> AsyncIterator[Page]:
+        async for page in read(transaction, namespace, path):
             call.work.page_done()
             await call.work.turn()
-            if rows := page_rows(page)[:left]:
+            yield page if matches is None else Page.of([pair for pair in page if matches(pair[0])])
+
+    if command.what == pb.ListCommand.COUNT:
+        transaction.will_read(())
+        if path == FULL and matches is None:
+            return Result(COUNT, [(await transaction.count(namespace, call.work.turn),)], 1)
+        return Result(COUNT, [(sum([len(page) async for page in pairs()]),)], 1)
+    columns, shared = KEY if command.what == pb.ListCommand.KEYS else keys.columns_of(call), transaction.share()
+
+    async def pages() -> AsyncIterator[Rows]:
+        left, stream = command.limit if command.HasField("limit") else None, pairs()
+        while left != 0 and (page := await anext(stream, None)) is not None:
+            if rows := (list(zip(page.keys, strict=True)) if columns is KEY else keys.rows_of(call, page))[:left]:
                 yield rows
                 left = None if left is None else left - len(rows)
 
