@@ -173,6 +173,10 @@ class View:
 class Frame:
     """The rows of one table. Row 0 has no pair: it stands for the missing partner in an outer join."""
 
+    @property
+    def changes(self) -> int:
+        return CHANGES
+
     def __init__(self, table: Table) -> None:
         self.table = table
         is_large = table.in_layers is None and table.live >= _ROOMY_ROWS
@@ -261,8 +265,8 @@ class Frame:
                 keys = self._changed[first : first + STEP]
                 self._sorted, self._sorted_end = sorted(set(keys)), self._taken + len(keys)
                 yield
-            pairs = [(key, self.table.entries.get(key)) for key in self._sorted[-CHANGES:]]
-            del self._sorted[-CHANGES:]
+            pairs = [(key, self.table.entries.get(key)) for key in self._sorted[-self.changes :]]
+            del self._sorted[-self.changes :]
             self._newest.change([(key, None if type(entry) is Tombstone else entry) for key, entry in pairs])
             if not self._sorted:
                 self._taken = self._sorted_end
@@ -279,7 +283,7 @@ class Frame:
         if count:
             self.revision, self._forgotten = max(self.revision, self._revisions[count - 1]), self._forgotten + count
             del self._changed[:count], self._revisions[:count]
-        for _ in range(min(len(self.spare), CHANGES) if oldest > self.used_by else 0):
+        for _ in range(min(len(self.spare), self.changes) if oldest > self.used_by else 0):
             row = self.spare.popitem()[1]
             if self.table.entries.get(self.keys[row]) is not self.entries[row] and not self._shows(row):
                 self.entries[row] = None

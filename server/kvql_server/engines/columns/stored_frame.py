@@ -93,6 +93,8 @@ class _ByRow:
     def __init__(self, frame: StoredFrame, listed: list[Any], *, has_keys: bool) -> None:
         self._places, self._segments, self._listed_at = frame.places, frame.segments, frame.listed_at
         self._listed, self._has_keys = listed, has_keys
+        self._last: tuple[int, Any] = -1, None
+        """The number and the keys of the segment that was read last. A search soon stays in one."""
 
     def __len__(self) -> int:
         return self._places.size
@@ -103,7 +105,10 @@ class _ByRow:
             return self._listed[place - self._listed_at]
         if not self._has_keys:
             return _UNREAD
-        return self._segments[place >> _SHIFT].keys().item(place & (1 << _SHIFT) - 1).decode()
+        number, keys = self._last
+        if number != place >> _SHIFT:
+            self._last = _, keys = place >> _SHIFT, self._segments[place >> _SHIFT].keys()
+        return keys.item(place & (1 << _SHIFT) - 1).decode()
 
     def __setitem__(self, row: int, entry: None) -> None:
         if (place := self._places.array.item(row)) >= self._listed_at:
@@ -117,6 +122,10 @@ class _ByRow:
 
 class StoredFrame(Frame):
     """The rows of a table whose pairs are in layers, with the changes since these."""
+
+    @property
+    def changes(self) -> int:
+        return 1 + super().changes // 8  # to find a key takes several times as long as in memory
 
     def __init__(self, table: Table, layers: Sequence[Sequence[Segment]], cache: Cache) -> None:
         """``layers`` has the segments of each layer, the newest layer first."""
