@@ -8,6 +8,7 @@ from typing import Any, Final, cast
 
 from kvql import ast, errors
 from kvql.codec import encode_values
+from kvql.compiler import bulk
 from kvql.compiler.expressions import encode_constants
 from kvql.compiler.operands import pair_value
 from kvql.compiler.parameters import Given, Parameters
@@ -29,18 +30,7 @@ def merges(statement: ast.Statement) -> bool:
 
 
 def chunks(statement: Any, rows: Iterable[Given]) -> Iterator[list[Given]]:
-    """Yield the rows in lists. If ``rows`` raises an exception, yield those before it first."""
-    chunk, size = list[Given](), max(ROWS_MIN, _VALUES_MAX // len(statement.rows[0]))
-    try:
-        for row in rows:
-            chunk.append(row.copy() if type(row) is list or type(row) is dict else row)  # the caller may use it again
-            if len(chunk) == size:
-                yield chunk
-                chunk = []
-    except Exception:
-        yield chunk
-        raise
-    yield chunk
+    return bulk.chunks(rows, max(ROWS_MIN, _VALUES_MAX // len(statement.rows[0])))
 
 
 def merged(statement: Any, rows: list[Any]) -> ast.Statement | None:

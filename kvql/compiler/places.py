@@ -19,8 +19,6 @@ from kvql.node import found
 from kvql.span import Span
 from kvql.v1 import kvql_pb2 as pb
 
-STEP = pb.PART_STEP
-
 
 def span_of(statement: ast.Statement, item: int, part: int, message: str = "") -> Span | None:
     """Return the position in the text that an error of the server is about, or None if it is unknown.

@@ -13,9 +13,9 @@ from typing import Final
 from kvql import ast
 from kvql.client import Client
 from kvql.errors import Error
-from kvql.files.constraints import in_quotes, only, views_of
+from kvql.files.constraints import only, views_of
 from kvql.files.definition import Definition
-from kvql.names import listed
+from kvql.names import in_quotes, listed
 from kvql_shell import exits
 from kvql_shell.display.output import Output
 
