@@ -24,11 +24,11 @@ from the start of each statement. An error contains the text in which its positi
 from typing import TYPE_CHECKING, Any
 
 from kvql.imports import load
+from kvql.parser.columns import Columns
 from kvql.parser.scripts import Parsed, parse, parse_script, read_columns, read_statements, statements
 
 if TYPE_CHECKING:
-    from kvql.parser.assist import Expected, Token, expected, is_complete, locate, locate_in, open_quote, tokens
-    from kvql.parser.columns import Columns
+    from kvql.parser.assist import Expected, Token, expected, is_complete, open_quote, tokens
 
 __all__ = [
     "Columns",
@@ -37,8 +37,6 @@ __all__ = [
     "Token",
     "expected",
     "is_complete",
-    "locate",
-    "locate_in",
     "open_quote",
     "parse",
     "parse_script",
@@ -53,4 +51,4 @@ def __getattr__(name: str) -> Any:
     """Import the names that few programs need."""
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    return getattr(load("kvql.parser.columns" if name == "Columns" else "kvql.parser.assist"), name)
+    return getattr(load("kvql.parser.assist"), name)

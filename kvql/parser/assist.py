@@ -1,4 +1,4 @@
-"""Help editors and the shell: colour a text, complete words, and mark the word that a server's error is about."""
+"""Help editors and the shell: colour a text, complete words, and find out whether a statement is complete."""
 
 from __future__ import annotations
 
@@ -6,14 +6,11 @@ import re
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from kvql import ast, errors
-from kvql.parser.checks import walk
 from kvql.parser.hints import misread
 from kvql.parser.loop import Check
-from kvql.parser.scripts import _blank, _start, extent, parse
+from kvql.parser.scripts import _blank, _start, extent
 from kvql.parser.tables import KEYWORDS, NAMES, ROWS, RULES, SYMBOLS
 from kvql.parser.trace import Seen, Trace, possible, skip, trace
-from kvql.span import Span
 
 # ── colours ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -237,108 +234,3 @@ def open_quote(text: str) -> str:
     """Return the quotation mark that is not closed at the end of ``text``. It is empty if all are closed."""
     open_at = _last(text, 0)[1]
     return text[open_at] if open_at >= 0 and text[open_at] in "'\"" else ""
-
-
-# ── a server's errors ─────────────────────────────────────────────────────────────────────────────────────────────
-
-KEY, VALUE, NAMESPACE, PATTERN, TTL = 1, 2, 3, 4, 5
-"""The numbers with which an error of the server says what is wrong in a statement: a key, a value, a namespace, a
-pattern or a time to live. They are those of ``Part`` in ``kvql.proto``."""
-
-
-def locate(text: str, item: int, part: int, statement: int = 0, message: str = "") -> Span | None:
-    """Return the position of the key, value or name in ``text`` that a server's error is about. None if it is unknown.
-
-    The server does not have the text, so it sends numbers. ``part`` says what is wrong, such as a key or a value.
-    ``item`` says which key or value it is, counted from 1. ``statement`` is the index of the statement in ``text``.
-    A namespace inside a subquery has no number, and is found by its name in the error's ``message``.
-    """
-    try:
-        parsed = parse(text)
-    except errors.Error:
-        return None
-    return locate_in(parsed[statement], item, part, message) if statement < len(parsed) else None
-
-
-def locate_in(node: ast.Statement, item: int, part: int, message: str = "") -> Span | None:
-    """Return the position of the key, value or name in a parsed statement that a server's error is about."""
-    operand: object = None
-    match part:
-        case 1 | 2:
-            operand = _operand(node, max(item, 1) - 1, part)
-        case 3 if isinstance(node, ast.Explain | ast.DryRun | ast.CheckAccess):
-            return locate_in(node.statement, item, part, message)
-        case 3:
-            named = _namespaces(node)
-            if item > 0:
-                operand = named[min(item, len(named)) - 1] if named else None
-            else:
-                operand = _named_in(message, node)
-        case 4:
-            operand = getattr(node, "pattern", None) or getattr(node, "key_like", None)
-        case 5:
-            operand = getattr(node, "ttl", None)
-    span = getattr(operand, "span", None)
-    return span if isinstance(span, Span) else None
-
-
-def _namespaces(node: object) -> list[ast.Name | None]:
-    """Return the namespaces that a statement names outside its subqueries, in the order of its text.
-
-    A namespace that is left out is None.
-    """
-    match node:
-        case ast.Select(source=source):
-            return [None] if source is None else _namespaces(source)
-        case ast.Insert(select=inner) | ast.Update(source=inner) | ast.Delete(source=inner):
-            return [node.namespace, *([] if inner is None else _namespaces(inner))]
-        case ast.Source():
-            return [node.namespace, *[join.namespace for join in node.joins]]
-        case ast.Joined():
-            return [
-                name for table in (node.first, *[step.source for step in node.steps]) for name in _namespaces(table)
-            ]
-        case ast.Derived() | ast.TableFunction() | ast.Values() | ast.Combined():
-            return []
-    return [getattr(node, "namespace", None)]
-
-
-def _named_in(message: str, node: ast.Statement) -> ast.Name | None:
-    """Return the namespace that an error without a number is about."""
-    own = _namespaces(node)
-    nested = [n.namespace for n, _ in walk(node) if isinstance(n, ast.Source | ast.Join) and n.namespace not in own]
-    if not nested:
-        return own[0] if own else None
-    words = re.findall(r"namespace (\w+)", message)
-    return next((name for name in (*own, *reversed(nested)) if name and name.text in words), None)
-
-
-def _operand(node: ast.Statement, index: int, part: int) -> object:
-    """Return the node of one key or value of a statement. ``index`` counts the keys or the values from 0."""
-    if isinstance(node, ast.Explain | ast.DryRun):
-        return _operand(node.statement, index, part)
-    if isinstance(node, ast.Insert):
-        return _inserted(node, index, part)
-    pairs = getattr(node, "pairs", None) or (getattr(node, "pair", None),)
-    if pairs[0] is not None:
-        return getattr(pairs[index], "key" if part == KEY else "value") if index < len(pairs) else None
-    keys = getattr(node, "keys", None) or (getattr(node, "key", None), getattr(node, "new_key", None))
-    return keys[index] if part == KEY and index < len(keys) else None
-
-
-def _inserted(node: ast.Insert, index: int, part: int) -> object:
-    rows = node.rows
-    if node.select is not None:
-        # the columns of * are not known here, so that a later column cannot be found
-        rows = (tuple([item.expression for item in node.select.items]),)
-        if any(isinstance(expression, ast.Star) for expression in rows[0]):
-            return None
-        if part == KEY:
-            index = 0
-    if not rows:  # DEFAULT VALUES
-        return None
-    if part != KEY:  # in an error, the server counts the values of INSERT over all rows, not in each row
-        row, place = divmod(index, len(rows[0]))
-        return rows[row][place] if row < len(rows) else None
-    names = [".".join(column.parts).lower() for column in node.columns] or ["key"]
-    return rows[index][names.index("key")] if index < len(rows) and "key" in names else None

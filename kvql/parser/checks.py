@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 from typing import Any, Final
 
 from kvql import ast, errors
@@ -13,41 +12,23 @@ from kvql.span import Span
 from kvql.values import NESTING_MAX
 
 
-def _children(node: Any) -> Iterator[Any]:
-    if type(node) is tuple:
-        yield from node
-    elif isinstance(node, Node):
-        for name in node._fields:
-            yield getattr(node, name)
-
-
-def walk(node: Any, check: Check | None = None) -> Iterator[tuple[Any, int]]:
-    """Yield a node of a syntax tree and all nodes below it, each with its depth.
-
-    ``check`` is called from time to time. It raises an error if the caller no longer wants the result.
-    """
-    todo = [(node, 0)]
-    for _ in paced(check):
-        if not todo:
-            return
-        item, depth = todo.pop()
-        if isinstance(item, Node):
-            yield item, depth
-            depth += 1
-        todo.extend([(child, depth) for child in _children(item)])
-
-
 def nesting(node: Any, text: str, start: int, end: int, check: Check | None = None) -> None:
     """Raise error 54001 if a statement has more than a hundred levels of nested expressions or brackets."""
     from kvql.parser.trace import trace
 
-    limits = [NESTING_MAX + _FRAME]  # the limit below each node of the current path
-    for item, depth in walk(node, check):
-        del limits[depth + 1 :]
-        if depth > limits[-1]:
-            raise too_deep(item.span)
-        nested = type(item) is ast.Select and depth > 1
-        limits.append(min(limits[-1] + _QUERY_FRAME * nested, _DEPTH_MAX))
+    waiting = [(node, 0, NESTING_MAX + _FRAME)]
+    for _ in paced(check):
+        if not waiting:
+            break
+        item, depth, limit = waiting.pop()
+        if type(item) is tuple:
+            waiting += [(one, depth, limit) for one in item]
+        elif isinstance(item, Node):
+            if depth > limit:
+                raise too_deep(item.span)
+            if type(item) is ast.Select and depth > 1:
+                limit = min(limit + _QUERY_FRAME, _DEPTH_MAX)
+            waiting += [(getattr(item, name), depth + 1, limit) for name in item._fields]
     if text.count("(", start, end) <= NESTING_MAX:
         return
     open_brackets = 0

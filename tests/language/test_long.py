@@ -48,7 +48,9 @@ WORK: dict[str, Callable[[str], object]] = {
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.sampled(3)
 def test_work_grows_with_the_length(form: str) -> None:
-    first, short, long = (text_of(form, length) for length in (LENGTH // 2, LENGTH, 4 * LENGTH))
+    # a text with more than 100 brackets is read twice, so both texts must be on the same side of this number
+    size = 2 * LENGTH if 50 < text_of(form, LENGTH).count("(") <= 100 else LENGTH
+    first, short, long = (text_of(form, length) for length in (size // 2, size, 4 * size))
     for name, work in WORK.items():
         calls_in(work, first)  # warm up: some regular expressions are compiled at their first use
         few, many = calls_in(work, short), calls_in(work, long)

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final, TextIO
 
 from kvql import ast
 from kvql.commands import COMMANDS
+from kvql.node import found
 from kvql.parser import parse_script
-from kvql.parser.checks import walk
 from kvql_shell.scripts.questions import writes_in_with
 
 if TYPE_CHECKING:
@@ -93,6 +93,6 @@ def _only_reads(statement: ast.Statement | None) -> bool:
     if isinstance(statement, ast.Explain):
         return not statement.analyze or _only_reads(statement.statement)
     if isinstance(statement, ast.Select):
-        calls = {node.name.lower() for node, _ in walk(statement) if isinstance(node, ast.Call)}
+        calls = {node.name.lower() for node in found(statement, ast.Call)}
         return not writes_in_with(statement) and calls.isdisjoint(("nextval", "setval"))
     return statement is None or isinstance(statement, ast.DryRun) or type(statement).__name__ in _QUERIES

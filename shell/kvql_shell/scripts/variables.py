@@ -10,8 +10,7 @@ from functools import partial
 from typing import Any
 
 from kvql import ast, errors
-from kvql.node import changed, replaced
-from kvql.parser.checks import walk
+from kvql.node import changed, found, replaced
 from kvql.result import Result
 from kvql_shell.render.screen import cell
 
@@ -40,7 +39,7 @@ def compute(statement: ast.Let, source: str, run: Run, *, in_transaction: bool) 
 
 def _has_only_scalar_subqueries(value: ast.Expression) -> bool:
     rest = replaced(value, ast.Subquery, lambda _: ast.Literal(None))
-    return rest != value and not any(isinstance(node, ast.Select) for node, _ in walk(rest))
+    return rest != value and not found(rest, ast.Select)
 
 
 def shown(statement: ast.Let, value: Any) -> str:

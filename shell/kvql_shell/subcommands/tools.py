@@ -14,8 +14,8 @@ from kvql.errors import Error
 from kvql.files.positions import Positions
 from kvql.manual import functions
 from kvql.names import nearest
+from kvql.node import found
 from kvql.parser import Parsed, read_columns
-from kvql.parser.checks import walk
 from kvql.parser.scripts import Reading
 from kvql.redaction import redact
 from kvql.span import Span
@@ -71,9 +71,8 @@ def _unknown_functions(parsed: Parsed) -> list[Error]:
             span=node.span,
             source=parsed.text,
         )
-        for node, _ in walk(parsed.statement)
-        if isinstance(node, ast.Call)
-        and node.name.isidentifier()
+        for node in found(parsed.statement, ast.Call)
+        if node.name.isidentifier()
         and node.name not in known
         and node.name not in ("rollup", "cube")
         and not node.name.lower().startswith(_OF_CATALOG)

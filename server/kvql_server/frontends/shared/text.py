@@ -248,8 +248,6 @@ def located(error: Error, one: TextStatement) -> Error:
     """Add to an error of the executor its position in the text."""
     if error.span is None and one.statement is not None:
         from kvql.compiler.places import span_of
-        from kvql.parser.assist import locate_in
 
-        find = span_of if error.part >= pb.PART_STEP else locate_in
-        error.at(find(one.statement, error.item, error.part) or one.statement.span, one.text)
+        error.at(span_of(one.statement, error.item, error.part) or one.statement.span, one.text)
     return error
