@@ -174,3 +174,12 @@ def test_defaults_are_computed_for_each_execution(two, monkeypatch):
         monkeypatch.setattr(clock.SystemClock, "now", lambda self, number=number: 2 * NOW + number)
         one.execute("INSERT INTO e (n) VALUES (?)", [number])
     assert [at.microsecond for (at,) in one.execute("SELECT at FROM e ORDER BY n")] == [*range(20)]
+
+
+def test_a_row_without_a_parent_does_not_rely_on_its_definition(two):
+    one, other = two
+    one.execute("BEGIN")
+    one.execute(CHILD, [None])
+    other.execute("ALTER TABLE p ADD COLUMN more TEXT")
+    one.execute("COMMIT")
+    assert other.execute("SELECT id FROM c WHERE p IS NULL").fetchall() == [(11,)]

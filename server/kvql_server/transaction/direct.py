@@ -76,7 +76,12 @@ class Reader:
 
     def enter(self, relied: Relied, opened: Sequence[tuple[str, str, Reach | None]]) -> bool:
         """Return whether the catalog is as it was when a statement was prepared."""
-        return all(state_of(self.get(SYSTEM_NAMESPACE, key)) == state for key, state in relied.items())
+        return self.sees(relied, self.get)
+
+    def sees(self, relied: Relied, get: Callable[[str, str], Entry | None]) -> bool:
+        left, self.left = self.left, 1 << 60  # the catalog does not count as pairs
+        is_same, self.left = all(state_of(get(SYSTEM_NAMESPACE, key)) == state for key, state in relied.items()), left
+        return is_same
 
     def start(self) -> int:
         """Return the time at which a new time to live starts, as ``assignments.time_of`` does."""
@@ -160,8 +165,7 @@ class TransactionReader(Reader):
             self.get, self.look_up = partial(weighed, self.get), partial(weighed, self.look_up)
 
     def enter(self, relied: Relied, opened: Sequence[tuple[str, str, Reach | None]]) -> bool:
-        left, self.left = self.left, 1 << 60
-        is_same, self.left = super().enter(relied, opened), left
+        is_same = super().enter(relied, opened)
         for namespace in opened if is_same else ():
             self._transaction.open(*namespace)
         return is_same

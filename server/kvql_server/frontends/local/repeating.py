@@ -125,7 +125,7 @@ class Repeating:
             if not (was_known and (sharing is None or sharing.holds)):
                 return None
         if not table:
-            return result if reader.apply(shield, "", is_table=bool(statement.last.passes)) else None
+            return result if reader.apply(shield, "", is_table=statement.last.is_table) else None
         from kvql_server.statements.constraints.checking import check
 
         checked = partial(check, transaction, template.command, base.at_once)

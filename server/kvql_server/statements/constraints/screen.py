@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from kvql.stepping import step
-from kvql_server.catalog.records import NAMESPACE
+from kvql_server.catalog.records import NAMESPACE, Constraint
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import Definition, entries_of, is_null
@@ -35,14 +35,12 @@ class Screen:
 
         own = self._table = table(name)
         self._uniques = [index(own, one.name) for one in own.uniques]
-        self._parents: list[tuple[str, list[str], bool]] = []
-        """For each foreign key: the parent's storage if its keys follow from these columns, and MATCH FULL."""
+        self._parents: list[tuple[str, list[str], Constraint]] = []
+        """For each foreign key: the parent's storage if its keys follow from these columns."""
         for key in own.foreign_keys:
             parent, columns = table(key.parent), dict(zip(key.parent_columns, key.columns, strict=True))
             order = parent.key.columns if parent.key and {*parent.key.columns} == {*columns} else ()
-            self._parents.append(
-                (parent.storage if order else "", [columns[c] for c in order or columns], key.match_full)
-            )
+            self._parents.append((parent.storage if order else "", [columns[c] for c in order or columns], key))
         self._children = [
             (child.storage, index(child, key.index_name), key)
             for child in map(table, own.record.children)
@@ -58,6 +56,8 @@ class Screen:
             if write.namespace != storage:
                 continue
             old = None if (entry := io.look_up(storage, write.key)) is None else entry.value
+            for child in table.record.children if old else ():  # guard the definitions that ``checking`` would read
+                io.get(SYSTEM_NAMESPACE, NAMESPACE + child)
             if type(write) is not Put:
                 if self._children and not self._is_childless(io, *table.rows((old,))):
                     return False
@@ -80,12 +80,15 @@ class Screen:
         for column in self._fixed if old is not None else ():
             if repr((old or {}).get(column)) != repr(new.get(column)):  # TRUE equals 1, but has another key
                 return False
-        for storage, columns, is_full in self._parents:
+        for storage, columns, key in self._parents:
             values = [*map(new.get, columns)]
             if old is not None and values == [*map(old.get, columns)]:
                 continue
-            if is_full if None in values else not storage or io.get(storage, key_of(values)) is None:
+            if None in values and not key.match_full:
+                continue
+            if None in values or not storage or io.get(storage, key_of(values)) is None:
                 return False
+            io.get(SYSTEM_NAMESPACE, NAMESPACE + key.parent)
         return True
 
     def _is_childless(self, io: Reader, row: Row) -> bool:

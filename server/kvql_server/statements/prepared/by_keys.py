@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any, Final
 
 from kvql.codec import decode_values
@@ -20,7 +19,6 @@ from kvql_server.statements.prepared.code import Code, need, only
 from kvql_server.statements.write.admission import Admission
 from kvql_server.statements.write.runs import DEFAULT_TTL, PUT, UPDATE, UPSERT, names_columns
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.direct import Reader
 
 KEYS_MAX: Final = 16
 Ending = tuple[str, str, int]
@@ -34,7 +32,7 @@ class ByKeys:
         self._code, self._call, self._transaction = code, code.call, transaction
         self._pairs_max, self._is_lenient = pairs_max, is_lenient
         self._storage = self.table = ""
-        self.passes: Callable[[Reader], bool] | None = None
+        self.is_table = False
         code.variables.update(Put=Put, Delete=Delete, Json=Json)
 
     def _open(self, named: str = "", right: int = WRITE) -> tuple[str, Namespace]:
@@ -47,10 +45,7 @@ class ByKeys:
         self._storage = self._code.bind(self._transaction.storage(namespace))
         if right == WRITE:
             self.table = namespace * record.constrained
-            if record.constrained and record.fields:
-                from kvql_server.statements.constraints.screen import Screen
-
-                self.passes = Screen(self._transaction, namespace).passes
+            self.is_table = record.constrained and bool(record.fields)
             self._code.add("io.writes = writes = []")
         return namespace, record
 

@@ -65,8 +65,12 @@ class Prepared:
     may_have_intervals: bool
     table: str
     """The namespace that the statement changes, if its constraints must be checked against other rows."""
+    is_table: bool
+    """Whether this namespace has constraints at all."""
     passes: Callable[[Reader], bool] | None
-    """For a table with constraints: returns whether the writes of an execution need no check."""
+    """Returns whether the writes of an execution need no check."""
+    related: Relied
+    """The definitions of other tables on which ``passes`` relies. It guards those that it uses."""
     epoch: object = None
     """The ``epoch`` of the last reader for which ``relied`` was checked."""
 
@@ -103,7 +107,7 @@ class Statement:
         try:
             for prepared in self.variants:
                 if prepared.epoch is not io.epoch:
-                    if not io.enter(prepared.relied, prepared.opened):
+                    if not (io.sees(prepared.related, io.look_up) and io.enter(prepared.relied, prepared.opened)):
                         if not io.is_block:  # a transaction may just be too old, or have changed the catalog itself
                             self.variants, self._wait, self._pause = [], AFTER, AFTER
                         break
@@ -170,6 +174,9 @@ class _Planning(Transaction):
             self.asked |= {key}
         return await super().get(namespace, key, decided)
 
+    def relied(self) -> Relied:
+        return {key: state_of(step(self.get(SYSTEM_NAMESPACE, key))) for key in self.asked.union(self.catalog_keys)}
+
 
 def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool, is_lenient: bool) -> Prepared:
     from kvql_server.statements.prepared.by_keys import ByKeys
@@ -200,19 +207,23 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
         function, source = code.function(*getattr(statements, command)(getattr(request, command)))
         builders = () if call.constants is None else call.constants.builders
         cost = 20 + sum([builder.steps + builder.extra for builder in builders])
+        relied, passes = transaction.relied(), None
+        if statements.table and statements.is_table:
+            from kvql_server.statements.constraints.screen import Screen
+
+            passes = Screen(transaction, statements.table).passes
         return Prepared(
             function,
             source,
-            {
-                key: state_of(step(transaction.get(SYSTEM_NAMESPACE, key)))
-                for key in transaction.asked.union(transaction.catalog_keys)
-            },
+            relied,
             [(name, transaction.storage(name), reach) for name, reach in transaction.opened.items()],
             _WORK_MAX // cost if is_shared else PAIRS_MAX,
             frozenset[str]().union(*[builder.columns for builder in builders]),
             bool(builders) and any(column.type in (None, Type.INTERVAL) for column in code.columns or ()),
             statements.table,
-            statements.passes,
+            statements.is_table,
+            passes,
+            {key: state for key, state in transaction.relied().items() if key not in relied},
         )
 
 
@@ -306,7 +317,7 @@ class Kept:
         if not COMMANDS[command].writes:
             return result
         call.work.check_reply(list(result.rows))
-        if not io.apply(_NO_SHIELD, statement.last.unchecked(io), is_table=bool(statement.last.passes)):
+        if not io.apply(_NO_SHIELD, statement.last.unchecked(io), is_table=statement.last.is_table):
             return None
         call.lane.taken |= io.taken
         return result
