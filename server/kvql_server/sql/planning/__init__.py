@@ -5,6 +5,7 @@
 2. ``selects`` and ``sources`` go through the clauses. ``binding`` turns each expression into a tree, for which
    ``names`` finds the sources of the columns. A subquery is planned when its expression is bound.
 3. ``joining`` applies the passes that make a plan fast: it pushes filters down, orders the joins by size, and lets
-   ``access`` choose keys or an index.
+   ``access`` choose keys or an index. ``narrowing`` does this for the inner query of a source, and ``extremes`` for
+   ``min`` and ``max``.
 4. ``flow`` adds operators one after the other, and turns subqueries into joins.
 """
