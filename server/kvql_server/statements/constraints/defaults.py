@@ -65,8 +65,7 @@ def _may_read_time(default: str) -> bool:
 @lru_cache(maxsize=1024)
 def _function(field: Field, now: int, zone: str) -> Callable[..., Any]:
     builder, code = translated(decoded(field.default), now, field, zone)
-    function: Callable[..., Any] = builder.run(f"def value(k, e):\n return {code}\n", "value")
-    return function
+    return builder.compiled(code)
 
 
 def translated(

@@ -30,8 +30,7 @@ def _compiled(
     """Each thread needs a function of its own, because this remembers the last row that it has decoded."""
     builder = Builder(Scope(table, fields), 0, _STEPS_MAX, rules=Rules(postgres))
     code = builder.program(decoded(expression), 0).code
-    function: Callable[..., Any] = builder.run(f"def value(k, e):\n return {code}\n", "value")
-    return function
+    return builder.compiled(code)
 
 
 def check(table: str, fields: tuple[Field, ...], constraint: Constraint, value: Json) -> None:

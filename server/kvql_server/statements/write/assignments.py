@@ -219,7 +219,7 @@ async def value_of(
 
     def compute() -> Any:
         code = value_code(builder, expression)
-        return stored(builder.run(f"def value(k, e):\n return {code}\n", "value")(key, entry))
+        return stored(builder.compiled(code)(key, entry))
 
     return await aside(call.work, costs([expression]), compute), builder
 

@@ -300,7 +300,7 @@ class Values:
         field = self._fields.get(self._convert.named[at % len(self._convert.named)])
         builder, code = translated(self._call, self._now, value, self.base, field)
         self.base += len(value.steps)
-        computed = builder.run(f"def value(k, e):\n return {code}\n", "value")(None, None)
+        computed = builder.compiled(code)(None, None)
         self.notices += [notice for notice in expressions.notices(builder) if notice not in self.notices]
         return computed
 
