@@ -105,8 +105,7 @@ async def function(schema: Schema, scope: Scope, expression: pb.Expression) -> C
     builder = Builder.of(schema.call, scope, schema.transaction.time, is_checked=True, places=False)
     builder.clause = "transform expressions"
     item = await aside(schema.call.work, costs([expression]), lambda: builder.program(expression))
-    made: Callable[[str, Any], Any] = builder.run(f"def value(k, e):\n return {item.code}\n", "value")
-    return made
+    return builder.compiled(item.code)
 
 
 def _parts(expression: pb.Expression, step: pb.Step) -> list[str]:
