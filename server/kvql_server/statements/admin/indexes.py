@@ -80,7 +80,8 @@ async def create(transaction: Transaction, call: Call) -> Result:
 
         await checking.validate(transaction, call, namespace, index.name)
     notices = [f"an ordinary index was created in place of USING {short(command.method)}"] * bool(command.method)
-    notices += ["queries do not use the expressions of an index"] * (has_formula and not index.unique)
+    if has_formula and not index.unique:
+        notices.append("queries use only the texts and integers among the expressions of an index")
     return Result(notices=list(map(Notice, notices)))
 
 
