@@ -21,7 +21,7 @@ from kvql_server.sql.reading.indexed import SPARE_MAX
 
 _CALLS_MAX: Final = 8
 _ONE_SPELLING: Final = ({Type.INTEGER}, {Type.TEXT}, {Type.TIMESTAMP})
-"""The types whose equal values look the same. Of 1 and 1.0, an aggregate returns the one with the first key."""
+"""The types whose equal values look the same. For 1 and 1.0, an aggregate returns the one with the first key."""
 
 
 def ends(source: Operator, calls: Sequence[Call]) -> Append | None:
