@@ -2,7 +2,9 @@
 
 import random
 import re
+import sys
 from contextlib import ExitStack
+from subprocess import PIPE, Popen
 
 import pytest
 from kvql_server.statements.constraints import checking
@@ -183,3 +185,54 @@ def test_a_row_without_a_parent_does_not_rely_on_its_definition(two):
     other.execute("ALTER TABLE p ADD COLUMN more TEXT")
     one.execute("COMMIT")
     assert other.execute("SELECT id FROM c WHERE p IS NULL").fetchall() == [(11,)]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "INSERT INTO e (n) VALUES (?) RETURNING id",
+        "INSERT INTO e (n) VALUES (?) ON CONFLICT DO NOTHING RETURNING id",
+        "INSERT INTO e (id, n) VALUES (nextval('e_id_seq'), ?) ON CONFLICT DO NOTHING RETURNING id",
+    ],
+)
+@pytest.mark.parametrize("kind", ["PRIMARY KEY", "UNIQUE"])
+def test_programs_that_race_for_numbers_do_not_conflict(tmp_path, text, kind):
+    with kvql.connect(tmp_path, autocommit=True) as one:
+        one.execute(f"CREATE TABLE e (id SERIAL {kind}, n INTEGER)")
+        command = [sys.executable, "-c", RACER, tmp_path, text]
+        racers = [Popen(command, stdin=PIPE, stdout=PIPE, stderr=PIPE, text=True) for _ in range(3)]
+        assert [racer.stdout.readline() for racer in racers] == ["ready\n"] * 3
+        for racer in racers:
+            print(file=racer.stdin, flush=True)
+        assert [racer.communicate()[1] for racer in racers] == [""] * 3
+        assert one.execute("SELECT count(DISTINCT id) FROM e").fetchall() == [(300,)]
+
+
+RACER = """
+import sys, kvql
+with kvql.connect(sys.argv[1], autocommit=False) as con:
+    for number in range(100):
+        con.execute(sys.argv[2], [number])
+        con.commit()
+        if not number:
+            input("ready\\n")
+"""
+
+
+@pytest.mark.parametrize("where", ["id = 25", "name = 'n25'"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "SELECT n FROM p WHERE {}; INSERT INTO c (id) VALUES (nextval('c_id_seq'))",
+        "INSERT INTO c (n, id) VALUES ((SELECT id FROM p WHERE {}), nextval('c_id_seq'))",
+        "WITH s AS (SELECT id FROM p WHERE {}) INSERT INTO c (n, id) SELECT id, nextval('c_id_seq') FROM s",
+    ],
+)
+def test_reads_stay_guarded_when_a_statement_begins_again_for_a_number(two, text, where):
+    one, other = two
+    for statement in ("BEGIN", *text.format(where).split(";")):
+        one.execute(statement)
+    other.execute(ORPHAN, [25])
+    with pytest.raises(kvql.Error) as raised:
+        one.execute("COMMIT")
+    assert raised.value.sqlstate == "40001"

@@ -446,6 +446,20 @@ class Transaction(IndexUse):
             storage = self.storage(namespace)
             self._ranges.update([(storage, first, last) for first, last in self.readable(namespace, start, end)])
 
+    def mark_reads(self) -> tuple[int, int]:
+        return len(self._reads), 0 if self._uses is None else len(self._uses.guards)
+
+    def forget_reads(self, mark: tuple[int, int]) -> None:
+        """Stop guarding the pairs and index entries that an abandoned attempt has read. It may have looked for a number
+        of a sequence that another session then took. The catalog stays guarded, because it is not read again."""
+        for read in [*islice(reversed(self._reads), len(self._reads) - mark[0])]:
+            if read[0] != base.SYSTEM_NAMESPACE:
+                del self._reads[read]
+        guards = {} if self._uses is None else self._uses.guards
+        for guard in [*islice(reversed(guards), len(guards) - mark[1])]:
+            if type(guard) is base.IndexUnchanged:
+                del guards[guard]
+
     def decided(self, namespace: str) -> Decided:
         """Return a copy of the writes that the transaction has made to a namespace so far. A query reads this copy, so
         that it does not see later writes."""

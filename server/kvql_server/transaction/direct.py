@@ -211,7 +211,7 @@ class TransactionReader(Reader):
     ) -> bool:
         transaction = self._transaction
         if guards:
-            transaction.uses.guards.add(IndexUnchanged(storage, index.name, start, end, transaction.revision))
+            transaction.uses.guards[IndexUnchanged(storage, index.name, start, end, transaction.revision)] = None
         if storage in transaction.writes.writes:
             own = transaction.own_index(storage, index)
             if own.advance() or [*map(key_of, own.entries.page(start, end, 2))] not in ([], [but]):

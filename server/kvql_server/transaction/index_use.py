@@ -34,7 +34,7 @@ class _Uses:
     __slots__ = ("built", "check", "claimed", "guards", "own", "scanned", "unchecked")
 
     def __init__(self, check: Check) -> None:
-        self.guards: set[IndexUnchanged | NoDuplicates] = set()
+        self.guards: dict[IndexUnchanged | NoDuplicates, None] = {}
         """The conditions for the commit that depend on indexes."""
         self.built: list[Index] = []
         """The indexes that this transaction creates."""
@@ -166,7 +166,7 @@ class IndexUse:
             scanned = await self._scanned(storage, definition, turn)
             found = Found(list(map(key_of, scanned.page_reverse(*span, search.limit))), [])
         elif self._tracked:
-            self.uses.guards.add(IndexUnchanged(storage, search.name, *span, self.revision))
+            self.uses.guards[IndexUnchanged(storage, search.name, *span, self.revision)] = None
         own, out = self.writes.of(storage), list[tuple[str, str | None]]()
         keys = [key for key in dict.fromkeys((*found.keys, *found.changed)) if key not in own]
         for at in range(0, len(keys), PAGE_WRITES):
@@ -193,7 +193,7 @@ class IndexUse:
         if self._tracked:
             storage, readable = self.storage(namespace), tuple(self.readable(namespace))
             self.uses.guards |= {
-                IndexUnchanged(storage, search.name, *one, self.revision, readable) for one in found.read(search)
+                IndexUnchanged(storage, search.name, *one, self.revision, readable): None for one in found.read(search)
             }
         return found
 
@@ -241,9 +241,9 @@ class IndexUse:
                 await pause()
                 if self.writes.write(storage, key_of(entry)) is None:
                     index.add(term_of(entry), key_of(entry))
-            self.uses.guards.add(NoDuplicates(storage, definition.name, is_known=True))
+            self.uses.guards[NoDuplicates(storage, definition.name, is_known=True)] = None
         elif definition.unique or not self._engine.abilities.is_only_server:  # there, the guard completes the index
-            self.uses.guards.add(NoDuplicates(storage, definition.name))
+            self.uses.guards[NoDuplicates(storage, definition.name)] = None
         return index
 
     def keep_indexes(self, kept: Mapping[str, Collection[Hashable]]) -> None:
@@ -254,7 +254,7 @@ class IndexUse:
             uses.built.remove(index)
             indexes.release(index)
             own = {guard for guard in uses.guards if (guard.namespace, guard.index) == (index.namespace, index.name)}
-            uses.guards -= own
+            uses.guards = {guard: None for guard in uses.guards if guard not in own}
             self._ranges |= {(index.namespace, "", None) for guard in own if isinstance(guard, IndexUnchanged)}
         for storage, names in kept.items():
             for index in indexes.named(storage).values() if self.writes.of(storage) else ():

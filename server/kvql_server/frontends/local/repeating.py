@@ -111,26 +111,33 @@ class Repeating:
         values: list[Any],
         shield: Any,
     ) -> Result | None:
-        io.comment = transaction.writes.comment
+        io.comment, reads = transaction.writes.comment, transaction.mark_reads() if template.writes else None
         if SYSTEM_NAMESPACE not in transaction.writes.writes:
             result = statement.run(io, values)
         else:  # any statement may have changed the catalog again
             epoch, io.epoch = io.epoch, object()
             result, io.epoch = statement.run(io, values), epoch
-        if result is None or not template.writes or statement.last is None:
+        if reads is None or (result is not None and self._apply(transaction, io, template, statement, shield)):
             return result
+        transaction.forget_reads(reads)
+        return None
+
+    def _apply(
+        self, transaction: Transaction, io: Reader, template: Template, statement: kept.Statement, shield: Any
+    ) -> bool:
+        assert statement.last is not None
         reader, shield, table = cast("TransactionReader", io), shield or _NO_SHIELD, statement.last.unchecked(io)
         if io.counters:  # their commit needs the steps of ``_fully``
             was_known, statement.counts, sharing = statement.counts, True, self._shared.sharing
             if not (was_known and (sharing is None or sharing.holds)):
-                return None
+                return False
         if not table:
-            return result if reader.apply(shield, "", is_table=statement.last.is_table) else None
+            return reader.apply(shield, "", is_table=statement.last.is_table)
         from kvql_server.statements.constraints.checking import check
 
         checked = partial(check, transaction, template.command, base.at_once)
         with shield:
-            return result if reader.apply(_NO_SHIELD, table, checked, is_table=True) else None
+            return reader.apply(_NO_SHIELD, table, checked, is_table=True)
 
     def _check_catalog(self, io: Reader) -> None:
         self._checked_at, changed = io.direct.revision, io.direct.changed(SYSTEM_NAMESPACE)

@@ -290,6 +290,7 @@ class Kept:
     ) -> Result | None:
         is_shared, command = not call.principal.local, call.request.WhichOneof("command") or ""
         io.comment, took_s, notes = transaction.writes.comment, 0.0, list[Notice]()
+        reads = transaction.mark_reads()
 
         def run() -> Result | None:
             nonlocal took_s
@@ -307,20 +308,15 @@ class Kept:
                 result = await _result_of(io, run)
         if is_shared and took_s > SLOW_S:
             statement.wasted()
-        if (
-            result is None
-            or notes
-            or statement.last is None
-            or not await _has_rights(transaction, call, statement.last)
-        ):
-            return None
-        if not COMMANDS[command].writes:
-            return result
-        call.work.check_reply(list(result.rows))
-        if not io.apply(_NO_SHIELD, statement.last.unchecked(io), is_table=statement.last.is_table):
-            return None
-        call.lane.taken |= io.taken
-        return result
+        if result is not None and not notes and (last := statement.last) and await _has_rights(transaction, call, last):
+            if not COMMANDS[command].writes:
+                return result
+            call.work.check_reply(list(result.rows))
+            if io.apply(_NO_SHIELD, last.unchecked(io), is_table=last.is_table):
+                call.lane.taken |= io.taken
+                return result
+        transaction.forget_reads(reads)
+        return None
 
     def statement(self, principal: Principal, shape: bytes) -> Statement:
         share = self._shares.get(principal.name)

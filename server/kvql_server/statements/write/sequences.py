@@ -206,7 +206,7 @@ async def _allow(transaction: Transaction, call: Call, name: str) -> None:
 async def run(statement: Callable[..., Awaitable[Result]], transaction: Transaction, call: Call) -> Result:
     """Carry out a statement whose expressions may change sequences, and compute all its rows."""
     allowed, taken, checks = list[str](), dict(call.lane.taken), transaction.checks
-    mark = transaction.writes.mark()
+    mark, reads = transaction.writes.mark(), transaction.mark_reads()
     try:
         tries = call.settings.conflict_retries_max
         while tries >= 0:
@@ -224,6 +224,7 @@ async def run(statement: Callable[..., Awaitable[Result]], transaction: Transact
             for _ in transaction.writes.back_to(mark):
                 await call.work.pause()
             checks.forget()
+            transaction.forget_reads(reads)
             call.lane.taken = dict(taken)
         raise errors.error(errors.CONFLICT, "could not serialize access: a sequence kept changing")
     finally:
