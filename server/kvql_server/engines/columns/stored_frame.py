@@ -195,6 +195,8 @@ class StoredFrame(Frame):
         ):
             return known[1]  # type: ignore[no-any-return]  # the result of the last call
         places, back = self.places.array[as_array(rows)], None
+        if len(places) and places[0] >= self.listed_at and places.min() >= self.listed_at:
+            return [(None, np.subtract(places, self.listed_at, dtype=np.intp))], None
         numbers = np.minimum(places >> _SHIFT, len(self.segments)).astype(np.min_scalar_type(len(self.segments) + 1))
         if (numbers[1:] < numbers[:-1]).any():
             order = numbers.argsort(kind="stable")

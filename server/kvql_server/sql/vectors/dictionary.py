@@ -116,7 +116,7 @@ class Dictionary:
 
     @property
     def nbytes(self) -> int:
-        return self._weight + sum([int(one.nbytes) for one in self._kept.values()])
+        return self._weight + sum([int(one.nbytes) for one in self._kept.values()]) if self._kept else self._weight
 
     @property
     def average(self) -> int:

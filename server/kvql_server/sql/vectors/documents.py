@@ -48,23 +48,24 @@ _COMPUTED_MAX: Final = 16
 
 
 class Column:
-    __slots__ = ("debt", "dictionary", "has_states", "states", "values")
+    __slots__ = ("_bytes", "debt", "dictionary", "has_states", "states", "values")
 
     def __init__(self, room: int, dictionary: Dictionary | None = None) -> None:
         self.dictionary = dictionary or Dictionary()
         self.values, self.states = GrowingVector(2 * room, dictionary=self.dictionary), Growing(np.uint8, 2 * room)
         self.has_states = False
         """Whether a row after the first one is not present."""
-        self.debt = 0
+        self.debt = self._bytes = 0
 
     def add(self, values: Plain, states: Array) -> None:
         self.has_states |= bool(self.states.size and states.any())
         self.values.add(values)
         self.states.add(states)
+        self._bytes = self.values.nbytes + self.states.nbytes  # each scan asks for those of all columns
 
     @property
     def nbytes(self) -> int:
-        return self.values.nbytes + self.states.nbytes + self.dictionary.nbytes
+        return self._bytes + self.dictionary.nbytes
 
 
 class Source(ABC):

@@ -23,6 +23,7 @@ _DIRECT_MAX: Final = 1 << 22
 _DIRECT_FREE: Final = 1 << 14
 _MIXER: Final = np.uint64(random.getrandbits(64) | 1)  # random, so that nobody can choose values that collide
 _NO_ROWS: Final = np.empty(0, np.intp)
+_HEAD_ROWS: Final = 512
 _ASIDE_ROWS: Final = 50_000
 _LOW_BITS: Final = LIMIT.bit_length() - 1
 _SPLIT_MAX: Final = LIMIT**2 // 8
@@ -63,18 +64,27 @@ class Numbering:
         addresses = self._addresses(columns, size, adds=adds)
         if is_outside is not None:
             return self._numbers.take(addresses * ~is_outside) | -is_outside.view(np.int8), _NO_ROWS
+        firsts = _NO_ROWS
+        if not self.count:  # the first rows often have all values of a small table
+            head = addresses[: _HEAD_ROWS + 8 * len(self._numbers)]
+            firsts = self._add(columns, addresses, np.arange(len(head)), head)
         numbers = self._numbers.take(addresses)
         if not adds or numbers.min() >= 0:
-            return numbers, _NO_ROWS
-        new = np.flatnonzero(numbers < 0) if self.count else np.arange(size)
-        own = addresses.take(new)
+            return numbers, firsts
+        own = addresses.take(new := np.flatnonzero(numbers < 0))
+        firsts = np.concatenate((firsts, self._add(columns, addresses, new, own)))
+        numbers[new] = self._numbers.take(own)
+        return numbers, firsts
+
+    def _add(self, columns: Sequence[Any], addresses: Array, new: Array, own: Array) -> Array:
+        """Number the rows ``new``, which have the addresses ``own``. Return the first row with each."""
         self._numbers[own[::-1]] = new[::-1]  # of several values for one address, numpy keeps the last
-        firsts = new[self._numbers.take(own) == new]
+        firsts: Array = new.take(np.flatnonzero(self._numbers.take(own) == new))
         self._numbers[addresses.take(firsts)] = np.arange(self.count, self.count + len(firsts))
         self.count += len(firsts)
         for kept, column in zip(self._tokens, columns, strict=True):
             kept.add(pick(column, firsts), len(firsts))
-        return self._numbers.take(addresses), firsts
+        return firsts
 
     @property
     def nbytes(self) -> int:
@@ -130,7 +140,10 @@ class Numbering:
         for column, low, span in zip(columns, self._lows, self._spans, strict=True):
             if span > 1:
                 own = np.subtract(column, low, dtype=np.intp)
-                out = own if out is None else out * span + own
+                if out is not None:
+                    out *= span
+                    own += out
+                out = own
         packed = np.broadcast_to(np.intp(0) if out is None else out, size)
         return packed if self._keys is None else self._probed(self._keys, [packed], adds=adds)
 

@@ -7,7 +7,7 @@ columns, as far as the frame has room for them.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import reduce
 from itertools import chain
 from operator import ne, or_
@@ -110,14 +110,17 @@ class Stored(Source):
         return await work.aside(_Listed, documents) if work.yields else documents
 
     def objects(self, head: str, rows: range | Array) -> list[Any]:
-        if len(rows) > _FIRST_ROWS or head not in ("", "key"):
-            return self._read(head, rows)
-        name = head, *as_array(rows).tolist()  # each repeat of a query asks for its first rows
-        return list(self._frame.cache.get(name, lambda: (self._read(head, rows), 600 + len(rows) * self.longest)))
+        return self._read(self._objects, head, rows, keeps=head in ("", "key"))
 
-    def _read(self, head: str, rows: range | Array) -> list[Any]:
-        parts, back = self._frame.split(rows)
-        return _restored([self._objects(segment, head, own) for segment, own in parts], back)
+    def _read(self, reader: Callable[..., Sequence[Any]], what: Any, rows: range | Array, *, keeps: bool) -> list[Any]:
+        def read() -> tuple[list[Any], int]:
+            parts, back = self._frame.split(rows)
+            found = list(chain.from_iterable([reader(segment, what, own) for segment, own in parts]))
+            return found if back is None else [*map(found.__getitem__, back.tolist())], 600 + len(rows) * self.longest
+
+        if len(rows) > _FIRST_ROWS or not keeps:
+            return read()[0]
+        return list(self._frame.cache.get((what, *as_array(rows).tolist()), read))  # each repeat asks for these again
 
     def _objects(self, segment: Segment | None, head: str, rows: Array) -> list[Any]:
         if segment is None:
@@ -128,8 +131,7 @@ class Stored(Source):
         return column_reader(head)(segment.entries(rows)) if head else segment.entries(rows)
 
     def pieces(self, path: Path, rows: range | Array) -> Sequence[Any]:
-        parts, back = self._frame.split(rows)
-        return _restored([self._pieces(segment, path, own) for segment, own in parts], back)
+        return self._read(self._pieces, path, rows, keeps=True)
 
     def first_pieces(self, path: Path, rows: range, step: int) -> Sequence[Any]:
         return self.pieces(path, rows[: max(1, _STEP_CHARACTERS * step // max(self.longest, 1))])
@@ -146,6 +148,8 @@ class Stored(Source):
         self, paths: Sequence[Path], rows: range | Array, dictionaries: Sequence[Dictionary], step: int
     ) -> list[tuple[Plain, Array]]:
         parts, back = self._frame.split(rows)
+        if len(parts) == 1 and parts[0][0] is None:  # such as the pairs that have changed since the last query
+            return self._listed.decoded(paths, parts[0][1], dictionaries, step)
         out: list[tuple[Plain, Array]] = []
         for path, dictionary in zip(paths, dictionaries, strict=True):
             found = [self._decoded(segment, path, own, dictionary) for segment, own in parts]
@@ -238,11 +242,6 @@ class _Known:
     @property
     def nbytes(self) -> int:
         return self._slots.nbytes + sum([column.nbytes for column in self._columns])
-
-
-def _restored(parts: Sequence[Sequence[Any]], back: Array | None) -> list[Any]:
-    found = list(chain.from_iterable(parts))
-    return found if back is None else list(map(found.__getitem__, back.tolist()))
 
 
 def _unpacked(column: Packed, rows: Array, dictionary: Dictionary) -> tuple[Plain, Array]:

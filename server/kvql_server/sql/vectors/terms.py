@@ -149,13 +149,14 @@ class Field(Term):
     def _witness(self, run: Run, states: Array | None, active: Mask) -> None:
         """Let the code for single rows see the first row that has the field, and the first ones before it."""
         assert self._looks is not None
-        rows = np.flatnonzero(both(run.everything if run.doubtful is None else ~run.doubtful, active))
-        present = np.flatnonzero(states.take(rows) != ABSENT) if states is not None else range(len(rows))
-        before = rows[: min(self._looks, present[0] if len(present) else len(rows))]
+        wanted: Any = both(run.everything if run.doubtful is None else ~run.doubtful, active)
+        present = wanted if states is None else wanted & (states != ABSENT)
+        first = int(present.argmax()) if present.any() else run.size
+        before = np.flatnonzero(wanted[:first])[: self._looks]
         seen = np.zeros(run.size, np.bool_)
-        seen[before] = seen[rows[present[:1]]] = True
+        seen[before] = seen[first : first + 1] = True
         run.doubt(seen, None)
-        self._looks = None if len(present) else self._looks - len(before)
+        self._looks = None if first < run.size else self._looks - len(before)
 
     async def absent(self, run: Run, active: Mask) -> Array:
         await self.value(run, active)
