@@ -110,7 +110,7 @@ def test_earlier_queries_outlast_the_tab_but_not_the_login(console, admin):
     token = console.page.evaluate("JSON.parse(sessionStorage['kvql.tokens']).refresh_token")
     for text in ("SELECT 41 + 1", f"SELECT '{token}'", "SELECT 'Password secret'"):
         console.run(text)
-        assert ("query=" in console.page.url) == ("41" in text)
+        assert ("query=" in console.page.url) == (text == "SELECT 41 + 1")
     kept = console.page.evaluate("JSON.stringify(localStorage)")
     assert token not in kept and "secret" not in kept
     console.page.evaluate("sessionStorage.clear()")
