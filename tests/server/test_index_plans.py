@@ -169,3 +169,11 @@ def test_a_pair_that_the_transaction_has_moved_does_not_end_the_search_with_its_
     con.executescript("BEGIN; UPDATE t SET d = 999, a = 9 WHERE id = 1")
     assert con.execute("SELECT id FROM t, generate_series(1, a) ORDER BY d LIMIT 2").fetchall() == [(151,), (152,)]
     con.execute("ROLLBACK")
+
+
+def test_an_index_that_finds_a_large_part_of_a_table_gives_way_to_a_scan(connections):
+    con = connections[0]
+    con.executescript(f"{TABLES} CREATE INDEX ON u (a)")
+    con.execute("INSERT INTO u SELECT n, n FROM generate_series(1, 4000) n")
+    plans = [con.execute("EXPLAIN SELECT sum(id) FROM u WHERE a < ? + 1", [most]).fetchall() for most in (900, 2000)]
+    assert [plan[0][1].startswith("index") for plan in plans] == [True, False]

@@ -140,7 +140,9 @@ def choose_index(scan: Scan, where: Condition) -> bool:
     """Let a scan read an index if one finds few pairs for a condition, and return whether it does."""
     context, table = scan.context, scan.table
     lookup = index_choice.for_condition(table.record, where)
-    if not lookup or (context.asks_engine and not index_choice.finds_few(context.transaction, table.namespace, lookup)):
+    transaction = context.transaction  # if it has guards, a scan would conflict with more commits than an index
+    size = table.size if lookup and transaction.abilities.is_only_server and not transaction.is_tracked else 0
+    if not lookup or (context.asks_engine and not index_choice.finds_few(transaction, table.namespace, lookup, size)):
         return False
     scan.where, scan.lookup, scan.pushed = where, lookup, None
     return True
