@@ -52,7 +52,7 @@ FAULTS: Final = (
     ),
     Fault(
         "a server may die between a run and its outcome", ".statements.write.run_parts", "_write_part",
-        "call.engine.together if call.engine.abilities.is_only_server else ", "",
+        ", call.engine.together", "",
         partial(test_a_killed_server_neither_loses_nor_repeats_a_write, UPSERT, False, pytest.MonkeyPatch()),
     ),
 )  # fmt: skip

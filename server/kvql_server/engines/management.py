@@ -75,15 +75,22 @@ class Upkeep(Protocol):
     def shorten_log(self) -> None:
         """Remove such values from the files now, instead of at the next checkpoint."""
 
-    async def vacuum(self, pause: Pause) -> None:
-        """Rewrite the files while other requests run, so that values whose history has ended leave the disk."""
-
     def upkeep(self) -> Iterator[None]:
         """Remove expired pairs, write checkpoints and free memory. Call this ten times a second, and let other requests
         run at each ``yield``."""
 
     def tick(self) -> None:
         """Do all the work of :meth:`upkeep` at once, without letting other requests run in between."""
+
+
+class Rewriting(Protocol):
+    async def vacuum(self, pause: Pause) -> None:
+        """Rewrite the files while other requests run, so that values whose history has ended leave the disk."""
+
+
+def rewriting(engine: Engine) -> Rewriting | None:
+    """Return the engine unless another database has its files."""
+    return cast(Rewriting, engine) if engine.abilities.is_near and engine.abilities.is_only_server else None
 
 
 class FileReading(Protocol):

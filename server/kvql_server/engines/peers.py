@@ -5,7 +5,7 @@ Such an engine has ``abilities.is_only_server`` false, and differs from the rule
 - ``snapshot`` shows the newest revision that this server has learnt of. Await ``current`` first.
 - Every coroutine can suspend, and can raise ``Unreachable``. A commit is durable when it returns.
 - ``OutcomeUnknown`` does not stop the engine.
-- The methods below replace ``together`` and ``expire_due``.
+- ``together`` holds only inside ``as_group``, and ``expire`` replaces ``expire_due``.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ import logging
 import secrets
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, suppress
+from contextlib import nullcontext, suppress
 from contextvars import ContextVar
 from typing import Any, Final, TypeVar
 
@@ -94,6 +94,7 @@ class _DraftSnapshot(Snapshot):
 class MongoEngine:
     abilities = base.Abilities(is_only_server=False)
     has_purged = False
+    together = nullcontext()  # the group is one record already
 
     @classmethod
     async def open(cls, to: Database, clock: Clock, *, creates: bool = True) -> MongoEngine:
@@ -419,13 +420,6 @@ class MongoEngine:
     def trim_history(self, namespace: str) -> None: ...
 
     def shorten_log(self) -> None: ...
-
-    async def vacuum(self, pause: base.Pause) -> None:
-        raise NotImplementedError("MongoDB has the files")
-
-    @property
-    def together(self) -> AbstractContextManager[None]:
-        raise NotImplementedError("use as_group")
 
     async def close(self) -> None:
         if self._is_closed:

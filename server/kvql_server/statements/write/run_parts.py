@@ -71,7 +71,7 @@ async def _write_part(call: Call, key: Key | None, run: Run, done: Progress) -> 
         with blocking:
             return await _write(key, run, batch, done)
     batch.key = key
-    with blocking, call.engine.together if call.engine.abilities.is_only_server else nullcontext():
+    with blocking, call.engine.together:
         newest = await progress(call, key)
         if newest.next != done.next:  # the same request runs a second time, and has written this part already
             return newest, None
