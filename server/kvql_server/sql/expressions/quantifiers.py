@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
@@ -25,6 +27,8 @@ _LISTED_MAX: Final = 1_000
 """The maximum length of a constant array whose items become operands, unless they need a conversion."""
 _WRITTEN_OUT_MAX: Final = 100
 """The maximum length of a constant array for which each comparison gets code of its own."""
+_PADDED: Final = (4, 16, 64, 256)
+"""The lengths to which the arrays of a prepared statement are filled up, so that few functions serve all of them."""
 
 
 def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
@@ -47,6 +51,8 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         # the smallest and the largest value of each type decide about all others
         items = f"{among.code}.{'extremes' if op in _ORDERED else 'values'}"
         return _loop(builder, comparison, values[0], items, among.rows[0], every)
+    if is_membership and (changing := _changing(builder, among.known, values[0].types)):
+        return conditions.in_(builder, pb.Step(op=pb.OP_IN, flags=int(every)), [values[0], *changing])
     listed = readings.listed(among.value, values[0].types) if among.is_constant and among.value is not None else None
     if listed and is_membership and len(listed) > _LISTED_MAX and _are_exact(builder, values[0], listed):
         builder.is_special, keys = True, builder.bind(frozenset(map(group_key, listed)))
@@ -64,6 +70,23 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         items = f"{builder.bind(lambda found: found and [*map(read, found)])}({items})"
         return _loop(builder, comparison, values[0], items, Item("", type=element.stored), every)
     return _loop(builder, comparison, values[0], items, Item("", may_be=OF_FIELD), every)
+
+
+def _changing(builder: Builder, array: Known[Any] | None, types: readings.Types) -> list[Item]:
+    """Return the items of an array that is another one in each execution, if they are a few integers or texts."""
+    if array is None or array.is_fixed or array.kind is type(None):
+        return []
+    derive = builder.constants.derive
+    items = derive(partial(_padded, types), array)
+    kinds = derive(lambda found: [*map(type, found)], items).value
+    return [comparands.given(builder, derive(itemgetter(at), items)) for at in range(len(kinds))]
+
+
+def _padded(types: readings.Types, array: Any) -> list[Any]:
+    items = readings.listed(array, types) or []
+    if len(items) > _PADDED[-1] or {*map(type, items)} not in ({int}, {str}):
+        return []
+    return items + items[-1:] * (next(size for size in _PADDED if size >= len(items)) - len(items))
 
 
 def _are_exact(builder: Builder, value: Item, listed: list[Any]) -> bool:

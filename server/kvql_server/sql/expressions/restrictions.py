@@ -142,7 +142,7 @@ class _Reader:
             return None
         if op == pb.OP_IS_NULL:  # in documents, the pairs without a value would make the field seem misspelt
             return Written(op, field, ()) if (found := children[0].field) and found.declared else None
-        operands = [_uncast(one) if op == pb.OP_ANY else self._operand(one, field) for one in children[1:]]
+        operands = [self._operand(one, None if op == pb.OP_ANY else field) for one in children[1:]]
         if any(node not in self.places for node, _ in operands):
             return None
         return _typed(
@@ -159,9 +159,12 @@ class _Reader:
         found = node.field
         return found and _Field((*found.path, *reversed(inside)), readings.OF_FIELD if inside else found.types)
 
-    def _operand(self, node: Node, field: _Field) -> tuple[Node, SqlType | None]:
+    def _operand(self, node: Node, field: _Field | None) -> tuple[Node, SqlType | None]:
+        """Return the constant that a field is compared with, or without a field the array after ANY, and its cast."""
         item = None if node.op == pb.OP_CONSTANT else self._items.get(node)
-        if item is None or item.known is None or not _needs_no_conversion(item, field.types, self._rules):
+        if item is None or item.known is None:
+            return _uncast(node)
+        if not (_needs_no_conversion(item, field.types, self._rules) if field else node.op == pb.OP_JSON_ARRAY):
             return _uncast(node)
         result = copy(node)  # an alias can be the same node beside another field
         self.computed[result] = item.known
@@ -198,9 +201,11 @@ def _typed(
     """Return a comparison with the conversions that its constants need, or None if an index cannot follow them."""
     own = origins.sql_type(field.types)
     if op == pb.OP_ANY:
-        if own is None or own.name not in _LISTED or step.argument != pb.OP_EQ or step.flags & EVERY:
+        if step.argument != pb.OP_EQ or step.flags & EVERY or (own.name not in _LISTED if own else rules.postgres):
             return None
-        is_typed = rules.postgres and len(cast) == 1 and ((cast[0] and cast[0].element) or own).stored is own.stored
+        if own is None or not rules.postgres:
+            return Written(op, field, places) if cast == [None] and (own is None or own.name != "uuid") else None
+        is_typed = len(cast) == 1 and ((cast[0] and cast[0].element) or own).stored is own.stored
         return Written(op, field, places, cast, rules) if is_typed else None
     if own is None or own.name in ("json", "jsonb"):
         return None if any(cast) or (own and rules.postgres) else Written(op, field, places)
@@ -213,6 +218,10 @@ def _typed(
 def values_of(written: Written, constants: Sequence[Any]) -> list[Any]:
     """Return the constants of a comparison after their casts. Return none if only the builder can convert one."""
     values, rules = [constants[at] for at in written.places], written.rules
+    if written.operator == pb.OP_ANY and not rules.postgres:
+        items = (type(values[0]) is Json and arrays.items_of(values[0])) or []
+        kinds = [{kind} for kind, stored in ((int, Type.INTEGER), (str, Type.TEXT)) if stored in written.field.types]
+        return items if len(items) <= _ITEMS_MAX and {*map(type, items)} in kinds else []
     if written.operator == pb.OP_ANY:
         sql = written.casts[0] or origins.sql_type(written.field.types)
         items = arrays.items_of(values[0]) or []
