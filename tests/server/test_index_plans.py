@@ -16,6 +16,7 @@ CREATE TABLE t (id INTEGER PRIMARY KEY, a INTEGER, b TEXT, d DECIMAL, at TIMESTA
 CREATE TABLE u (id INTEGER PRIMARY KEY, a INTEGER);
 CREATE NAMESPACE docs;
 CREATE VIEW v AS SELECT id AS n, a, b AS name FROM t WHERE a <> 3;
+CREATE VIEW g AS SELECT a, count(*) AS n, max(id) AS last FROM u GROUP BY a;
 CREATE VIEW w AS SELECT name, n FROM v ORDER BY a;
 """
 INDEXES = (
@@ -27,12 +28,24 @@ INDEXES = (
     "t (left(b, 1), a)",
     "u (a)",
     "docs (x)",
+    "docs (y)",
     "docs (x, y)",
 )
 TEXTS = ["a", "A", "ab", "b", "B", "c", "5", "", "[1]", "x" * 300 + "a", "x" * 300 + "b"]
 MIXED = [1, Decimal("1.0"), 9, Decimal("9.00"), 5, None, "5", "a", True, [1], {"z": 1}]
 DAYS = [datetime(2020, 1, day, tzinfo=UTC) for day in range(1, 9)]
-VALUES = {"#": range(12), "$": TEXTS, "@": DAYS, "&": MIXED, "^": range(1, 5), "!": range(90)}
+LISTS = [[3], [1, 9], [5, 5, 2, 0], [*range(4, 9)], [*range(7, 30)], [8, 9, 1]]
+ODD_LISTS = [[], None, [1, None], ["5", "a"], ["a"], [5, "a"], [1.0], [[1]], [True], "{1,5}", ["1", "true"], [9, 1]]
+VALUES = {
+    "#": range(12),
+    "$": TEXTS,
+    "@": DAYS,
+    "&": MIXED,
+    "^": range(1, 5),
+    "!": range(90),
+    "~": LISTS,
+    "`": ODD_LISTS,
+}
 """The sign of each kind of parameter, with its values."""
 SHORT = (
     "SELECT id FROM t WHERE a = # + 1",
@@ -67,13 +80,50 @@ SHORT = (
     "SELECT b FROM t WHERE a = # EXCEPT ALL SELECT b FROM t WHERE a = #",
     "SELECT d FROM t WHERE a = # INTERSECT SELECT a FROM u WHERE a = #",
     "SELECT avg(id) FROM t WHERE a = #",
+    "SELECT id FROM t WHERE a = # OR d = # OR id = !",
+    "SELECT id FROM t WHERE (a, b) IN ((#, $), (#, $)) ORDER BY key DESC",
+    "SELECT id FROM t WHERE (b = $ OR at > @) AND id % 2 = 0 ORDER BY d LIMIT ^",
+    "SELECT count(*), max(d) FROM t WHERE a IS NULL OR lower(b) = $",
+    "SELECT key FROM docs WHERE key = !::text OR x = # OR y > #",
+    "SELECT n FROM v WHERE a = # OR name = $",
+    "SELECT t.id, u.id FROM t JOIN u ON u.a = t.a WHERE t.id = ! OR t.id = ! + 1 AND t.b = $ ORDER BY 1, 2",
+    "UPDATE t SET d = # WHERE id = ! OR b = $ AND a = # RETURNING id",
+    "SELECT id FROM t WHERE a = ANY (~)",
+    "SELECT id FROM t WHERE b = ANY (ARRAY[$, $])",
+    "SELECT key FROM docs WHERE x = ANY (~)",
+    "SELECT key FROM docs WHERE key = ANY (ARRAY[!::text, $])",
+    "SELECT * FROM g WHERE a = #",
+    "SELECT a, sum(id) FROM u GROUP BY a HAVING a > # AND count(*) > ^",
+    "SELECT t.id, g.n FROM t LEFT JOIN g ON g.a = t.a WHERE t.id = !",
+    "SELECT v.n FROM u JOIN v ON v.a = u.a WHERE u.id = # ORDER BY 1",
+    "SELECT (SELECT name FROM w WHERE n = u.a) FROM u WHERE id = #",
+    "WITH s AS (SELECT * FROM t) SELECT s.b FROM u LEFT JOIN s ON s.id = u.id WHERE u.a = #",
+    "SELECT * FROM v WHERE n > ! ORDER BY n LIMIT ^",
+    "SELECT * FROM v ORDER BY name DESC LIMIT ^ OFFSET #",
+    "WITH s AS (SELECT * FROM t WHERE a = #) SELECT id FROM s WHERE d = (SELECT max(d) FROM s)",
+    "WITH RECURSIVE c(n) AS (SELECT ! UNION SELECT a FROM c JOIN t ON id = n) SELECT n FROM c",
+    "WITH RECURSIVE c(n, k) AS (SELECT #, 0 UNION ALL SELECT id, k+1 FROM c, u WHERE a = n AND k < 2) SELECT * FROM c",
 )
 """Statements that read no table whole."""
 OTHERS = (
     "SELECT key FROM docs WHERE x = & OR x = &",
     "SELECT key FROM docs WHERE x = coalesce(&, 1)",
     "SELECT key FROM docs WHERE x IS NULL",
-    "SELECT id FROM t WHERE a = # OR d = #",
+    "SELECT key FROM docs WHERE x = & OR y = &",
+    "SELECT key FROM docs WHERE x = ANY (`)",
+    "SELECT key FROM docs WHERE x = ANY (ARRAY[&, &])",
+    "SELECT id FROM t WHERE a <> ALL (~)",
+    "SELECT id FROM t WHERE # < 3 OR a = #",
+    "SELECT id FROM t WHERE a = # OR id % 7 = #",
+    "SELECT x, count(*) FROM docs GROUP BY x HAVING x = &",
+    "SELECT a, count(*) FROM u GROUP BY ROLLUP (a) HAVING a IS NULL",
+    "SELECT * FROM g WHERE last = !",
+    "SELECT g.n, t.id FROM t JOIN g ON g.last = t.id WHERE t.a = # ORDER BY 2",
+    "SELECT u.id, s.id FROM u JOIN (SELECT * FROM t LIMIT 30) s ON s.a = u.a WHERE u.id = # ORDER BY 2",
+    "SELECT s.id FROM (SELECT * FROM t ORDER BY key DESC) s ORDER BY a LIMIT ^",
+    "SELECT s.id FROM (SELECT * FROM t LIMIT 30) s ORDER BY a LIMIT ^",
+    "WITH s AS (SELECT * FROM t) SELECT (SELECT sum(id) FROM s WHERE s.a = u.a) FROM u WHERE id < #",
+    "WITH RECURSIVE c(n) AS (SELECT # UNION ALL SELECT n + 1 FROM c) SELECT n FROM c LIMIT ^",
     "SELECT id FROM t WHERE left(b, ^) = $",
     "SELECT id FROM (SELECT * FROM t ORDER BY d LIMIT 20) s WHERE a = #",
     "SELECT id FROM (SELECT DISTINCT ON (b) * FROM t) s WHERE a = #",
@@ -109,7 +159,7 @@ class Stores:
             connection.execute("INSERT OR REPLACE INTO docs VALUES (?, ?)", [str(number), document])
 
     def bound(self, text):
-        return re.sub("[#$@&^!]", "?", text), [self.chance.choice(VALUES[sign]) for sign in text if sign in VALUES]
+        return re.sub("[#$@&^!~`]", "?", text), [self.chance.choice(VALUES[sign]) for sign in text if sign in VALUES]
 
     def compare(self, text, given=()):
         answers = []
@@ -117,7 +167,8 @@ class Stores:
             with self._patch.context() as patch:
                 patch.setattr(kept, "AFTER", 10**9 if at else 2)
                 if at == 2:
-                    patch.setattr("kvql_server.sql.planning.narrowing.narrow", lambda *_: None)
+                    patch.setattr("kvql_server.sql.planning.narrowing.start_of", lambda *_: None)
+                    patch.setattr("kvql_server.sql.planning.access.choose_branches", lambda *_: None)
                     patch.setattr("kvql_server.sql.planning.extremes.ends", lambda *_: None)
                     patch.setattr("kvql_server.sql.planning.access.index_in_order", lambda *_: None)
                 cursor = connection.execute(text, given)
@@ -153,7 +204,26 @@ def test_short_statements_read_no_table_whole(connections, monkeypatch):
     stores = Stores(connections[:1], monkeypatch, 0)
     for text in SHORT:
         plan = connections[0].execute(*stores.bound(f"EXPLAIN {text}")).fetchall()
-        assert "full" not in plan[0][1], text
+        assert not any(step[1].startswith(("full", "columns")) for step in plan), text
+
+
+def test_short_statements_with_changing_values_run_as_functions(connections, monkeypatch):
+    stores, run, results = Stores(connections[:1], monkeypatch, 0), kept.Statement.run, []
+    monkeypatch.setattr(kept.Statement, "run", lambda *given: results.append(run(*given)) or results[-1])
+    for text in [one for one in SHORT if "docs" not in one]:  # their notices need the executor
+        results.clear()
+        for _ in range(40):
+            connections[0].execute(*stores.bound(text)).fetchall()
+        assert sum(one is not None for one in results) > 15, text
+
+
+def test_a_field_that_only_another_branch_of_or_needs_is_not_called_absent(connections):
+    con = connections[0]
+    con.executescript("CREATE NAMESPACE docs; CREATE INDEX ON docs (x); CREATE INDEX ON docs (y)")
+    con.executemany("INSERT INTO docs VALUES (?, ?)", [("a", {"x": 1}), ("b", {"y": 1})])
+    for _ in range(5):
+        cursor = con.execute("SELECT key FROM docs WHERE x = ? OR y = ?", [2, 1])
+        assert (cursor.fetchall(), list(cursor.notices)) == ([("b",)], [])
 
 
 def test_a_condition_outside_a_view_never_sees_a_row_that_it_hides(connections, monkeypatch):

@@ -77,6 +77,8 @@ class Scan(Operator):
         self.chosen: Subquery | None = None
         """A subquery whose values are the only keys that the result can have, or the only values in ``chosen_by``."""
         self.chosen_by: Index | None = None
+        self.branches: Sequence[Scan] = ()
+        """The scans for the branches of an OR. Without ``lookup``, only the pairs that they find are read."""
         self._frame: Frame | None = None
         self._view: View | None = None
         context.scans.append(self)
@@ -89,7 +91,12 @@ class Scan(Operator):
 
     @property
     def is_whole(self) -> bool:
-        return self.path == access_path.FULL and self.lookup is None and self.chosen is None
+        return self.path == access_path.FULL and not self.searches
+
+    @property
+    def searches(self) -> bool:
+        """Whether something else than ``path`` chooses the pairs."""
+        return bool(self.lookup or self.chosen or self.branches)
 
     def need(self, wanted: frozenset[Slot]) -> None:
         super().need(wanted)
@@ -103,12 +110,7 @@ class Scan(Operator):
     def prepare(self) -> None:
         """Choose between pairs and columns. Call this in the engine's thread, when the plan is complete."""
         table = self.table
-        if (
-            self.is_read
-            and not (self.is_plain or self.context.is_prepared)
-            and self.lookup is None
-            and self.chosen is None
-        ):
+        if self.is_read and not (self.is_plain or self.context.is_prepared or self.searches):
             self._frame = table.frame(self.path)
         is_large = self._frame is not None or (self.is_whole and table.size > FEW_PAIRS) or not table.is_current
         self.context.is_small &= not (self.is_read and is_large)
@@ -116,6 +118,8 @@ class Scan(Operator):
             return
         if self.lookup is not None:
             self.detail = self.lookup.described(table.namespace)
+        elif self.branches:  # they were made later, so they are prepared already
+            self.detail = "; or ".join(dict.fromkeys([one.detail for one in self.branches]))
         elif self.chosen is not None:
             what = "keys" if self.chosen_by is None else f"values of {shown(self.chosen_by.paths[0]) or 'value'}"
             self.detail = f"the {what} that a subquery returns, of namespace {table.shown}"
@@ -148,10 +152,22 @@ class Scan(Operator):
                 path, self.order, part_for(self.chosen_by, await self.chosen.only(), self.chosen.use)
             )
         values = None if self.chosen is None else keys_in(await self.chosen.only(), self.chosen.use)
+        if self.branches and self.lookup is None:
+            values = await self._keys_of_branches()
         if values is not None and len(values) <= _CHOSEN_MAX:
             keys = [key for key in values if key is not None and len(key) <= KEY_BYTES_MAX and path.holds(key)]
             path = access_path.point(*keys)
         return self.table.read(path, self.order, self.lookup, self.pushed, self.received)
+
+    async def _keys_of_branches(self) -> list[str] | None:
+        keys: list[str] = []
+        for branch in self.branches:
+            async for page in self.table.read(branch.path, "key", branch.lookup):
+                await self.work.turn()
+                keys += page.keys
+                if len(keys) > _CHOSEN_MAX:
+                    return None
+        return keys
 
     async def by_vectors(self, path: access_path.Path | None = None, *, always: bool = False) -> Batches | None:
         """Return the pairs in columnar batches, or None if they must be read."""
@@ -345,14 +361,14 @@ class Recursion(Combine):
 
     def __init__(self, sides: Sequence[Side], last: Given, *, is_distinct: bool) -> None:
         super().__init__(last.context, sides)
-        self._last, self._is_distinct = last, is_distinct
+        self.last, self.is_distinct = last, is_distinct
         self.depends -= last.depends
         self.size *= 10
         self.context.is_small = False
 
     async def run(self) -> Batches:
         self.memory.free()
-        seen = Seen(self.added, self.memory) if self._is_distinct else None
+        seen = Seen(self.added, self.memory) if self.is_distinct else None
         source, slots = self.sides[0]
         for _ in range(ROUNDS_MAX + 1):
             found: list[Batch] = []
@@ -362,12 +378,12 @@ class Recursion(Combine):
                     if new.size:
                         # all rounds count, so that a recursion that grows without end soon fails
                         self.memory.take(new.weight(self.added))
-                        found.append(new.renamed(self.added, self._last.added))
+                        found.append(new.renamed(self.added, self.last.added))
                         yield new
             if not found:
                 self.memory.free()
                 return
-            self._last.rows, (source, slots) = found, self.sides[1]
+            self.last.rows, (source, slots) = found, self.sides[1]
         raise errors.error(
             errors.TOO_COMPLEX,
             f"the recursion of WITH has not ended after {ROUNDS_MAX:,} rounds",

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from copy import copy
 from functools import partial, reduce
 from operator import attrgetter
 from typing import Any, Final
 
+from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import named
@@ -17,19 +20,20 @@ from kvql_server.sql.expressions.constants import EVERYWHERE, Known
 from kvql_server.sql.expressions.items import EVERY, NEGATED
 from kvql_server.sql.expressions.library.origins import sql_type
 from kvql_server.sql.expressions.restrictions import Condition
-from kvql_server.sql.expressions.trees import SUBQUERY, Node
+from kvql_server.sql.expressions.trees import SUBQUERY, Node, terms_of, walk
 from kvql_server.sql.operators.rows import Filter
 from kvql_server.sql.operators.sorting import Sort
 from kvql_server.sql.operators.sources import Scan
 from kvql_server.sql.operators.subqueries import Subquery
 from kvql_server.sql.planning.flow import Flow, share
 from kvql_server.sql.reading import index_choice, pushdown
-from kvql_server.sql.reading.index_choice import Lookup, Ordering
+from kvql_server.sql.reading.index_choice import FOUND_MAX, TERMS_MAX, Lookup, Ordering
 
 _AS_STORED: Final = frozenset({Type.INTEGER, Type.DECIMAL, Type.TEXT, Type.BOOLEAN})
 """The declared types whose values are read as JSON has them."""
 _CHOSEN_COST: Final = 50
 """The number of pairs that a scan reads in the time of one look-up in an index."""
+_BRANCHES_MAX: Final = 32
 _EQUAL: Final = frozenset({pb.OP_EQ, pb.OP_IN, pb.OP_ANY})
 _ENDS: Final[dict[int, int]] = {
     **dict.fromkeys([pb.OP_LT, pb.OP_LE, pb.OP_GT, pb.OP_GE], 1),
@@ -65,6 +69,11 @@ def narrowed(scan: Scan, conditions: Sequence[Node]) -> tuple[float, float]:
             part = size**-0.5 / 4 if is_sought else 0.15
         read, rows = min(read, size * part) if is_sought else read, rows * part
     known = [one for _, used in by_column.values() for one in used]
+    for either in [one for one in conditions if one.op == pb.OP_OR]:
+        parts = [[one for one in terms_of(part) if one.op != pb.OP_OR] for part in terms_of(either, pb.OP_OR)]
+        if len(parts) <= _BRANCHES_MAX and (found := sum([narrowed(scan, one)[0] for one in parts])) < read / 8:
+            read, rows = found, min(rows, found)
+            known.append(either)
     return max(1, read), rows * share([one for one in conditions if one not in known])
 
 
@@ -94,7 +103,13 @@ def read(scan: Scan, conditions: Sequence[Node]) -> Flow:
     if subquery is None and plain and scan.given is None and table.is_current and scan.path.keys is None:
         if choose_index(scan, scan.where):
             flow.last.size = min(flow.last.size, narrowed(scan, plain)[1])
-        if scan.lookup is None and table.can_push and (left := [one for one in conditions if one in plain]):
+        choose_branches(scan, plain)
+        if (
+            scan.lookup is None
+            and not scan.branches
+            and table.can_push
+            and (left := [one for one in conditions if one in plain])
+        ):
             scan.pushed = pushdown.of_condition(Condition.of(left, context.builder.rules))
     for column, values in compared_with if scan.is_whole and scan.pushed is None and scan.given is None else ():
         is_few = values.use == pb.OP_SUBQUERY or values.last.size * _CHOSEN_COST <= table.size
@@ -127,25 +142,66 @@ def choose_keys(scan: Scan, builder: Builder, conditions: Sequence[Node]) -> set
     return decided
 
 
+def has_formulas(scan: Scan) -> bool:
+    return any(formula_in(path) for index in scan.table.record.indexes for path in index.paths)
+
+
 def condition_of(scan: Scan, conditions: Sequence[Node], items: Mapping[Node, Item]) -> Condition:
     record, rules = scan.table.record, scan.context.builder.rules
-    if not any(formula_in(path) for index in record.indexes for path in index.paths):
+    if not has_formulas(scan):
         return Condition.of(conditions, rules, items)
     from kvql_server.sql.reading.formulas import indexed
 
     return Condition.of(conditions, rules, items, indexed(record, items, rules))
 
 
-def choose_index(scan: Scan, where: Condition) -> bool:
+def choose_index(scan: Scan, where: Condition, most: int = FOUND_MAX) -> bool:
     """Let a scan read an index if one finds few pairs for a condition, and return whether it does."""
-    context, table = scan.context, scan.table
+    context, table, transaction = scan.context, scan.table, scan.context.transaction
     lookup = index_choice.for_condition(table.record, where)
-    transaction = context.transaction  # if it has guards, a scan would conflict with more commits than an index
-    size = table.size if lookup and transaction.abilities.is_only_server and not transaction.is_tracked else 0
-    if not lookup or (context.asks_engine and not index_choice.finds_few(transaction, table.namespace, lookup, size)):
+    # columns are faster for a large part, but in a transaction with guards they conflict with more commits
+    if transaction.abilities.is_only_server and not transaction.is_tracked:
+        most = min(most, max(TERMS_MAX, table.size // 8))
+    if not lookup or (context.asks_engine and not index_choice.finds_few(transaction, table.namespace, lookup, most)):
         return False
     scan.where, scan.lookup, scan.pushed = where, lookup, None
     return True
+
+
+def choose_unchecked(scan: Scan, conditions: Sequence[Node], most: int = FOUND_MAX) -> None:
+    """Choose keys or an index by conditions that are checked elsewhere."""
+    builder = copy(scan.context.builder)  # this code never runs, so it must leave no notices
+    builder.notes, builder.compared, builder.unquoted, builder.places = [], set(), {}, {}
+    with suppress(Error):  # ``key`` has stricter rules than a column that only contains the keys
+        choose_keys(scan, builder, conditions)
+        if scan.path.keys is not None:
+            scan.lookup = scan.pushed = None
+        elif scan.table.record.indexes and scan.table.is_current:
+            items, known = {**scan.items}, scan.where.terms if scan.where.rules == builder.rules else ()
+            for one in conditions:
+                builder.translate(one, items=items)
+            where = condition_of(scan, [*conditions, *known], items)
+            if not choose_index(scan, where, most) and scan.lookup is None:
+                scan.where = where  # ORDER BY may still use it
+
+
+def choose_branches(scan: Scan, conditions: Sequence[Node]) -> None:
+    """If a scan reads all pairs, look for an OR for whose every branch keys or an index find few."""
+    for either in [one for one in conditions if one.op == pb.OP_OR and not one.contains]:
+        parts, branches = terms_of(either, pb.OP_OR), list[Scan]()
+        if not (scan.is_whole and scan.table.record.indexes) or len(parts) > _BRANCHES_MAX:
+            continue
+        for part in parts:
+            branches.append(branch := Scan(scan.context, scan.table, scan.keys, scan.entries))
+            choose_unchecked(branch, terms_of(part), TERMS_MAX // len(parts))
+            if branch.lookup is None and branch.path.keys is None:
+                break
+        else:
+            scan.branches, scan.pushed = branches, None
+            indexed = {one.lookup.declared.paths[0] for one in branches if one.lookup}
+            for name in [node.reference for node in walk([either], bool) if node.reference]:
+                if name.found.path in indexed and (path := scan.context.builder.paths.get(name.location)):
+                    path.found = True  # the pairs of the other branches need not have this field
 
 
 def _by_primary_key(scan: Scan, builder: Builder, conditions: Sequence[Node]) -> tuple[Known[Path], list[Node]] | None:
@@ -179,7 +235,7 @@ def index_in_order(scan: Scan, ordering: Ordering) -> Lookup | None:
     record = scan.table.record
     if not (ordering.fields and record.indexes and scan.table.is_current) or scan.path.keys is not None or scan.chosen:
         return None
-    lookup = index_choice.for_order(record, scan.where, scan.lookup, ordering)
+    lookup = None if scan.branches else index_choice.for_order(record, scan.where, scan.lookup, ordering)
     return None if lookup and lookup.tied and scan.keys_to_read is not EVERYWHERE else lookup
 
 

@@ -133,13 +133,7 @@ def _keys_of_sets(
 def _push_down(source: Operator, keys: Sequence[Node], aggregate: Aggregate) -> None:
     """Let the engine sum up pairs, if ``source`` reads one namespace and the engine can check its whole condition."""
     scan = source.inputs[0] if isinstance(source, Filter) else source
-    if (
-        not isinstance(scan, Scan)
-        or scan.lookup
-        or scan.chosen
-        or scan.path.keys is not None
-        or not scan.table.can_push
-    ):
+    if not isinstance(scan, Scan) or scan.searches or scan.path.keys is not None or not scan.table.can_push:
         return
     if scan is not source and scan.decides is not source:
         return

@@ -21,12 +21,13 @@ from typing import Final, NamedTuple
 from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
+from kvql_server.catalog.records import Index
 from kvql_server.sql.expressions.library.origins import sql_type
 from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Slot, terms_of, walk
 from kvql_server.sql.operators.base import Context, Operator
 from kvql_server.sql.operators.joins import Equality, HashJoin, Join, KeyJoin, Test
 from kvql_server.sql.operators.sources import Given, OneRow, Scan
-from kvql_server.sql.planning import access
+from kvql_server.sql.planning import access, narrowing
 from kvql_server.sql.planning.flow import Flow, share
 from kvql_server.sql.planning.names import Nest
 
@@ -62,6 +63,13 @@ class Unit:
     """The estimated number of rows that are read to check ``filters``."""
     rows: float = 1
     """The estimated number of rows that pass ``filters``."""
+    is_stable: bool = False
+    """Whether ``source`` is a query without functions such as ``random``."""
+    start: narrowing.Start | None = None
+    """The scan that a join may narrow, in a namespace or in a query that can run once for each batch."""
+
+    def index_for(self, node: Node) -> Index | None:
+        return self.start and access.index_for(self.start.scan, self.start.inner(node))
 
     @property
     def size(self) -> float:
@@ -181,10 +189,8 @@ class Joiner:
         else:
             flow = self._full(unit)
         flow.filter(unit.filters)
-        if unit.source is not None and unit.source.inputs and unit.filters:
-            from kvql_server.sql.planning.narrowing import narrow
-
-            narrow(unit.source, unit.filters)
+        if unit.source is not None:
+            narrowing.narrow(unit.source, unit.filters)
         return flow
 
     def _side(self, group: Group, more: Sequence[Node] = ()) -> Flow:
@@ -224,15 +230,15 @@ class Joiner:
         else:
             right = self._read(unit)
             join, rest = self._hashed(flow, right, unit.slots, conditions)
-            if isinstance(scan, Scan) and scan.path.keys is None and scan.chosen is None:
-                found = [(access.index_for(scan, link.own), one) for link, one in zip(links, join.on, strict=True)]
+            if (start := unit.start) is not None and start.scan.path.keys is None and start.scan.chosen is None:
+                found = [(unit.index_for(link.own), one) for link, one in zip(links, join.on, strict=True)]
                 index, equality = next((one for one in found if one[0] and not one[1].reads_times), (None, None))
                 # if the rows turn out to be many, the join reads the whole namespace after all
                 may_be_few = unit.read == unit.size and (flow.last.depends or self._context.is_prepared)
                 if index and equality and (may_be_few or before * _INDEX_COST <= max(unit.read, _COST_FREE)):
-                    join.look_up(scan, index, equality.left)
+                    join.look_up(start.claim(), index, equality.left)
                 elif index and equality and unit.read == unit.size:
-                    join.for_few_rows = scan, index, equality.left
+                    join.for_few_rows = start.claim(), index, equality.left
         flow.last = join
         if unit.on is None:
             flow.filter(rest)
@@ -323,8 +329,15 @@ def _ordered(units: Sequence[Unit], conditions: Sequence[Node]) -> dict[Unit, fl
         return {units[0]: 1}
     for unit in units:
         unit.read, unit.rows = unit.size, unit.size * share(unit.filters)
+        start = None if unit.source is None else narrowing.start_of(unit.source)
         if isinstance(unit.source, Scan):
-            unit.read, unit.rows = access.narrowed(unit.source, unit.filters)
+            unit.start, (unit.read, unit.rows) = start, access.narrowed(unit.source, unit.filters)
+        elif start is not None and not start.scan.searches:
+            read, rows = access.narrowed(start.scan, start.own(unit.filters))
+            if read < min(unit.read, start.scan.table.size):
+                unit.read, unit.rows = read, min(unit.rows, rows)
+            if unit.is_stable and not any(one.is_repeated for one in start.shared):
+                unit.start = start
         unit.rows = max(1, unit.rows)
     free = [unit for unit in units if unit.on is None and unit.attach is None]
     # a source that has other rows in each run comes first, so that the hash tables of the others can be kept
@@ -366,13 +379,13 @@ def _step(unit: Unit, rows: float, joined: dict[Slot, Unit], conditions: Sequenc
     """Return whether a join combines each of ``rows`` with each row of a source, by which factor it is expected to
     multiply them, and what it costs to read the source. ``joined`` has the slots before it."""
     ready = [one for one in conditions if one.slots - unit.slots <= joined.keys()]
-    links, factor, scan = _links(ready, unit.slots), unit.rows, unit.source
+    links, factor = _links(ready, unit.slots), unit.rows
     read = unit.read + _HASH_COST * factor
     if _by_key(links, unit) is not None:
         factor, read = factor / unit.size, 0
     elif links and unit.attach is None:
         factor /= max([_values(link, unit, joined) for link in links]) * 2 ** (len(links) - 1)
-        if isinstance(scan, Scan) and any(access.index_for(scan, link.own) for link in links):
+        if any(unit.index_for(link.own) for link in links):
             read = min(read, rows * _INDEX_COST)
     else:
         factor *= share(ready) * (1 if unit.attach else 4)

@@ -1,4 +1,4 @@
-"""Let a condition on a view, a subquery or a query of WITH choose the keys or the index that this reads.
+"""Let a condition, a join or ORDER BY outside a view, a subquery or groups choose the keys or the index inside.
 
 The condition itself stays outside. So it is never computed for a row that the inner query leaves out, and neither an
 error nor a notice of it can show such a row.
@@ -7,39 +7,68 @@ error nor a notice of it can show such a row.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
-from copy import copy
+from typing import NamedTuple
 
-from kvql.errors import Error
 from kvql_server.sql.expressions.trees import VOLATILE, Node, Nodes, Slot, rebuilt
+from kvql_server.sql.operators.aggregation import Aggregate
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.joins import Join
 from kvql_server.sql.operators.rows import Compute, Filter, Pass
 from kvql_server.sql.operators.sorting import Sort
-from kvql_server.sql.operators.sources import Named, Scan
+from kvql_server.sql.operators.sources import Named, Scan, Shared
 from kvql_server.sql.operators.subqueries import Apply
 from kvql_server.sql.planning import access
 
 
-def narrow(last: Operator, conditions: Sequence[Node]) -> None:
-    """Let the first scan of a plan leave out pairs, if their rows cannot satisfy conditions on its result."""
-    nodes, origins, named = last.context.nodes, dict[Slot, Node](), list[Named]()
+class Start(NamedTuple):
+    """The first scan of a plan. If it leaves out the pairs with some value, only the rows with this value are lost."""
+
+    scan: Scan
+    origins: Mapping[Slot, Node]
+    shared: Sequence[Shared]
+    """The queries of WITH through which its rows pass."""
+
+    def inner(self, root: Node) -> Node:
+        """Return an expression on the result of the plan as one on the pairs, as far as this is possible."""
+        nodes = self.scan.context.nodes
+        return rebuilt(root, bool, lambda node: _origin(nodes, self.origins, node)) if self.origins else root
+
+    def own(self, conditions: Sequence[Node]) -> list[Node]:
+        """Return those conditions on the result that depend on the pairs alone."""
+        inner = [self.inner(one) for one in conditions if not one.contains]
+        return [one for one in inner if one.slots and one.slots <= {self.scan.keys, self.scan.entries}]
+
+    def claim(self) -> Scan:
+        """Return the scan, in order to narrow it."""
+        for one in self.shared:
+            one.is_narrowed = True
+        return self.scan
+
+
+def start_of(last: Operator) -> Start | None:
+    nodes, origins, shared, is_grouped = last.context.nodes, dict[Slot, Node](), list[Shared](), False
     while not isinstance(last, Scan):
         if isinstance(last, Compute) and not any(node.contains & VOLATILE for node in last.nodes):
             origins.update(zip(last.added, last.nodes, strict=True))
         elif isinstance(last, Named) and last.shared.is_private and last.shared.readers == 1:
             origins.update(zip(last.added, map(nodes.of_slot, last.shared.slots), strict=True))
-            named.append(last)
+            shared.append(last.shared)
+        elif isinstance(last, Aggregate) and not last.is_whole:
+            is_grouped = True
         elif not _treats_rows_alone(last):
-            return
+            return None
         last = last.inputs[0]
-    inner = [rebuilt(one, bool, lambda node: _origin(nodes, origins, node)) for one in conditions if not one.contains]
-    own = [one for one in inner if one.slots and one.slots <= {last.keys, last.entries}]
-    if own and last.path.keys is None and last.chosen is None:
-        for reader in named:
-            reader.shared.is_narrowed = True
-        with suppress(Error):  # ``key`` has stricter rules than a column that only contains the keys
-            _choose(last, own)
+    # 1 and 1.0 are one group, but an index on an expression can tell them apart
+    if is_grouped and (last.pushed is not None or access.has_formulas(last)):
+        return None
+    return Start(last, origins, shared) if last.path.keys is None and last.chosen is None else None
+
+
+def narrow(last: Operator, conditions: Sequence[Node]) -> None:
+    """Let the first scan of a plan leave out pairs, if their rows cannot satisfy conditions on its result."""
+    if conditions and (start := start_of(last)) is not None and (own := start.own(conditions)):
+        access.choose_unchecked(start.claim(), own)
+        access.choose_branches(start.scan, own)
 
 
 def _treats_rows_alone(operator: Operator) -> bool:
@@ -59,16 +88,3 @@ def _origin(nodes: Nodes, origins: Mapping[Slot, Node], node: Node) -> Node:
         deeper = inner.found._replace(path=inner.found.path + outer.found.path, declared=None, seen=None)
         node = nodes.named(inner._replace(found=deeper)) if outer.found.path else source
     return node
-
-
-def _choose(scan: Scan, conditions: Sequence[Node]) -> None:
-    builder = copy(scan.context.builder)  # this code never runs, so it must leave no notices
-    builder.notes, builder.compared, builder.unquoted, builder.places = [], set(), {}, {}
-    access.choose_keys(scan, builder, conditions)
-    if scan.path.keys is not None:
-        scan.lookup = scan.pushed = None
-    elif scan.table.record.indexes and scan.table.is_current:
-        items, known = {**scan.items}, scan.where.terms if scan.where.rules == builder.rules else ()
-        for one in conditions:
-            builder.translate(one, items=items)
-        access.choose_index(scan, access.condition_of(scan, [*conditions, *known], items))

@@ -39,7 +39,7 @@ from kvql_server.sql.operators.rows import Compute, Distinct, Filter, Limit, Pas
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import Scan
 from kvql_server.sql.operators.subqueries import Apply
-from kvql_server.sql.planning import access, calls
+from kvql_server.sql.planning import access, calls, narrowing
 from kvql_server.sql.planning.binding import Aliases, refuse
 from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.joining import Group, Joiner
@@ -172,7 +172,8 @@ class Select:
             if ties and not is_sorted_later:
                 flow.last, ties = Sort(flow.last, ties), []
                 flow.last.name = ""
-            flow.filter([term for one in having for term in terms_of(one)], "having")
+            flow.filter(terms := [term for one in having for term in terms_of(one)], "having")
+            narrowing.narrow(flow.last, terms)
         calls.add_windows(flow, [*later, *qualify], each)
         flow.filter(qualify, "qualify")
         flow.expand(later)
@@ -442,6 +443,8 @@ def _use_index(scan: Scan, sort: Sort, nodes: Sequence[Node]) -> None:
     """Let the scan before a sort read only the first pairs of an index, if one has the order of the first keys."""
     others = [one for one in sort.inputs[0].stream()[1:] if not isinstance(one, Filter | Compute | Pass)]
     descending, fields = sort.keys[0].descending, list[tuple[str, ...]]()
+    if sort.count and scan.order == "key" and (start := narrowing.start_of(sort.inputs[0])) is not None:
+        nodes = [start.inner(node) for node in nodes]
     for key, node in zip(sort.keys, nodes, strict=False):
         has_other_nulls = key.nulls_first is descending and not access.is_never_null(scan, node)
         if (field := scan.field_of(node)) is None or key.descending is not descending or has_other_nulls:

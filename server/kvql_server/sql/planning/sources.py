@@ -204,7 +204,7 @@ class From:
         if is_marked := self._is_nullable and self._context.is_postgres:
             slots = [*slots, *(marked := Flow(plan.last)).slots([self._context.nodes.constant(True)])]
             plan = plan._replace(last=marked.last)
-        unit = Unit(frozenset(slots), plan.last)
+        unit = Unit(frozenset(slots), plan.last, is_stable=not self._binder.volatile)
         if nest is not None and nest.imports:
             subquery = Subquery(plan.last, slots, LATERAL, 0, nest.outer, nest.number)
             slots, imports = [self._context.like(slot) for slot in slots], nest.imports

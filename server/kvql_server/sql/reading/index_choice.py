@@ -88,10 +88,8 @@ def for_condition(record: Namespace, where: Condition) -> Lookup | None:
     return best
 
 
-def finds_few(transaction: Transaction, namespace: str, lookup: Lookup, size: float = 0) -> bool:
-    """Return whether an index finds so few pairs that it is faster than columns. ``size`` is that of the namespace, if
-    columns are at hand for it. A thread must not call this."""
-    most = max(TERMS_MAX, int(size) // 8) if size else FOUND_MAX
+def finds_few(transaction: Transaction, namespace: str, lookup: Lookup, most: int = FOUND_MAX) -> bool:
+    """Return whether an index finds so few pairs that it is faster than columns. A thread must not call this."""
     searches = [one._replace(limit=min(one.limit, most)) for one in (lookup.search, lookup.others) if one]
     return all(transaction.finds_few(namespace, search) for search in searches)
 

@@ -79,6 +79,8 @@ class Code:
         self.call, self._now = call, now
         self.variables: dict[str, Any] = {"Result": Result, "Unusual": Unusual, "is_same": is_same}
         self.lines: list[str] = []
+        self.first: list[str] = []
+        """Lines that run once, before ``lines``."""
         self.depth = 0
         self.columns: tuple[ResultColumn, ...] | None = None
         self.steps = 0
@@ -159,6 +161,13 @@ class Code:
         yield
         self.depth = depth
 
+    @contextmanager
+    def apart(self) -> Iterator[list[str]]:
+        """Collect lines in a list of their own, to add them later."""
+        before, self.lines, self.depth = (self.lines, self.depth), [], 0
+        yield self.lines
+        self.lines, self.depth = before
+
     def unless(self, condition: str) -> None:
         """Leave the statement to the executor if a condition holds."""
         self.add(f"if {condition}: raise Unusual")
@@ -168,7 +177,7 @@ class Code:
     def function(self, rows: str, number: str, completed: int = 0) -> tuple[Callable[..., Result | None], str]:
         """Return the function and its source. ``rows`` and ``number`` are the code for the rows and the row count."""
         before, after = ([], []) if self.call.constants is None else self._around(self.call.constants)
-        body = ["notices = []", *before, *self.lines, *after]
+        body = ["notices = []", *self.first, *before, *self.lines, *after]
         if "now" in _NAME.findall("\n".join(body)):
             body.insert(0, "now = io.direct.time")
         columns = self.bind(self.columns)

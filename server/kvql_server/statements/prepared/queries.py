@@ -15,6 +15,7 @@ from kvql_server.catalog.records import PRIMARY_KEY, Index
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import AFTER_NULL, Search
 from kvql_server.request.context import step
+from kvql_server.request.memory import weight
 from kvql_server.sql.expressions.access_path import Path
 from kvql_server.sql.expressions.constants import EVERYWHERE
 from kvql_server.sql.expressions.library.aggregates import make
@@ -27,7 +28,7 @@ from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.operators.joins import Expand, HashJoin, Join, KeyJoin
 from kvql_server.sql.operators.rows import Append, Compute, Distinct, Filter, Limit, Pass, Subtract
 from kvql_server.sql.operators.sorting import Sort, SortKey
-from kvql_server.sql.operators.sources import Count, Given, Named, OneRow, Scan, keys_in, part_for
+from kvql_server.sql.operators.sources import Count, Given, Named, OneRow, Recursion, Scan, Shared, keys_in, part_for
 from kvql_server.sql.operators.subqueries import Apply, Lateral, Subquery, result_of
 from kvql_server.sql.operators.windows import Window
 from kvql_server.sql.planning import access
@@ -35,9 +36,10 @@ from kvql_server.sql.reading import index_choice, indexed
 from kvql_server.sql.reading.index_choice import Lookup
 from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements.prepared.code import Code, need
-from kvql_server.transaction.direct import Pairs, Reader
+from kvql_server.transaction.direct import Pairs, Reader, TooMany
 
 _AFTER_ALL: Final = ((AFTER_NULL, None),)
+_LINES_MAX, _ROUND_BYTES_MAX = 500, 16_384
 _INTEGERS: Final = frozenset({int})
 _OF_INTEGERS: Final[dict[str, Callable[[list[int]], Any]]] = {
     "count": len, "min": min, "max": max, "sum": lambda values: Decimal(sum(values)),
@@ -70,6 +72,10 @@ class Loops:
         """For a scan that finds the partners of a row by an index: the code of the look-up."""
         self._partner: dict[Operator, str] = {}
         """The same if this index is the primary key: the code of the partner's key."""
+        self._shared: dict[Shared, tuple[str, list[str]]] = {}
+        """For a query of WITH: the variable with its rows, and the lines that compute them."""
+        self._rounds: dict[Operator, str] = {}
+        """For the last round of a recursion: the variable with its rows."""
         code.variables.update(Enough=Enough, Descending=Descending, group_key=group_key, order_key=order_key)
 
     def each(self, operator: Operator) -> list[Slot]:
@@ -78,6 +84,9 @@ class Loops:
         match operator:
             case OneRow():
                 return []
+            case Given() if operator in self._rounds:
+                code.open(f"for {_names(operator.added)} in {self._rounds[operator]}:")
+                return [*operator.added]
             case Given():
                 return []  # the code around it has set the variables
             case Scan():
@@ -134,9 +143,12 @@ class Loops:
                 return self._aggregate(operator)
             case Window():
                 return self._window(operator)
+            case Named() if operator.shared.readers == 1 and not operator.shared.is_repeated:
+                return self.rows(operator.shared.source, operator.shared.slots), operator.added  # a join may narrow it
             case Named():
-                need(operator.shared.readers == 1 and not operator.shared.is_repeated)
-                return self.rows(operator.shared.source, operator.shared.slots), operator.added
+                return f"io.counted({self._named(operator.shared)})", operator.added
+            case Recursion():
+                return self._recursion(operator), operator.added
             case Append():
                 sides = [self.rows(*side) for side in operator.sides]
                 code.add(f"{(rows := code.name('r'))} = {' + '.join(sides)}")
@@ -147,6 +159,29 @@ class Loops:
                 code.add(f"{(rows := code.name('r'))} = {subtract}({', '.join(sides)})")
                 return rows, operator.added
         raise Unusual
+
+    def _named(self, shared: Shared) -> str:
+        """Write the code of a query of WITH for each reader. The first one that needs the rows computes them."""
+        code = self._code
+        if shared not in self._shared:
+            with code.apart() as lines:
+                self._shared[shared] = self.rows(shared.source, shared.slots), lines
+        rows, lines = self._shared[shared]
+        need(len(code.lines) + len(lines) <= _LINES_MAX)
+        code.first.append(f"{rows} = None")
+        with code.block(f"if {rows} is None:"):
+            code.add(*lines)
+        return rows
+
+    def _recursion(self, recursion: Recursion) -> str:
+        code, (first, second) = self._code, recursion.sides
+        rows, seen, last = code.name("r"), code.name("r"), self.rows(*first)
+        self._rounds[recursion.last] = last
+        code.add(f"{rows}, {seen} = [], {'set()' if recursion.is_distinct else None}")
+        with code.block(f"while {last} := {code.bind(_round)}(io, {last}, {seen}):"):
+            code.add(f"{rows} += {last}")
+            code.add(f"{last} = {self.rows(*second)}")
+        return rows
 
     def _kept(self, operator: Operator, slots: Sequence[Slot] | None) -> list[Slot]:
         """Open the blocks for the input of an operator, and return the slots that it must keep."""
@@ -169,6 +204,11 @@ class Loops:
         if found := self._partner.get(scan) or (single and single.name):
             code.open(f"if ({entry} := io.get({storage}, {key} := {found})) is not None:")
             return [scan.keys, scan.entries]
+        code.open(f"for {key}, {entry} in {self._pairs(scan, storage)}:")
+        return [scan.keys, scan.entries]
+
+    def _pairs(self, scan: Scan, storage: str) -> str:
+        code = self._code
         path, wanted = code.known(scan.keys_to_read), self._wanted.get(scan)
         if scan.chosen is not None:
             chosen, read = self._result(scan.chosen, ()), code.bind(partial(_chosen, scan.chosen_by))
@@ -180,11 +220,13 @@ class Loops:
             is_declared = scan.lookup.declared.paths[0] in [(one.name,) for one in scan.table.record.fields]
             lookup = self._joined.get(scan) or self._lookup(scan)
             pairs = f"{code.bind(_found)}(io, {storage}, {path}, {lookup}, {scan.order!r}, {is_declared})"
+        elif scan.branches:
+            found = _tuple([self._pairs(one, storage) for one in scan.branches])
+            pairs = f"{code.bind(_united)}({found}, {path}, {scan.order!r})"
         else:
             need(not scan.is_whole or scan.may_stop or scan.table.size <= self._pairs_max)
             pairs = f"{code.bind(_read)}(io, {storage}, {path}, {scan.order!r}{f', {wanted}' if wanted else ''})"
-        code.open(f"for {key}, {entry} in {pairs}:")
-        return [scan.keys, scan.entries]
+        return pairs
 
     def _lookup(self, scan: Scan) -> str:
         """Return the code that finds the part of an index to read."""
@@ -404,6 +446,25 @@ def _chosen(index: Index | None, io: Reader, storage: str, path: Path, result: A
     return _read(
         io, storage, Path(frozenset([key for key in keys or () if key is not None and path.holds(key)])), order
     )
+
+
+def _united(branches: Iterable[Pairs], path: Path, order: str) -> Pairs:
+    found = {key: entry for pairs in branches for key, entry in pairs if path.holds(key)}
+    return sorted(found.items(), reverse=order == "reverse")
+
+
+def _round(io: Reader, rows: list[Any], seen: set[Any] | None) -> list[Any]:
+    """Return the rows that a round of a recursion adds. Its values could double in each round."""
+    if weight(tuple(rows)) > _ROUND_BYTES_MAX:
+        raise TooMany
+    new = []
+    for row in io.counted(rows):
+        if seen is None:
+            new.append(row)
+        elif (key := tuple(map(group_key, row))) not in seen:
+            seen.add(key)
+            new.append(row)
+    return new
 
 
 def _check_others(io: Reader, storage: str, lookup: Lookup) -> None:
