@@ -41,7 +41,7 @@ METHOD = (
 )
 PEERS = ("sqlite", "duckdb")
 _REPEAT_MS = {"kvql": 1000, "sqlite": 100, "duckdb": 300}
-"""A query is not repeated after it has used this time."""
+"""A query is not repeated after it has used this time. KVQL runs it three times, because one may load the table."""
 Rows = list[list[Any]]
 Times = dict[str, dict[str, float]]
 """The milliseconds of each query in each database."""
@@ -90,7 +90,7 @@ def _ask(database: Any, text: str, *parameters: object) -> tuple[float, Rows]:
 def _median(database: str, rounds: int, ask: Callable[[], tuple[float, Rows]]) -> tuple[float, Rows]:
     ms, rows = ask()
     times = [ms]
-    while len(times) < rounds and sum(times) < _REPEAT_MS[database]:
+    while len(times) < rounds and (sum(times) < _REPEAT_MS[database] or (database == "kvql" and len(times) < 3)):
         times.append(ask()[0])
     return statistics.median(times), rows
 
