@@ -424,3 +424,11 @@ def test_long_constants_are_left_to_the_executor(con, answered):
     assert [is_prepared(con, answered, "ann", text, ["b"]) for _ in range(3)] == [False, False, True]
     assert not is_prepared(con, answered, "ann", text, ["b" * 5_000])
     assert not is_prepared(con, answered, "ann", text, ["b" * 100_000])
+
+
+@pytest.mark.parametrize(("first", "second"), [([1.0], [True]), ([1, None], [True, None]), ([1, 0.5], [True, 0.5])])
+def test_constants_that_only_python_calls_equal_do_not_share_a_function(first, second):
+    with kvql.connect(":memory:", autocommit=True) as con:
+        con.executescript("CREATE TABLE t (x INTEGER); INSERT INTO t VALUES (1)")
+        found = [con.execute("SELECT x FROM t WHERE x = ANY (?)", [one]).fetchall() for one in [first] * 6 + [second]]
+        assert found == [[(1,)]] * 6 + [[]]

@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from decimal import Decimal
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final
 
@@ -44,8 +43,12 @@ def only(message: Any, *names: str) -> None:
 
 
 def is_same(a: Any, b: Any) -> bool:
-    """Return whether two constants look the same. 1.0 and 1.00 are equal, but do not."""
-    return type(a) is type(b) and bool(a == b) and (type(a) not in (Decimal, float) or str(a) == str(b))
+    """Return whether two constants look the same. 1.0 and 1.00 are equal, but do not; nor do [1] and [true]."""
+    if (kind := type(a)) is not type(b):
+        return False
+    if kind is Json:
+        return bool(a.text == b.text)
+    return a is b or (bool(a == b) and (kind in (str, int) or repr(a) == repr(b)))
 
 
 def _absent(builder: Builder) -> list[Notice]:
