@@ -78,8 +78,8 @@ def _changing(builder: Builder, array: Known[Any] | None, types: readings.Types)
         return []
     derive = builder.constants.derive
     items = derive(partial(_padded, types), array)
-    kinds = derive(lambda found: [*map(type, found)], items).value
-    return [comparands.given(builder, derive(itemgetter(at), items)) for at in range(len(kinds))]
+    count = derive(len, items).value  # the function checks the type of each item itself
+    return [comparands.given(builder, derive(itemgetter(at), items)) for at in range(count)]
 
 
 def _padded(types: readings.Types, array: Any) -> list[Any]:

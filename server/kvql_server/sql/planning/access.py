@@ -104,12 +104,7 @@ def read(scan: Scan, conditions: Sequence[Node]) -> Flow:
         if choose_index(scan, scan.where):
             flow.last.size = min(flow.last.size, narrowed(scan, plain)[1])
         choose_branches(scan, plain)
-        if (
-            scan.lookup is None
-            and not scan.branches
-            and table.can_push
-            and (left := [one for one in conditions if one in plain])
-        ):
+        if not scan.searches and table.can_push and (left := [one for one in conditions if one in plain]):
             scan.pushed = pushdown.of_condition(Condition.of(left, context.builder.rules))
     for column, values in compared_with if scan.is_whole and scan.pushed is None and scan.given is None else ():
         is_few = values.use == pb.OP_SUBQUERY or values.last.size * _CHOSEN_COST <= table.size

@@ -68,6 +68,20 @@ class Unit:
     start: narrowing.Start | None = None
     """The scan that a join may narrow, in a namespace or in a query that can run once for each batch."""
 
+    def estimate(self) -> None:
+        """Set ``read``, ``rows`` and ``start``, once the filters are known."""
+        self.read, self.rows = self.size, self.size * share(self.filters)
+        start = None if self.source is None else narrowing.start_of(self.source)
+        if isinstance(self.source, Scan):
+            self.start, (self.read, self.rows) = start, access.narrowed(self.source, self.filters)
+        elif start is not None and not start.scan.searches:
+            read, rows = access.narrowed(start.scan, start.own(self.filters))
+            if read < min(self.read, start.scan.table.size):
+                self.read, self.rows = read, min(self.rows, rows)
+            if self.is_stable and not any(one.is_repeated for one in start.shared):
+                self.start = start
+        self.rows = max(1, self.rows)
+
     def index_for(self, node: Node) -> Index | None:
         return self.start and access.index_for(self.start.scan, self.start.inner(node))
 
@@ -328,17 +342,7 @@ def _ordered(units: Sequence[Unit], conditions: Sequence[Node]) -> dict[Unit, fl
     if len(units) == 1:
         return {units[0]: 1}
     for unit in units:
-        unit.read, unit.rows = unit.size, unit.size * share(unit.filters)
-        start = None if unit.source is None else narrowing.start_of(unit.source)
-        if isinstance(unit.source, Scan):
-            unit.start, (unit.read, unit.rows) = start, access.narrowed(unit.source, unit.filters)
-        elif start is not None and not start.scan.searches:
-            read, rows = access.narrowed(start.scan, start.own(unit.filters))
-            if read < min(unit.read, start.scan.table.size):
-                unit.read, unit.rows = read, min(unit.rows, rows)
-            if unit.is_stable and not any(one.is_repeated for one in start.shared):
-                unit.start = start
-        unit.rows = max(1, unit.rows)
+        unit.estimate()
     free = [unit for unit in units if unit.on is None and unit.attach is None]
     # a source that has other rows in each run comes first, so that the hash tables of the others can be kept
     starts = [unit for unit in free if unit.source is not None and unit.source.depends][:1]
