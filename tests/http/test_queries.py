@@ -30,6 +30,7 @@ def test_the_body_can_be_the_text(client):
         ('{"qeury": "SELECT 1"}', "qeury"),
         ('{"query": 5}', "query"),
         ('{"query": "SELECT 1"', "truncated"),
+        ("{bad", "JSON is malformed"),
         ('{"query": "SELECT ?", "params": [{"a": 1}], "values": "exact"}', "$json"),
         ('{"query": "SELECT ?", "params": [{"$decimal": "x"}], "values": "exact"}', "invalid parameter"),
         ('{"query": "SELECT ?", "params": ["\\ud800"]}', "cannot read"),

@@ -107,7 +107,9 @@ def decoded(text: bytes, kind: Any, what: str = "the body") -> Any:
 
 def _invalid(what: str, error: Exception) -> Error:
     why = str(error).replace("`$.", "`").replace("`", '"')[:300]
-    return errors.error(errors.INVALID, f"cannot read {what}: {why[:1].lower()}{why[1:]}")
+    return errors.error(
+        errors.INVALID, f"cannot read {what}: {why if why[:2].isupper() else why[:1].lower() + why[1:]}"
+    )
 
 
 def query(request: Request, body: bytes) -> Query:
