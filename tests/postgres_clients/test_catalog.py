@@ -186,8 +186,9 @@ def test_pandas(port: Server, driver: str, method: Any) -> None:
 
 DUCKDB = """import duckdb, pathlib, sys
 con = duckdb.connect(config={"autoinstall_known_extensions": False})
+con.execute("SET enable_progress_bar = false")
 con.load_extension(str(next(pathlib.Path(sys.argv[1]).rglob("*.duckdb_extension"))))
-con.execute("ATTACH '' AS pg (TYPE postgres); USE pg; SET enable_progress_bar = false")
+con.execute("ATTACH '' AS pg (TYPE postgres); USE pg")
 for statement in sys.argv[2:]:
     print(con.execute(statement).fetchall())"""
 
