@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 import random
-import tracemalloc
 from collections.abc import Iterable, Iterator
 from typing import Any
 
@@ -22,6 +21,7 @@ from kvql.span import Span
 from kvql.values import bare_value, bare_values
 from tests.language import corpus, derived
 from tests.language.test_scripts import pieces
+from tests.memory import memory_below
 
 KEYS = (
     "a", "k-1", "U+0041", "user:1", "a/b", "http://h/?q=1", "-1", "007", "e", "x", "timestamp", "set", "ttl", "as", "é",
@@ -243,19 +243,15 @@ def test_half_a_statement_is_not_read() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.alone
 def test_a_long_script_takes_little_memory() -> None:
     def stream() -> Iterator[str]:
         for n in range(0, 400_000, 100):
             yield "".join(f"PUT key{i} 'value number {i}';\n" for i in range(n, n + 100))
 
-    tracemalloc.start()
-    try:
+    with memory_below(4_000_000):
         count = sum(len(item) for item in read_columns(stream()) if isinstance(item, Columns))
-        peak = tracemalloc.get_traced_memory()[1]
-    finally:
-        tracemalloc.stop()
     assert count > 390_000
-    assert peak < 4_000_000
 
 
 @given(

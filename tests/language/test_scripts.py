@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-import tracemalloc
 from collections.abc import Iterator
 
 import pytest
@@ -11,6 +10,7 @@ import pytest
 from kvql.parser import parse, parse_script, read_statements
 from kvql.parser.scripts import STATEMENT_MAX
 from tests.language import corpus, derived
+from tests.memory import memory_below
 
 
 def pieces(text: str, rng: random.Random) -> Iterator[str]:
@@ -86,19 +86,15 @@ def test_a_byte_order_mark_and_nothing() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.alone
 def test_a_long_script_takes_little_memory() -> None:
     def script() -> Iterator[str]:
         for n in range(40_000):
             yield f"PUT key{n} 'value number {n}';\n"
 
-    tracemalloc.start()
-    try:
+    with memory_below(4_000_000):
         count = sum(1 for p in read_statements(script()) if p.error is None)
-        peak = tracemalloc.get_traced_memory()[1]
-    finally:
-        tracemalloc.stop()
     assert count == 40_000
-    assert peak < 4_000_000
 
 
 def test_a_statement_that_never_ends_is_refused_once() -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import socket
-import tracemalloc
 from typing import Any
 
 import pytest
@@ -14,6 +13,7 @@ from kvql_server.frontends.redis.server import RedisServer
 from kvql_server.frontends.shared.listener import STRANGERS_MAX, listen
 from msgspec.structs import replace
 
+from tests.memory import memory_below
 from tests.redis.wire import Door, Wire, request, until
 from tests.servers import WAIT_S
 
@@ -23,15 +23,12 @@ from tests.servers import WAIT_S
     [b"*2147483647\r\n", b"*2\r\n$999999999\r\n", b"*1\r\n$-5\r\n", b"*x\r\n", b"*1\r\n+OK\r\n", b"*" + b"1" * 5_000,
      b"x" * 9_000, b"GET \"a\r\n", request("AUTH", "ann", "x" * 9_000)],
 )  # fmt: skip
+@pytest.mark.alone
 async def test_strangers_who_break_the_protocol(door: Door, data: bytes) -> None:
     wire = await door.connect()
-    tracemalloc.start()
-    try:
+    with memory_below(2_000_000):
         wire.send(data)
         assert b"-ERR Protocol error" in await wire.ended()
-        assert tracemalloc.get_traced_memory()[1] < 2_000_000
-    finally:
-        tracemalloc.stop()
     assert await (await door.log_in())("PING") == b"PONG"
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import tracemalloc
 from typing import Any
 
 import grpc
@@ -19,6 +18,7 @@ from kvql import errors
 from kvql.codec import encode_values
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
+from tests.memory import memory_below
 from tests.server.busy import BusyStore, op, program, select
 from tests.server.here import Here, metadata_of
 from tests.server.support import PUT, UPDATE, UPSERT, error_of, get, put, write
@@ -178,18 +178,14 @@ async def test_a_row_ends_with_its_deadline(here: Here) -> None:
     assert error_of(failure.value).sqlstate == errors.CANCELLED
 
 
+@pytest.mark.alone
 def test_a_row_is_no_longer_than_a_message() -> None:
     store = BusyStore()
     request = select(*map(replaced, range(850, 1_150)))  # the row would have 300 MB; the request has 600 KB
     request.select.from_session = False
-    tracemalloc.start()
-    try:
+    with memory_below(60_000_000):
         error = store.refused(request)
-        _, computed = tracemalloc.get_traced_memory()
-    finally:
-        tracemalloc.stop()
     assert (error.sqlstate, error.message) == (errors.TOO_COMPLEX, "a row has at most 4,194,304 bytes")
-    assert computed < 60_000_000
 
 
 def test_a_chain_of_constants_keeps_no_partial_result() -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import csv
 import io
 import json
-import tracemalloc
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -21,6 +20,7 @@ from wcwidth import wcswidth
 from kvql import errors
 from kvql.result import Notice
 from kvql.values import Json
+from tests.memory import memory_below
 
 ROWS: list[tuple[Any, ...]] = [
     ("a", 1),
@@ -132,6 +132,7 @@ def test_markdown() -> None:
 
 
 @pytest.mark.parametrize("form", list(Format))
+@pytest.mark.alone
 def test_a_result_of_any_length_streams(form: Format) -> None:
     """A long result needs no more memory than a short one. A list of these rows would take 60 MB."""
     if form is Format.KVQL:
@@ -145,13 +146,9 @@ def test_a_result_of_any_length_streams(form: Format) -> None:
         for i in range(count):
             yield f"key:{i}", "x" * 90
 
-    tracemalloc.start()
-    try:
+    with memory_below(2_500_000):
         count = write_rows(form, ("key", "value"), rows(20_000), Sink(), Style())
         assert count == 20_000
-        assert tracemalloc.get_traced_memory()[1] < 2_500_000
-    finally:
-        tracemalloc.stop()
 
 
 WIDE = st.text(st.sampled_from("ab 名前é🎉👩\u200d👩\u0301\x1b[31m\n\t\r\u202e\u2028\x00\x9b"), max_size=12)
