@@ -9,6 +9,7 @@ from subprocess import PIPE, Popen
 import pytest
 from kvql_server.statements.constraints import checking
 from kvql_server.statements.prepared import kept
+from kvql_server.statements.write import sequences
 from kvql_server.system import clock
 
 import kvql
@@ -40,6 +41,9 @@ OTHERS = (
     "INSERT INTO p (id) VALUES (#) TTL 1h",
     "INSERT INTO c (id, p, n) VALUES (#, #, DEFAULT)",
     "INSERT INTO c (name) VALUES ($)",
+    "INSERT INTO c (p, name) VALUES (#, $), (#, NULL) RETURNING id",
+    "INSERT INTO c (n, id) VALUES (#, DEFAULT), (DEFAULT, DEFAULT) RETURNING id",
+    "INSERT INTO c (id, n) VALUES (DEFAULT, #), (#, #) RETURNING id",
     "INSERT INTO u (key, other, n) VALUES ($, $, #)",
     "INSERT INTO t (name, n, j) VALUES ($, #, $)",
     "UPDATE p SET id = # WHERE id = #",
@@ -158,6 +162,19 @@ def test_a_new_child_and_the_deletion_of_its_parent_conflict(two, first, second)
     with pytest.raises(kvql.Error) as raised:
         one.execute("COMMIT")
     assert raised.value.sqlstate == "40001"
+
+
+@pytest.mark.parametrize("autocommit", [True, False])
+@pytest.mark.parametrize("rows", ["(n) VALUES (?), (?)", "VALUES (DEFAULT, ?), (DEFAULT, ?)"])
+def test_a_function_numbers_several_rows(two, monkeypatch, autocommit, rows):
+    one, _ = two
+    one.execute("CREATE TABLE g (id INTEGER GENERATED ALWAYS AS IDENTITY PRIMARY KEY, n INTEGER)")
+    one.autocommit = autocommit
+    for number in range(1, 30, 2):
+        if number == 21:
+            monkeypatch.setattr(sequences, "fill", lambda *_: pytest.fail("the executor took the numbers"))
+        assert one.execute(f"INSERT INTO g {rows} RETURNING *", [7, 8]).fetchall() == [(number, 7), (number + 1, 8)]
+    assert one.execute("SELECT lastval()").fetchall() == [(30,)]
 
 
 def test_open_transactions_take_different_numbers(two):

@@ -139,7 +139,7 @@ class Statements(ByKeys):
         code.translate()
         conflicts = Conflicts(transaction, call, namespace, record, 0, transaction.time)
         convert, rows, is_one = self._given(command, namespace, record)
-        need(not convert.reserved and (is_one or not (conflicts.indexes or convert.columns != convert.named)))
+        need(is_one or not conflicts.indexes)
         need(all(one.not_null or one.identity != ON_NULL for one in convert.counted))
         returning = insert.returning_of(transaction, call, namespace, record, 0)
         code.add("rows, count, start = [], 0, io.start()", *["seen = set()"] * (not is_one))
@@ -180,16 +180,24 @@ class Statements(ByKeys):
             need(not (request.postgres or request.tell_expiry))  # these add casts, and a column
             found, columns = self._query(command.select)
             need(len((convert := converter(len(columns))).named) == len(columns))
+            need(convert.columns == convert.named and not convert.reserved)
             return convert, found, False
         convert = converter(width := command.width)
         values = decode_values(command.values, expressions=True, intervals=True)
         need(len(convert.named) == width and 0 < len(values) <= KEYS_MAX * width and not len(values) % width)
-        codes = [self._code_of(command, record, at, value) for at, value in enumerate(values)]
-        numbers = [
-            self._number(namespace, record, one) for one in convert.counted if one.name in convert.columns[width:]
-        ]
-        rows = [f"({', '.join(codes[at : at + width] + numbers)},), " for at in range(0, len(codes), width)]
-        return convert, f"({''.join(rows)})", len(rows) == 1
+        rows: list[dict[str, str]] = [{} for _ in values[::width]]
+        for field in [one for one in convert.counted if one.name in convert.columns]:
+            at = convert.columns.index(field.name)
+            if at >= width or all(type(one) is pb.Expression and defaults.is_word(one) for one in values[at::width]):
+                numbers = self._numbers(namespace, record, field, len(rows))
+                for place, row in enumerate(rows):
+                    row[field.name] = f"{numbers}[{place}]"
+        need(all(one.name in rows[0] for one in convert.reserved))
+        for at, value in enumerate(values):
+            if (name := convert.named[at % width]) not in rows[at // width]:
+                rows[at // width][name] = self._code_of(command, record, at, value)
+        tuples = [f"({', '.join([row[name] for name in convert.columns])},), " for row in rows]
+        return convert, f"({''.join(tuples)})", len(rows) == 1
 
     def _built(self, convert: Converter, record: Namespace) -> bool:
         """Write the code for ``convert.row``, if the statement sets only declared fields and the key."""
@@ -247,8 +255,8 @@ class Statements(ByKeys):
             self._call, self._transaction.time, value, 0, insert_rows.field_at(command, record, at)
         )[1]
 
-    def _number(self, namespace: str, record: Namespace, field: Field) -> str:
-        """Return the variable with the next number of a column's sequence."""
+    def _numbers(self, namespace: str, record: Namespace, field: Field, count: int) -> str:
+        """Return the variable with the next numbers of a column's sequence."""
         from kvql_server.statements.write import sequences
 
         code, sequence = self._code, step(self._call.access.catalog.sequence(self._transaction, field.sequence))
@@ -259,8 +267,8 @@ class Statements(ByKeys):
         take = partial(
             sequences.take_directly, field.sequence, sequence, definition(index, record.fields) if index else None
         )
-        code.add(f"{(number := code.name('t'))} = {code.bind(take)}(io, {self._storage}, writes)")
-        return number
+        code.add(f"{(numbers := code.name('t'))} = {code.bind(take)}(io, {self._storage}, writes, {count})")
+        return numbers
 
     def _generated_key(self, namespace: str) -> None:
         """Give a row without a key the next number, as ``insert._keys`` does."""

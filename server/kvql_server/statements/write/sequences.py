@@ -121,14 +121,20 @@ async def fill(transaction: Transaction, call: Call, name: str, column: list[Any
 
 
 def take_directly(
-    name: str, sequence: Sequence, index: Definition | None, io: Reader, storage: str, writes: list[Put]
-) -> int:
-    """Take one number for a prepared statement. ``index`` is that of ``followed_index``."""
-    number = io.advance(sequence.counter, lambda last: Counter(name, sequence, last=last).take(1)[0], writes)
-    if index is not None and not io.lacks(storage, index, part(number), None):
+    name: str, sequence: Sequence, index: Definition | None, io: Reader, storage: str, writes: list[Put], count: int
+) -> list[int]:
+    """Take numbers for a prepared statement. ``index`` is that of ``followed_index``."""
+    numbers: list[int] = []
+
+    def following(last: int) -> int:
+        numbers[:] = Counter(name, sequence, last=last).take(count)
+        return numbers[-1]
+
+    last = io.advance(sequence.counter, following, writes)
+    if index is not None and not io.lacks(storage, index, part(numbers[0]), None):
         raise Unusual
-    io.taken[name] = io.taken[""] = number
-    return number
+    io.taken[name] = io.taken[""] = last
+    return numbers
 
 
 class _Wanted(Exception):
