@@ -10,6 +10,7 @@ from kvql_server.sql.reading import indexed
 from kvql_server.statements.prepared import kept
 
 import kvql
+from kvql.values import Json
 
 TABLES = """
 CREATE TABLE t (id INTEGER PRIMARY KEY, a INTEGER, b TEXT, d DECIMAL, at TIMESTAMP);
@@ -29,6 +30,7 @@ INDEXES = (
     "u (a)",
     "docs (x)",
     "docs (y)",
+    "docs (y.z)",
     "docs (x, y)",
 )
 TEXTS = ["a", "A", "ab", "b", "B", "c", "5", "", "[1]", "x" * 300 + "a", "x" * 300 + "b"]
@@ -43,6 +45,7 @@ VALUES = {
     "&": MIXED,
     "^": range(1, 5),
     "!": range(90),
+    "§": [None, None, 1, 5, 8],
     "~": LISTS,
     "`": ODD_LISTS,
 }
@@ -103,9 +106,43 @@ SHORT = (
     "WITH s AS (SELECT * FROM t WHERE a = #) SELECT id FROM s WHERE d = (SELECT max(d) FROM s)",
     "WITH RECURSIVE c(n) AS (SELECT ! UNION SELECT a FROM c JOIN t ON id = n) SELECT n FROM c",
     "WITH RECURSIVE c(n, k) AS (SELECT #, 0 UNION ALL SELECT id, k+1 FROM c, u WHERE a = n AND k < 2) SELECT * FROM c",
+    "SELECT id FROM t WHERE id IS NOT DISTINCT FROM !",
+    "SELECT id FROM t WHERE $::text IS NOT DISTINCT FROM b",
+    "SELECT id FROM t WHERE a IS NOT DISTINCT FROM NULL OR NOT (b <> $)",
+    "SELECT key FROM docs WHERE key IS NOT DISTINCT FROM !::text",
+    "SELECT id FROM t WHERE # IN (id, a)",
+    "SELECT key FROM docs WHERE # IN (x, y)",
+    "SELECT DISTINCT a FROM t WHERE a > # ORDER BY a LIMIT ^",
+    "SELECT DISTINCT b, a FROM t ORDER BY b DESC, a LIMIT ^ OFFSET #",
+    "SELECT u.id, t.id FROM u JOIN t ON t.a = u.a OR t.id = u.id WHERE u.id = # ORDER BY 2",
+    "SELECT u.id, t.id FROM u LEFT JOIN t ON u.a IN (t.a, t.id) AND length(t.b) = ^ WHERE u.a = #",
+    "SELECT (SELECT sum(n) FROM v WHERE n = u.a AND name < $ OR a = u.id) FROM u WHERE id = #",
+    "SELECT id FROM t WHERE EXISTS (SELECT 1 FROM u WHERE u.a = t.a AND u.id = #)",
+    "SELECT key FROM docs WHERE EXISTS (SELECT 1 FROM t WHERE t.b = docs.key AND t.id = ! LIMIT 1)",
+    "UPDATE t SET d = # WHERE EXISTS (SELECT 1 FROM u WHERE t.id = u.a AND u.id = #) RETURNING id",
+    "SELECT key FROM docs WHERE value ->> 'x' = #::text",
+    "SELECT key FROM docs WHERE value -> 'y' ->> 'z' IN ('1', 'a') OR value ->> 'x' = 'true'",
 )
 """Statements that read no table whole."""
 OTHERS = (
+    "SELECT key FROM docs WHERE value ->> 'x' = $ ORDER BY y LIMIT ^",
+    "SELECT key FROM docs WHERE value ->> 'x' > $",
+    "SELECT x, count(*) FROM docs GROUP BY x HAVING x ->> 'z' = ^::text",
+    "SELECT id FROM t WHERE a IS NOT DISTINCT FROM § OR id IS NOT DISTINCT FROM §::integer",
+    "SELECT id FROM t WHERE a IS NOT DISTINCT FROM § ORDER BY b LIMIT ^",
+    "SELECT id FROM t WHERE a IS DISTINCT FROM #",
+    "SELECT id FROM t WHERE # NOT IN (id, a)",
+    "SELECT key FROM docs WHERE x IS NOT DISTINCT FROM &",
+    "SELECT key FROM docs WHERE NOT (x <> &)",
+    "SELECT key FROM docs WHERE & IN (x, y)",
+    "SELECT DISTINCT d FROM t ORDER BY d DESC LIMIT ^",
+    "SELECT DISTINCT a, b FROM t ORDER BY a LIMIT ^ OFFSET #",
+    "SELECT u.id, t.id FROM u LEFT JOIN t ON t.a = u.a OR t.id = u.id WHERE u.id < !",
+    "SELECT u.id, t.id FROM u LEFT JOIN t ON t.a = u.a OR t.d > u.id WHERE u.id = #",
+    "SELECT id FROM t WHERE NOT EXISTS (SELECT 1 FROM u WHERE u.a = t.a AND u.id = #)",
+    "SELECT id FROM t WHERE EXISTS (SELECT count(*) FROM u WHERE u.a = t.a AND u.id = #)",
+    "SELECT id FROM t WHERE EXISTS (SELECT 1 FROM u z LEFT JOIN u ON u.a = t.a AND u.id = # WHERE z.id = 1)",
+    "SELECT key FROM docs WHERE EXISTS (SELECT 1 FROM docs z WHERE z.y = docs.x AND z.key = !::text)",
     "SELECT key FROM docs WHERE x = & OR x = &",
     "SELECT key FROM docs WHERE x = coalesce(&, 1)",
     "SELECT key FROM docs WHERE x IS NULL",
@@ -159,7 +196,7 @@ class Stores:
             connection.execute("INSERT OR REPLACE INTO docs VALUES (?, ?)", [str(number), document])
 
     def bound(self, text):
-        return re.sub("[#$@&^!~`]", "?", text), [self.chance.choice(VALUES[sign]) for sign in text if sign in VALUES]
+        return re.sub("[#$@&^!§~`]", "?", text), [self.chance.choice(VALUES[sign]) for sign in text if sign in VALUES]
 
     def compare(self, text, given=()):
         answers = []
@@ -169,6 +206,7 @@ class Stores:
                 if at == 2:
                     patch.setattr("kvql_server.sql.planning.narrowing.start_of", lambda *_: None)
                     patch.setattr("kvql_server.sql.planning.access.choose_branches", lambda *_: None)
+                    patch.setattr("kvql_server.sql.planning.access.choose_unchecked", lambda *_: None)
                     patch.setattr("kvql_server.sql.planning.extremes.ends", lambda *_: None)
                     patch.setattr("kvql_server.sql.planning.access.index_in_order", lambda *_: None)
                 cursor = connection.execute(text, given)
@@ -217,12 +255,26 @@ def test_short_statements_with_changing_values_run_as_functions(connections, mon
         assert sum(one is not None for one in results) > 15, text
 
 
-def test_a_field_that_only_another_branch_of_or_needs_is_not_called_absent(connections):
+def test_an_index_finds_every_value_by_its_text(connections):
+    con = connections[0]
+    con.executescript("CREATE NAMESPACE docs; CREATE INDEX ON docs (x); CREATE INDEX ON docs (y)")
+    scalars = ["5", "5.0", "-0.0", "1e3", "1e-9", "1.5e300", "9" * 29, "9" * 400, "0." + "3" * 27, "true", "null"]
+    for key, value in enumerate([*scalars, *[f'"{one}"' for one in scalars], '""', '"[1]"', "[1]", '{"a":1}']):
+        con.execute("INSERT INTO docs VALUES (?, ?)", [str(key), Json(f'{{"x":{value},"y":{key}}}')])
+    for name in "xy":
+        rows = con.execute("SELECT key, value ->> ? FROM docs", [name]).fetchall()
+        for text in [text for _, text in rows if text is not None] * 2:
+            found = con.execute("SELECT key FROM docs WHERE value ->> ? = ?", [name, text]).fetchall()
+            assert found == [(key,) for key, own in rows if own == text], text
+
+
+@pytest.mark.parametrize("first", ["x = ?", "value ->> 'x' = ?::text"])
+def test_a_field_that_only_another_branch_of_or_needs_is_not_called_absent(connections, first):
     con = connections[0]
     con.executescript("CREATE NAMESPACE docs; CREATE INDEX ON docs (x); CREATE INDEX ON docs (y)")
     con.executemany("INSERT INTO docs VALUES (?, ?)", [("a", {"x": 1}), ("b", {"y": 1})])
     for _ in range(5):
-        cursor = con.execute("SELECT key FROM docs WHERE x = ? OR y = ?", [2, 1])
+        cursor = con.execute(f"SELECT key FROM docs WHERE {first} OR y = ?", [2, 1])
         assert (cursor.fetchall(), list(cursor.notices)) == ([("b",)], [])
 
 

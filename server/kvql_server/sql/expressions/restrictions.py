@@ -6,6 +6,7 @@ constants, such as ``email = 'ann@example.com'``.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from copy import copy
 from datetime import datetime
@@ -15,6 +16,7 @@ from typing import Any, Final, NamedTuple
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.sql_types import SqlType, named
+from kvql_server.catalog.records import formula_in
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import EVERY, HAS_ESCAPE, INSENSITIVE, NEGATED, Item
 from kvql_server.sql.expressions.library import arrays, casts, origins, readings, twins
@@ -36,6 +38,8 @@ _COMPARABLE: Final = frozenset({int, float, Decimal, str, bool, bytes, datetime,
 _LISTED: Final = ("int2", "int4", "int8", "text", "varchar", "uuid")
 """The types for which an index finds the items of an array after ``= ANY``."""
 _ITEMS_MAX: Final = 1024
+_NOT_SHORT_SCALAR: Final = re.compile(r"[\[{]|[-.\d]{30,}$|[-.\d]+[eE][-+]?\d+$")
+"""Matches the texts of JSON values that ``twins`` may not find."""
 _EXACT: Final = frozenset({Type.INTEGER, Type.DECIMAL})
 
 
@@ -69,6 +73,8 @@ class Restriction(NamedTuple):
 class _Field(NamedTuple):
     path: tuple[str, ...]
     types: Types = readings.OF_FIELD
+    as_text: bool = False
+    """Whether ``->>`` turns the value into a text."""
 
 
 class Condition(NamedTuple):
@@ -151,7 +157,7 @@ class _Reader:
 
     def _field(self, node: Node) -> _Field | None:
         if node in self._indexed:
-            return _Field(self._indexed[node], self._items[node].types)
+            return _Field(self._indexed[node], self._items[node].types, not formula_in(self._indexed[node]))
         inside: list[str] = []
         while node.op == pb.OP_FIELD:
             inside.append(node.name)
@@ -262,6 +268,8 @@ def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
     values = values_of(written, constants)
     if not values:
         return []
+    if field.as_text:
+        return _of_texts(written, values) if op in (pb.OP_EQ, pb.OP_IN) else []
     if op in _COMPARISONS:
         values = readings.read_all(values, field.types)
     kinds = {type(value) for value in values if value is not None}
@@ -291,6 +299,13 @@ def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
     if op in _RANGES or (op == pb.OP_STARTS_WITH and values[0] and type(values[0]) is str):
         return [Restriction(field.path, op, tuple(values), written)]
     return []
+
+
+def _of_texts(written: Written, texts: Sequence[Any]) -> list[Restriction]:
+    """Return the restriction to the values for which ``->>`` gives one of these texts: 5 and '5' give the same."""
+    if not all(type(one) is str and not _NOT_SHORT_SCALAR.match(one) for one in texts):
+        return []
+    return [Restriction(written.field.path, pb.OP_EQ, (*texts, *twins.doubted(texts)), written)]
 
 
 def is_misleading(op: int, constants: Sequence[Any]) -> bool:

@@ -175,6 +175,13 @@ class Equality(NamedTuple):
     reads_times: bool
 
 
+class Probe(NamedTuple):
+    """An index that finds partners, and the slot of the first input with the values to look for."""
+
+    declared: Index
+    values: Slot
+
+
 class HashJoin(Join):
     """Keeps the rows of the second input in a hash table. Without equalities, each of them is a partner."""
 
@@ -188,27 +195,36 @@ class HashJoin(Join):
         self._probed = 0
         self._unmatched: tuple[Slot, Sequence[Slot]] | None = None
         self._is_matched = bytearray()
-        self.indexed: tuple[Scan, Index, Slot] | None = None
-        """While an index finds the rows for the hash table: their scan, the index, and the slot with its values."""
-        self.for_few_rows: tuple[Scan, Index, Slot] | None = None
+        self.indexed: tuple[Scan, dict[Scan, Probe]] | None = None
+        """While indexes find the rows for the hash table: their scan, and the probe for it or for each branch."""
+        self.for_few_rows: tuple[Scan, Sequence[Probe]] | None = None
         """The arguments for ``look_up``, in case a later clause needs only the first rows."""
         self._looked_up = 0
 
-    def look_up(self, scan: Scan, index: Index, values: Slot) -> None:
-        """Let an index find only the partners of each batch, as long as this is faster than to read all pairs."""
-        self.indexed, scan.lookup = (scan, index, values), index_choice.for_values(index, ())
-        self.detail = self.detail.replace("a hash table", "an index", 1)
+    def look_up(self, scan: Scan, probes: Sequence[Probe]) -> None:
+        """Let indexes find only the partners of each batch, as long as this is faster than to read all pairs. Several
+        probes are the branches of an OR."""
+        searches = {scan if len(probes) == 1 else scan.another(): probe for probe in probes}
+        for one, probe in searches.items():
+            one.lookup = index_choice.for_values(probe.declared, ())
+        if scan not in searches:
+            scan.branches = [*searches]
+        self.indexed, self.reads = (scan, searches), self.reads | {probe.values for probe in probes}
+        self.detail = self.detail.replace("a hash table", "an index", 1) if self.on else "by indexes"
 
-    def _choose_pairs(self, batch: Batch, scan: Scan, index: Index, values: Slot) -> None:
+    def _choose_pairs(self, batch: Batch, scan: Scan, searches: dict[Scan, Probe]) -> None:
         transaction, namespace = self.context.transaction, scan.table.namespace
         self._looked_up += batch.size
         is_few = batch.size <= index_choice.TERMS_MAX and self._looked_up * _INDEX_COST <= max(
             scan.table.size, _INDEX_FREE
         )
         is_few &= len(transaction.writes.of(transaction.storage(namespace))) <= index_choice.TERMS_MAX
-        scan.lookup = index_choice.for_values(index, batch[values]) if is_few else None
-        if scan.lookup is None or not index_choice.finds_few(transaction, namespace, scan.lookup):
+        for one, probe in searches.items() if is_few else ():
+            one.lookup = index_choice.for_values(probe.declared, batch[probe.values])
+            is_few = is_few and index_choice.finds_few(transaction, namespace, one.lookup)
+        if not is_few:
             self.indexed = scan.lookup = None
+            scan.branches = [one for one in scan.branches if one not in searches]
             scan.prepare()
         self._rows = None
 

@@ -85,6 +85,10 @@ class Scan(Operator):
         reach = context.transaction.reach(table.namespace)
         context.hides_pairs |= reach is not None and reach.reads is not None
 
+    def another(self) -> Scan:
+        """Return a new scan of all pairs, with the same slots."""
+        return Scan(self.context, self.table, self.keys, self.entries)
+
     def field_of(self, node: Node) -> Found | None:
         """Return the meaning of an expression, if it names the value of these pairs or one of its fields."""
         return node.field if self.entries in node.slots else None

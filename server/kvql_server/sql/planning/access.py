@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from copy import copy
 from functools import partial, reduce
+from itertools import product
 from operator import attrgetter
 from typing import Any, Final
 
@@ -20,20 +21,21 @@ from kvql_server.sql.expressions.constants import EVERYWHERE, Known
 from kvql_server.sql.expressions.items import EVERY, NEGATED
 from kvql_server.sql.expressions.library.origins import sql_type
 from kvql_server.sql.expressions.restrictions import Condition
-from kvql_server.sql.expressions.trees import SUBQUERY, Node, terms_of, walk
+from kvql_server.sql.expressions.scope import Found
+from kvql_server.sql.expressions.trees import SUBQUERY, Node, walk
 from kvql_server.sql.operators.rows import Filter
 from kvql_server.sql.operators.sorting import Sort
 from kvql_server.sql.operators.sources import Scan
 from kvql_server.sql.operators.subqueries import Subquery
+from kvql_server.sql.planning import implied
 from kvql_server.sql.planning.flow import Flow, share
 from kvql_server.sql.reading import index_choice, pushdown
 from kvql_server.sql.reading.index_choice import FOUND_MAX, TERMS_MAX, Lookup, Ordering
 
 _AS_STORED: Final = frozenset({Type.INTEGER, Type.DECIMAL, Type.TEXT, Type.BOOLEAN})
 """The declared types whose values are read as JSON has them."""
-_CHOSEN_COST: Final = 50
+CHOSEN_COST: Final = 50
 """The number of pairs that a scan reads in the time of one look-up in an index."""
-_BRANCHES_MAX: Final = 32
 _EQUAL: Final = frozenset({pb.OP_EQ, pb.OP_IN, pb.OP_ANY})
 _ENDS: Final[dict[int, int]] = {
     **dict.fromkeys([pb.OP_LT, pb.OP_LE, pb.OP_GT, pb.OP_GE], 1),
@@ -54,6 +56,7 @@ def narrowed(scan: Scan, conditions: Sequence[Node]) -> tuple[float, float]:
     """Estimate how many pairs ``read`` reads for conditions, and how many of them pass. The values of constants do not
     count, so that a prepared statement has one plan for all of them."""
     size, by_column = max(1, scan.table.size), dict[int, tuple[Node, list[Node]]]()
+    conditions = implied.simplified(scan.context.nodes, conditions)
     for one in conditions:
         columns = [child for child in one.children if child.slots]
         if len(columns) == 1 and not one.step.flags & (NEGATED | EVERY) and one.op in COMPARISONS:
@@ -70,8 +73,8 @@ def narrowed(scan: Scan, conditions: Sequence[Node]) -> tuple[float, float]:
         read, rows = min(read, size * part) if is_sought else read, rows * part
     known = [one for _, used in by_column.values() for one in used]
     for either in [one for one in conditions if one.op == pb.OP_OR]:
-        parts = [[one for one in terms_of(part) if one.op != pb.OP_OR] for part in terms_of(either, pb.OP_OR)]
-        if len(parts) <= _BRANCHES_MAX and (found := sum([narrowed(scan, one)[0] for one in parts])) < read / 8:
+        parts = [[one for one in part if one.op != pb.OP_OR] for part in implied.branches(scan.context.nodes, either)]
+        if parts and (found := sum([narrowed(scan, one)[0] for one in parts])) < read / 8:
             read, rows = found, min(rows, found)
             known.append(either)
     return max(1, read), rows * share([one for one in conditions if one not in known])
@@ -103,11 +106,14 @@ def read(scan: Scan, conditions: Sequence[Node]) -> Flow:
     if subquery is None and plain and scan.given is None and table.is_current and scan.path.keys is None:
         if choose_index(scan, scan.where):
             flow.last.size = min(flow.last.size, narrowed(scan, plain)[1])
+        elif implied.simplified(context.nodes, plain) != plain:
+            choose_unchecked(scan, plain)
         choose_branches(scan, plain)
-        if not scan.searches and table.can_push and (left := [one for one in conditions if one in plain]):
+        left = [one for one in conditions if one in plain]
+        if left and table.can_push and not scan.searches and scan.path.keys is None:
             scan.pushed = pushdown.of_condition(Condition.of(left, context.builder.rules))
     for column, values in compared_with if scan.is_whole and scan.pushed is None and scan.given is None else ():
-        is_few = values.use == pb.OP_SUBQUERY or values.last.size * _CHOSEN_COST <= table.size
+        is_few = values.use == pb.OP_SUBQUERY or values.last.size * CHOSEN_COST <= table.size
         if is_few and (index := index_for(scan, column)) is not None:
             scan.chosen, scan.chosen_by = values, index
     if scan.pushed is not None and scan.pushed.is_whole and flow.last.inputs == [scan]:
@@ -143,7 +149,7 @@ def has_formulas(scan: Scan) -> bool:
 
 def condition_of(scan: Scan, conditions: Sequence[Node], items: Mapping[Node, Item]) -> Condition:
     record, rules = scan.table.record, scan.context.builder.rules
-    if not has_formulas(scan):
+    if not (has_formulas(scan) or any(node.name == "->>" for node in items)):
         return Condition.of(conditions, rules, items)
     from kvql_server.sql.reading.formulas import indexed
 
@@ -167,6 +173,7 @@ def choose_unchecked(scan: Scan, conditions: Sequence[Node], most: int = FOUND_M
     """Choose keys or an index by conditions that are checked elsewhere."""
     builder = copy(scan.context.builder)  # this code never runs, so it must leave no notices
     builder.notes, builder.compared, builder.unquoted, builder.places = [], set(), {}, {}
+    conditions = implied.simplified(scan.context.nodes, conditions)
     with suppress(Error):  # ``key`` has stricter rules than a column that only contains the keys
         choose_keys(scan, builder, conditions)
         if scan.path.keys is not None:
@@ -182,20 +189,21 @@ def choose_unchecked(scan: Scan, conditions: Sequence[Node], most: int = FOUND_M
 
 def choose_branches(scan: Scan, conditions: Sequence[Node]) -> None:
     """If a scan reads all pairs, look for an OR for whose every branch keys or an index find few."""
-    for either in [one for one in conditions if one.op == pb.OP_OR and not one.contains]:
-        parts, branches = terms_of(either, pb.OP_OR), list[Scan]()
-        if not (scan.is_whole and scan.table.record.indexes) or len(parts) > _BRANCHES_MAX:
+    for either in [one for one in conditions if scan.table.record.indexes and not one.contains]:
+        parts, branches = implied.branches(scan.context.nodes, either), list[Scan]()
+        if not (scan.is_whole and parts):
             continue
         for part in parts:
-            branches.append(branch := Scan(scan.context, scan.table, scan.keys, scan.entries))
-            choose_unchecked(branch, terms_of(part), TERMS_MAX // len(parts))
+            branches.append(branch := scan.another())
+            choose_unchecked(branch, part, TERMS_MAX // len(parts))
             if branch.lookup is None and branch.path.keys is None:
                 break
         else:
             scan.branches, scan.pushed = branches, None
             indexed = {one.lookup.declared.paths[0] for one in branches if one.lookup}
-            for name in [node.reference for node in walk([either], bool) if node.reference]:
-                if name.found.path in indexed and (path := scan.context.builder.paths.get(name.location)):
+            sources = {node.reference.location[0] for node in walk([either], bool) if node.reference}
+            for location in product(sources, indexed):
+                if path := scan.context.builder.paths.get(location):
                     path.found = True  # the pairs of the other branches need not have this field
 
 
@@ -238,6 +246,11 @@ def read_in_order(scan: Scan, ordering: Ordering, lookup: Lookup, sort: Sort) ->
     """Let a scan read the result of ``index_in_order`` until a sort has enough rows."""
     sort.leave_index = partial(scan.read_by, scan.lookup, scan.pushed)
     scan.lookup, scan.pushed, scan.ordered_by, scan.received = lookup, None, ordering, sort.received
+
+
+def has_one_spelling(field: Found | None) -> bool:
+    """Return whether equal values of a field look the same. For 1 and 1.0, a result has the one with the first key."""
+    return bool(field and field.declared and field.types in ({Type.INTEGER}, {Type.TEXT}, {Type.TIMESTAMP}))
 
 
 def is_never_null(scan: Scan, node: Node) -> bool:

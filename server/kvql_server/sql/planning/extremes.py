@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from typing import Final
 
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Type
 from kvql_server.sql.expressions.constants import EVERYWHERE
 from kvql_server.sql.expressions.items import NEGATED
 from kvql_server.sql.expressions.scope import Found
@@ -20,8 +19,6 @@ from kvql_server.sql.reading.index_choice import Ordering
 from kvql_server.sql.reading.indexed import SPARE_MAX
 
 _CALLS_MAX: Final = 8
-_ONE_SPELLING: Final = ({Type.INTEGER}, {Type.TEXT}, {Type.TIMESTAMP})
-"""The types whose equal values look the same. For 1 and 1.0, an aggregate returns the one with the first key."""
 
 
 def ends(source: Operator, calls: Sequence[Call]) -> Append | None:
@@ -38,7 +35,7 @@ def ends(source: Operator, calls: Sequence[Call]) -> Append | None:
 
 
 def _ordering(field: Found, call: Call) -> Ordering:
-    takes_any, descending = field.declared is not None and field.types in _ONE_SPELLING, call.name == "max"
+    takes_any, descending = access.has_one_spelling(field), call.name == "max"
     return Ordering([field.path], descending, has_more=descending and not takes_any, takes_any=takes_any)
 
 
@@ -55,7 +52,7 @@ def _has_order(scan: Scan, call: Call, *, has_filter: bool) -> bool:
 
 
 def _end(whole: Scan, call: Call, calls: Sequence[Call]) -> Side:
-    scan, nodes = Scan(whole.context, whole.table, whole.keys, whole.entries), whole.context.nodes
+    scan, nodes = whole.another(), whole.context.nodes
     flow, [node], one_row = access.read(scan, whole.conditions), call.node.children, pb.SelectCommand(limit=1)
     [slot] = flow.slots([node])
     if (field := scan.field_of(node)) is None:

@@ -8,7 +8,7 @@
 4. *Order joins by size.* The next source is always the one that is expected to add the fewest rows. Several first
    sources are tried, among them those that a key or an index narrows.
 5. *Choose the method.* An equality with the key of a namespace is a look-up; other equalities use a hash table,
-   which an index fills if few rows need partners.
+   which an index fills if few rows need partners. For an OR of equalities, each branch needs an index.
 """
 
 from __future__ import annotations
@@ -25,11 +25,12 @@ from kvql_server.catalog.records import Index
 from kvql_server.sql.expressions.library.origins import sql_type
 from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Slot, terms_of, walk
 from kvql_server.sql.operators.base import Context, Operator
-from kvql_server.sql.operators.joins import Equality, HashJoin, Join, KeyJoin, Test
+from kvql_server.sql.operators.joins import Equality, HashJoin, Join, KeyJoin, Probe, Test
 from kvql_server.sql.operators.sources import Given, OneRow, Scan
-from kvql_server.sql.planning import access, narrowing
+from kvql_server.sql.planning import access, implied, narrowing
 from kvql_server.sql.planning.flow import Flow, share
 from kvql_server.sql.planning.names import Nest
+from kvql_server.sql.reading.index_choice import PLAIN
 
 _COST_FREE: Final = 200
 """Joins that are expected to handle fewer rows begin with the first source, so that their rows have its order."""
@@ -195,7 +196,9 @@ class Joiner:
 
     def _read(self, unit: Unit) -> Flow:
         if isinstance(unit.source, Scan):
-            return access.read(unit.source, unit.filters)
+            flow = access.read(unit.source, unit.filters)
+            narrowing.by_exists(unit.source, unit.filters)
+            return flow
         if unit.source is not None:
             flow = Flow(unit.source)
         elif len(unit.sides) == 1:
@@ -242,17 +245,18 @@ class Joiner:
             join.detail = f"by the key of namespace {scan.table.shown}: {self._context.text([link.condition])}"
             rest = [*[one for one in conditions if one is not link.condition], *unit.filters]
         else:
-            right = self._read(unit)
+            right, either = self._read(unit), {} if links else _either(conditions, unit)
+            probes = [*map(Probe, either.values(), flow.slots([link.known for link in either]))]
             join, rest = self._hashed(flow, right, unit.slots, conditions)
             if (start := unit.start) is not None and start.scan.path.keys is None and start.scan.chosen is None:
                 found = [(unit.index_for(link.own), one) for link, one in zip(links, join.on, strict=True)]
-                index, equality = next((one for one in found if one[0] and not one[1].reads_times), (None, None))
+                probes = probes or [Probe(index, one.left) for index, one in found if index and not one.reads_times][:1]
                 # if the rows turn out to be many, the join reads the whole namespace after all
                 may_be_few = unit.read == unit.size and (flow.last.depends or self._context.is_prepared)
-                if index and equality and (may_be_few or before * _INDEX_COST <= max(unit.read, _COST_FREE)):
-                    join.look_up(start.claim(), index, equality.left)
-                elif index and equality and unit.read == unit.size:
-                    join.for_few_rows = start.claim(), index, equality.left
+                if probes and (may_be_few or before * _INDEX_COST <= max(unit.read, _COST_FREE)):
+                    join.look_up(start.claim(), probes)
+                elif probes and unit.read == unit.size:
+                    join.for_few_rows = start.claim(), probes
         flow.last = join
         if unit.on is None:
             flow.filter(rest)
@@ -329,6 +333,33 @@ def _links(conditions: Iterable[Node], slots: frozenset[Slot]) -> list[_Link]:
     ]
 
 
+def _either(conditions: Sequence[Node], unit: Unit) -> dict[_Link, Index]:
+    """Return an equality and its index for each branch of an OR, if one of the conditions has them all."""
+    if unit.start is None or (scan := unit.start.scan).searches or scan.pushed is not None:
+        return {}
+    for condition in conditions:
+        found = [
+            [
+                (link, index)
+                for link in _links(terms, unit.slots)
+                if _is_alike(link) and (index := unit.index_for(link.own))
+            ]
+            for terms in implied.branches(scan.context.nodes, condition)
+        ]
+        if found and all(found):
+            return dict([first for first, *_ in found])
+    return {}
+
+
+def _is_alike(link: _Link) -> bool:
+    """Return whether both sides are columns that ``=`` compares as an index does, without conversions or notices."""
+    kinds = set[object]()
+    for one in (link.known.reference, link.own.reference):
+        sql = one and sql_type(one.found.types if one.columns or one.found.path else one.slot.types)
+        kinds.add(sql and (sql.name == "uuid" or PLAIN.get(sql.name)))
+    return len(kinds) == 1 and all(kinds)
+
+
 def _by_key(links: Sequence[_Link], unit: Unit) -> _Link | None:
     scan = unit.source
     if not isinstance(scan, Scan) or scan.table.is_history:
@@ -391,6 +422,9 @@ def _step(unit: Unit, rows: float, joined: dict[Slot, Unit], conditions: Sequenc
         factor /= max([_values(link, unit, joined) for link in links]) * 2 ** (len(links) - 1)
         if any(unit.index_for(link.own) for link in links):
             read = min(read, rows * _INDEX_COST)
+    elif either := _either(ready, unit):
+        factor *= min(1, sum([1 / _values(link, unit, joined) for link in either]))
+        read = min(read, rows * _INDEX_COST * len(either))
     else:
         factor *= share(ready) * (1 if unit.attach else 4)
     return not (ready or unit.attach), max(factor, 1) if unit.on is not None else factor, read

@@ -1,23 +1,25 @@
 """Let a condition, a join or ORDER BY outside a view, a subquery or groups choose the keys or the index inside.
 
 The condition itself stays outside. So it is never computed for a row that the inner query leaves out, and neither an
-error nor a notice of it can show such a row.
+error nor a notice of it can show such a row. EXISTS works the other way: its conditions choose the pairs outside.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.expressions.trees import VOLATILE, Node, Nodes, Slot, rebuilt
 from kvql_server.sql.operators.aggregation import Aggregate
 from kvql_server.sql.operators.base import Operator
-from kvql_server.sql.operators.joins import Join
-from kvql_server.sql.operators.rows import Compute, Filter, Pass
+from kvql_server.sql.operators.joins import HashJoin, Join
+from kvql_server.sql.operators.rows import Compute, Distinct, Filter, Limit, Pass
 from kvql_server.sql.operators.sorting import Sort
-from kvql_server.sql.operators.sources import Named, Scan, Shared
-from kvql_server.sql.operators.subqueries import Apply
+from kvql_server.sql.operators.sources import Given, Named, Scan, Shared
+from kvql_server.sql.operators.subqueries import Apply, Subquery
 from kvql_server.sql.planning import access
+from kvql_server.sql.planning.flow import Flow
 
 
 class Start(NamedTuple):
@@ -46,6 +48,12 @@ class Start(NamedTuple):
 
 
 def start_of(last: Operator) -> Start | None:
+    """Return the first scan of a plan, if it can still be narrowed."""
+    start = _traced(last)
+    return start if start and start.scan.path.keys is None and start.scan.chosen is None else None
+
+
+def _traced(last: Operator) -> Start | None:
     nodes, origins, shared, is_grouped = last.context.nodes, dict[Slot, Node](), list[Shared](), False
     while not isinstance(last, Scan):
         if isinstance(last, Compute) and not any(node.contains & VOLATILE for node in last.nodes):
@@ -61,7 +69,7 @@ def start_of(last: Operator) -> Start | None:
     # 1 and 1.0 are one group, but an index on an expression can tell them apart
     if is_grouped and (last.pushed is not None or access.has_formulas(last)):
         return None
-    return Start(last, origins, shared) if last.path.keys is None and last.chosen is None else None
+    return Start(last, origins, shared)
 
 
 def narrow(last: Operator, conditions: Sequence[Node]) -> None:
@@ -69,6 +77,35 @@ def narrow(last: Operator, conditions: Sequence[Node]) -> None:
     if conditions and (start := start_of(last)) is not None and (own := start.own(conditions)):
         access.choose_unchecked(start.claim(), own)
         access.choose_branches(start.scan, own)
+
+
+def by_exists(scan: Scan, conditions: Sequence[Node]) -> None:
+    """Let a scan read only the partners of the few rows that keys or an index find inside an EXISTS."""
+    for exists in [one for one in conditions if one.op == pb.OP_EXISTS and not one.step.flags]:
+        for column, source, own in _correlations(exists):
+            index, is_free = access.index_for(scan, column), scan.is_whole and scan.pushed is None
+            if not (is_free and scan.table.is_current and (index or column.plain is scan.keys)):
+                continue
+            access.choose_unchecked(few := source.another(), source.conditions)
+            access.choose_branches(few, source.conditions)
+            rows = min(few.size, access.narrowed(few, source.conditions)[0])
+            if (few.searches or few.path.keys is not None) and rows * access.CHOSEN_COST <= scan.table.size:
+                values = (flow := Flow(few)).slots([own])
+                scan.chosen = Subquery(flow.last, values, pb.OP_ROWS, exists.at, Given(scan.context, []), None)
+                scan.chosen_by = index
+
+
+def _correlations(exists: Node) -> Iterator[tuple[Node, Scan, Node]]:
+    """Yield each outer value that must equal a column for EXISTS to be TRUE, with this column's scan and the column."""
+    subquery: Subquery = exists.value
+    outer, last = dict(zip(subquery.outer.added, exists.children, strict=True)), subquery.last
+    while isinstance(last, Compute | Limit | Distinct) or _treats_rows_alone(last):
+        if isinstance(last, HashJoin) and not last.is_outer and (start := _traced(last.inputs[1])) is not None:
+            for left, right, reads_times in last.on:
+                own = start.inner(last.context.nodes.of_slot(right))
+                if left in outer and not reads_times and start.scan.field_of(own) and start.scan.table.is_current:
+                    yield outer[left], start.scan, own
+        last = last.inputs[0]
 
 
 def _treats_rows_alone(operator: Operator) -> bool:

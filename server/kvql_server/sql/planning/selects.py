@@ -451,8 +451,12 @@ def _use_index(scan: Scan, sort: Sort, nodes: Sequence[Node]) -> None:
             break
         fields.append(field.path)
     ordering, lookup = Ordering(fields, descending, has_more=len(fields) < len(nodes)), None
+    decided = {key.slot for key, node in zip(sort.keys, nodes, strict=False) if access.has_one_spelling(node.field)}
+    takes_any_order = all(
+        decided.issuperset(one.slots) if isinstance(one, Distinct) else isinstance(one, Join | Apply) for one in others
+    )
     # before a join, a condition may have chosen the pairs better than the order does
-    may_pass = not others or (scan.keys_to_read is EVERYWHERE and all(isinstance(one, Join | Apply) for one in others))
+    may_pass = not others or (scan.keys_to_read is EVERYWHERE and takes_any_order)
     if sort.count and sort.count <= FOUND_MAX and may_pass:
         lookup = access.index_in_order(scan, ordering)
     if lookup and others and scan.lookup and scan.lookup.declared.paths[0] != lookup.declared.paths[0]:

@@ -1,4 +1,4 @@
-"""Find the expressions of indexes, such as ``lower(email)``, in the condition of a query."""
+"""Find the expressions of indexes, such as ``lower(email)`` or ``value ->> 'email'``, in the condition of a query."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Hashable, Mapping
 from typing import Final
 
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Type
 from kvql_server.catalog.records import Namespace, formula_in
 from kvql_server.sql.expressions import Item, Scope
 from kvql_server.sql.expressions.library.environment import Rules
@@ -19,7 +20,7 @@ _UNDER_ALL_RULES: Final = ("lower", "upper")
 
 def indexed(record: Namespace, items: Mapping[Node, Item], rules: Rules) -> dict[Node, tuple[str, ...]]:
     """Return the nodes among ``items`` whose texts or integers an index has, each with its path in the index."""
-    scope, found = Scope("", record.fields), dict[Node, tuple[str, ...]]()
+    scope, found = Scope("", record.fields), _members(record, items)
     for index, path in [(one, own) for one in record.indexes for own in one.paths if formula_in(own)]:
         stored = [*walk(nodes_of(decoded(formula_in(path)))[-1:], bool)]
         if rules != Rules(index.postgres) and not all(one.parts or one.name in _UNDER_ALL_RULES for one in stored):
@@ -29,9 +30,26 @@ def indexed(record: Namespace, items: Mapping[Node, Item], rules: Rules) -> dict
             is_same = node.op == stored[0].op and all(_meaning(a, scope) == _meaning(b, scope) for a, b in pairs)
             if is_same and (sql := sql_type(item.types)) is not None and sql.name in PLAIN:
                 found[node] = path
-                for known in filter(None, [items[one].known for one in walk([node], bool)]):
-                    known.is_read = True  # with another constant, a prepared statement has another expression
+    for known in filter(None, [items[one].known for one in walk(found, bool)]):
+        known.is_read = True  # with another constant, a prepared statement has another expression
     return found
+
+
+def _members(record: Namespace, items: Mapping[Node, Item]) -> dict[Node, tuple[str, ...]]:
+    """Return the calls of ``->>`` that read an indexed field. An index may have a declared one as another type."""
+    paths = {path for index in record.indexes for path in index.paths} - {(one.name,) for one in record.fields}
+    found: dict[Node, tuple[str, ...]] = {}
+    for call in [one for one in items if one.op == pb.OP_CALL and one.name == "->>"]:
+        node, names = call, list[str]()
+        while (node is call or _is_subscript(node)) and type(node.children[1].value) is str:
+            node, names = node.children[0], [node.children[1].value, *names]
+        if node.field and Type.JSON in node.field.types and (path := (*node.field.path, *names)) in paths:
+            found[call] = path
+    return {node: path for node, path in found.items() if not formula_in(path)}
+
+
+def _is_subscript(node: Node) -> bool:
+    return (node.op == pb.OP_INDEX and not node.step.flags) or (node.op == pb.OP_CALL and node.name == "->")
 
 
 def _meaning(node: Node, scope: Scope) -> Hashable:

@@ -286,13 +286,14 @@ class Loops:
         if left:
             code.open(f"if {' and '.join([f'{slot.variable} is not None' for slot in left])}:")
         if join.indexed is not None:
-            scan, index, values = join.indexed
-            self._joined[scan] = f"{code.bind(index_choice.for_values)}({code.bind(index)}, ({values.variable},))"
+            (scan, searches), find = join.indexed, code.bind(index_choice.for_values)
+            for one, (index, values) in searches.items():
+                self._joined[one] = f"{find}({code.bind(index)}, ({values.variable},))"
             record, name = scan.table.record, values.variable
             kinds = [
                 index_choice.PLAIN.get(named(one.type).name) for one in record.fields if ((one.name,),) == index.paths
             ]
-            is_all = scan.keys_to_read is EVERYWHERE and scan.chosen is None
+            is_all = scan in searches and scan.keys_to_read is EVERYWHERE and scan.chosen is None
             if record.keyed and index.constraint == PRIMARY_KEY and is_all and any(kinds):
                 code.unless(f"type({name}) is not {code.bind(kinds[0])}")
                 self._partner[scan] = f"{code.bind(key_of)}(({name},))"

@@ -1,0 +1,43 @@
+"""Rewrite conditions in the few forms for which keys and indexes are chosen.
+
+The result is TRUE whenever the condition is. It only chooses the pairs to read: the statement still checks the
+condition as it is written, and so has the same errors and notices.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.sql.expressions.items import NEGATED
+from kvql_server.sql.expressions.trees import Node, Nodes, terms_of
+
+_BRANCHES_MAX: Final = 32
+
+
+def simplified(nodes: Nodes, conditions: Sequence[Node]) -> list[Node]:
+    return [one if one.contains else _simplified(nodes, one) for one in conditions]
+
+
+def _simplified(nodes: Nodes, node: Node) -> Node:
+    sides, is_negated = node.children, node.step.flags & NEGATED
+    if node.op == pb.OP_NOT and sides[0].op == pb.OP_NE:
+        return nodes.operator(pb.OP_EQ, sides[0].children)
+    if node.op == pb.OP_DISTINCT and is_negated:
+        column, other = sides if sides[0].slots else sides[::-1]
+        given = other.children[0] if other.op == pb.OP_CAST and type(other.children[0].value) in (int, str) else other
+        if given.op == pb.OP_CONSTANT:
+            return nodes.operator(pb.OP_IS_NULL, [column]) if given.value is None else nodes.operator(pb.OP_EQ, sides)
+    if node.op == pb.OP_IN and not is_negated and all(one.field for one in sides[1:]):
+        # items of different types would convert each other
+        types = {one.field and one.field.declared and one.field.declared.type for one in sides[1:]}
+        if len(types) == 1:
+            return nodes.joined(pb.OP_OR, [nodes.operator(pb.OP_EQ, [one, sides[0]]) for one in sides[1:]])
+    return node
+
+
+def branches(nodes: Nodes, condition: Node) -> list[list[Node]]:
+    """Return the branches of an OR, each as the terms that AND joins. Return none for other conditions."""
+    parts = [part for one in simplified(nodes, terms_of(condition, pb.OP_OR)) for part in terms_of(one, pb.OP_OR)]
+    return [simplified(nodes, terms_of(part)) for part in parts] if 1 < len(parts) <= _BRANCHES_MAX else []
