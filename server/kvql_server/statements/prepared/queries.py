@@ -25,7 +25,7 @@ from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.aggregation import Aggregate
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.batches import Batch
-from kvql_server.sql.operators.joins import Expand, HashJoin, Join, KeyJoin
+from kvql_server.sql.operators.joins import Expand, HashJoin, Join, KeyJoin, Probe
 from kvql_server.sql.operators.rows import Append, Compute, Distinct, Filter, Limit, Pass, Subtract
 from kvql_server.sql.operators.sorting import Sort, SortKey
 from kvql_server.sql.operators.sources import Count, Given, Named, OneRow, Recursion, Scan, Shared, keys_in, part_for
@@ -289,14 +289,8 @@ class Loops:
             (scan, searches), find = join.indexed, code.bind(index_choice.for_values)
             for one, (index, values) in searches.items():
                 self._joined[one] = f"{find}({code.bind(index)}, ({values.variable},))"
-            record, name = scan.table.record, values.variable
-            kinds = [
-                index_choice.PLAIN.get(named(one.type).name) for one in record.fields if ((one.name,),) == index.paths
-            ]
-            is_all = scan in searches and scan.keys_to_read is EVERYWHERE and scan.chosen is None
-            if record.keyed and index.constraint == PRIMARY_KEY and is_all and any(kinds):
-                code.unless(f"type({name}) is not {code.bind(kinds[0])}")
-                self._partner[scan] = f"{code.bind(key_of)}(({name},))"
+            if scan in searches:
+                self._by_primary_key(scan, searches[scan])
             slots = self.each(join.inputs[1])
             code.open(f"if {self._key(left)} == {self._key(right)}:")
             return slots
@@ -306,6 +300,15 @@ class Loops:
             code.add(f"{table}.setdefault({self._key(right)}, []).append({_names(slots)})")
         code.open(f"for {_names(slots)} in io.counted({table}.get({self._key(left)}, ())):")
         return slots
+
+    def _by_primary_key(self, scan: Scan, probe: Probe) -> None:
+        """Compute the key of the partner instead of searching the index, if this is the primary key."""
+        code, record, index, name = self._code, scan.table.record, probe.declared, probe.values.variable
+        kinds = [index_choice.PLAIN.get(named(one.type).name) for one in record.fields if ((one.name,),) == index.paths]
+        is_all = scan.keys_to_read is EVERYWHERE and scan.chosen is None
+        if record.keyed and index.constraint == PRIMARY_KEY and is_all and any(kinds):
+            code.unless(f"type({name}) is not {code.bind(kinds[0])}")
+            self._partner[scan] = f"{code.bind(key_of)}(({name},))"
 
     def _apply(self, apply: Apply) -> list[Slot]:
         code, result = self._code, self._code.name("r")
