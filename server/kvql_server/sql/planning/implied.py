@@ -1,7 +1,7 @@
 """Rewrite conditions in the few forms for which keys and indexes are chosen.
 
 The result is TRUE whenever the condition is. It only chooses the pairs to read: the statement still checks the
-condition as it is written, and so has the same errors and notices.
+condition as it is written, so errors and notices are about the text of the user.
 """
 
 from __future__ import annotations
