@@ -21,7 +21,7 @@ def main() -> int:
     if arguments.data:
         print(*data.for_kvql(arguments.seed), sep=";\n", end=";\n")
         return 0
-    with cluster.started(cluster.programs() or sys.exit(cluster.HOW_TO_INSTALL)) as postgres:
+    with cluster.started(cluster.programs() or sys.exit(cluster.HOW_TO_INSTALL), limit_s=5) as postgres:
         numbers = range(arguments.first, arguments.first + arguments.count)
         outcome = compare.run(postgres, arguments.seed, numbers, alone=arguments.alone)
     failures = outcome.failures + outcome.rejected * arguments.alone

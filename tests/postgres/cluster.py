@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 HOW_TO_INSTALL = "PostgreSQL is not installed; install Debian's package postgresql, or put its initdb into PATH"
-_SETTINGS = "listen_addresses = ''\nfsync = off\njit = off\ntimezone = 'UTC'\nstatement_timeout = '5s'\n"
+_SETTINGS = "listen_addresses = ''\nfsync = off\njit = off\ntimezone = 'UTC'\n"
 # The exception at the end undoes the change. Rows are converted to JSON so that their values keep their types.
 _ANSWER = """
 CREATE FUNCTION answer(change text, query text) RETURNS jsonb LANGUAGE plpgsql AS $$
@@ -75,13 +75,16 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def started(programs: Path) -> Iterator[Cluster]:
-    """Start a server that listens only on a Unix socket in its own folder. Its texts sort by code points, as KVQL's."""
+def started(programs: Path, *, limit_s: int = 120) -> Iterator[Cluster]:
+    """Start a server that listens only on a Unix socket in its own folder. Its texts sort by code points, as KVQL's.
+
+    ``limit_s`` ends a statement that hangs. It is long, so that a busy machine gets the same answers as an idle one.
+    """
     with tempfile.TemporaryDirectory(prefix="kvql-pg-") as name:
         cluster, data = Cluster(programs, Path(name)), Path(name, "data")
         cluster.call("initdb", "--no-sync", "--auth=trust", "--username=postgres", "--locale=C", "-E", "UTF8", data)
         with (data / "postgresql.conf").open("a", encoding="utf-8") as file:
-            file.write(f"{_SETTINGS}unix_socket_directories = '{name}'\n")
+            file.write(f"{_SETTINGS}statement_timeout = '{limit_s}s'\nunix_socket_directories = '{name}'\n")
         cluster.call("pg_ctl", "-D", data, "-l", data / "log", "start")
         try:
             cluster.run(_ANSWER)
