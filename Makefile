@@ -15,8 +15,6 @@ DOCS_LOCK := requirements/docs.txt
 
 # how many pytest workers: for two cores, and more because tests often wait, the long ones most
 WORKERS ?= $(if $(filter test,$@),3,4)
-# the Python that runs the tests
-TESTED = $(RUN)
 ROW ?= all
 N ?= 20000
 ROUNDS ?= 500
@@ -76,7 +74,7 @@ edge-down: $(STAMP) ## stop them
 
 # tests/scheduling.py shares the tests among the workers
 # if a worker is lost, end the run: pytest-xdist 3.8 would wait forever for the tests of a new one
-TESTS = $(TESTED) -m pytest -q -n $(WORKERS) --max-worker-restart 0
+TESTS = $(RUN) -m pytest -q -n $(WORKERS) --max-worker-restart 0
 
 test: $(STAMP) ## the quick tests of every part: about ten minutes on two cores, without root and without other servers
 	@$(TESTS) -m 'not long' $(PYTEST)

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Install the built wheel in an empty environment and use it from another folder as a new user does.
-#   tools/smoke_wheel.sh DIST WORK
+#   tools/smoke_wheel.sh DIST WORK [PYTHON]
 set -euo pipefail
 dist="$(cd "$1" && pwd)"
 mkdir -p "$2/home"
 work="$(cd "$2" && pwd)"
 root="$(cd "$(dirname "$0")/.." && pwd)"
 
-"$root/.venv/bin/python" -m venv "$work/venv"
+"${3:-$root/.venv/bin/python}" -m venv "$work/venv"
 wheel="$(ls "$dist"/*.whl | tail -n 1)"
 # the versions of the lock, only those that the wheel asks for
 sed -E 's/ *\\$//; /^ +--hash/d; /^ *#/d' "$root/requirements/dev.txt" >"$work/constraints.txt"
