@@ -105,7 +105,7 @@ check-others: $(STAMP)
 	@$(RUN) tools/make_settings.py --check
 	@$(RUN) tools/golden_coverage.py
 	@$(RUN) tools/golden_rules.py
-	@out=$$($(RUN) -m pytest -q --noconftest tests/contracts/test_house_rules.py) || { echo "$$out"; exit 1; }
+	@out=$$($(RUN) -m pytest -q --noconftest tests/project/test_house_rules.py) || { echo "$$out"; exit 1; }
 
 format: $(STAMP) ## put the code into ruff's format
 	@$(RUN) -m ruff format --quiet .
@@ -130,7 +130,7 @@ docs: $(DOCS_STAMP) ## build the manual as a site with search in build/docs; a b
 
 pictures: $(STAMP) ## draw the pictures in docs from a real shell and a real browser; look at them
 	@$(RUN) tools/make_pictures.py
-	@$(RUN) -m tests.console.picture docs/console.png
+	@$(RUN) -m tests.server.frontends.http.console.picture docs/console.png
 
 CONSOLE_TOOLS := tools/console/node_modules/.package-lock.json
 
@@ -159,8 +159,8 @@ logictest: $(STAMP) ## FILES=…: run sqllogictest files or folders; MOST=500 sa
 soak: $(STAMP) ## SECONDS=1800: the long forms of the proofs in turn, seeds printed; SEED= repeats their choices, ONLY= names one
 	@$(RUN) -m tools.soak --seconds $(SECONDS) $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only $(ONLY))
 
-mutants: $(STAMP) ## plant every fault of tests/engine/mutants.py in the store and see whether the suites catch it
-	@$(RUN) -m tests.engine.mutants
+mutants: $(STAMP) ## plant every fault of tests/server/engines/mutants.py in the store and see whether the suites catch it
+	@$(RUN) -m tests.server.engines.mutants
 
 soak-kill: $(STAMP) ## ROUNDS=500: kill -9 under four writers, and look for lost or invented writes
 	@$(RUN) tools/soak_kill.py --rounds $(ROUNDS)

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from bench.measure import Figure
-from tests.edge.parts import Edge, get
+from tests.server.frontends.gateway.parts import Edge, get
 
 CHANGES: Final = 200
 ROUNDS: Final = 3

@@ -17,7 +17,7 @@ import kvql
 from bench.edge import _cpu_s
 from bench.measure import Figure, compare, cpu_us
 from kvql.result import Result
-from tests.http.client import HTTP, basic
+from tests.server.frontends.http.client import HTTP, basic
 from tests.servers import Server
 
 ROUNDS: Final = 3

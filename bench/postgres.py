@@ -17,7 +17,7 @@ import psycopg
 
 from bench.measure import Figure, compare, seconds
 from tests.postgres import cluster
-from tests.postgres_port import port
+from tests.server.frontends.postgres import port
 
 METHOD: Final = "against PostgreSQL; both over TLS and durable; a table of 100,000 rows with four columns."
 ROUNDS, ROWS, SECONDS = 3, 100_000, 2

@@ -17,8 +17,8 @@ from pymongo.read_concern import ReadConcern
 
 import kvql.aio
 from bench.measure import Figure, compare
+from tests.server.engines.mongodb.mongodb import running
 from tests.servers import ADMIN, PASSWORD, Server
-from tests.shards.mongodb import running
 from tools import shards
 
 METHOD = (

@@ -1,7 +1,7 @@
 """The properties of all commands, in one table for the client, the server and the shell.
 
 A command is the form in which the client sends a statement to the server. The keys of the table are the names in the
-``oneof command`` of ``kvql.proto``. To add a command, begin here: ``tests/contracts/test_commands.py`` compares the
+``oneof command`` of ``kvql.proto``. To add a command, begin here: ``tests/kvql/test_commands.py`` compares the
 table with the protocol, the syntax trees and the server.
 """
 

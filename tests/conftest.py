@@ -106,7 +106,7 @@ def _clean_environment(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture(scope="module")
 def mongodb(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
     """Start a replica set of MongoDB with one member. The tests of a module share it; each has its own database."""
-    from tests.shards.mongodb import running
+    from tests.server.engines.mongodb.mongodb import running
 
     with running(tmp_path_factory.mktemp("mongodb"), routers=0) as started:
         yield started
@@ -124,7 +124,7 @@ def server_of(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[st
             stack.callback((etcd := EtcdCluster(folder)).stop)
             made = Server(folder, arguments=("--engine", etcd.url("store")))
         elif engine == "mongodb":
-            from tests.shards.mongodb import running
+            from tests.server.engines.mongodb.mongodb import running
 
             url = stack.enter_context(running(folder / "mongodb", routers=0)).url("store")
             made = TwoServers(folder, arguments=("--engine", url))

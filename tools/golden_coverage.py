@@ -18,11 +18,11 @@ from kvql.parser import read_statements  # noqa: E402 - as above
 from tests.golden import harness  # noqa: E402 - as above
 
 SCRIPTED: frozenset[type] = frozenset({ast.Let, ast.SourceFile, ast.Import, ast.Export, ast.UseRules, ast.Skipped})
-"""Statements that need a script or a file. They have tests in ``tests/shell/test_scripts.py`` and
-``tests/files``."""
+"""Statements that need a script or a file. They have tests in ``tests/shell/scripts/test_scripts.py`` and
+``tests/kvql/files``."""
 VARYING: frozenset[type] = frozenset({ast.ShowSessions, ast.ShowStatus, ast.CancelSession})
-"""Statements whose output is different each time. Their tests are ``tests/server/test_show_sessions.py`` and
-``tests/http/test_metrics.py``."""
+"""Statements whose output is different each time. Their tests are
+``tests/server/statements/admin/test_show_sessions.py`` and ``tests/server/frontends/http/test_metrics.py``."""
 
 
 def members(union: object) -> set[type]:

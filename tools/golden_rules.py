@@ -5,7 +5,7 @@ Two kinds of rules need no script:
 
 * Rules with *(later)* after the number, which are not implemented yet. If a script names one, the mark must be removed.
 * Rules that a script cannot show, such as times. They name a test instead:
-  ``<!-- test: tests/client/test_dbapi.py::test_name -->``. The test must exist.
+  ``<!-- test: tests/kvql/test_dbapi.py::test_name -->``. The test must exist.
 """
 
 from __future__ import annotations

@@ -59,9 +59,13 @@ SOAKS: Final[dict[str, Soak]] = {
     "columns": Soak("tests.soak.columns", "random statements with columns and without: the same answers"),
     "redis": Soak("tests.soak.redis", "random Redis commands and KVQL statements beside a redis-server"),
     "cluster": Soak("tests.cluster.run", "three servers and etcd, killed, stopped and ended under twelve clients"),
-    "shards": Soak("tests.shards.run", "three servers on two shards of MongoDB: all killed, stopped and cut off"),
+    "shards": Soak(
+        "tests.server.engines.mongodb.run", "three servers on two shards of MongoDB: all killed, stopped and cut off"
+    ),
     "on-mongodb": Soak(
-        "tests.shards.suites", "all golden scripts, rights and protocol cases on a store in MongoDB", 0.5
+        "tests.server.engines.mongodb.suites",
+        "all golden scripts, rights and protocol cases on a store in MongoDB",
+        0.5,
     ),
     "fuzz": Soak("tests.soak.fuzz", "statements and wire messages from the grammar, mutated", 0.5),
     "properties": Soak("tests.soak.properties", "the property tests of `make test`, with other examples"),

@@ -15,7 +15,7 @@ from kvql_server.system import certs
 import kvql
 from tests.cluster.members import EtcdCluster
 from tests.cluster.test_takeover import Pair
-from tests.server.test_hangup import hang_up, served
+from tests.server.system.test_hangup import hang_up, served
 from tests.servers import BIN, WAIT_S, Server, wait_until
 
 pytestmark = pytest.mark.long

@@ -16,7 +16,7 @@ from kvql_server.system import certs, exits
 import kvql
 import kvql.aio
 from tests.cluster.members import EtcdCluster
-from tests.edge.parts import get
+from tests.server.frontends.gateway.parts import get
 from tests.servers import ADMIN, BIN, PASSWORD, WAIT_S, Server, wait_until
 from tools.edge import status
 from tools.processes import free_ports

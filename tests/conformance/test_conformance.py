@@ -17,8 +17,8 @@ import pytest
 
 from kvql.v1 import kvql_pb2 as pb
 from tests.conformance.driver import Connection, Failure, Json, Result, Watch
+from tests.server.engines.mongodb.suites import sample
 from tests.servers import ADMIN, PASSWORD, WAIT_S, Server
-from tests.shards.suites import sample
 
 FOLDER: Final = Path(__file__).parent
 NODE: Final = FOLDER / "node"

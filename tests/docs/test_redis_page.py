@@ -15,7 +15,7 @@ from kvql_server.frontends.redis.commands import COMMANDS
 
 from tests.docs.test_documents import ROOT, logged_in, transcript
 from tests.golden.harness import KVQL
-from tests.redis.redis_server import redis_server
+from tests.server.frontends.redis.redis_server import redis_server
 from tests.servers import ADMIN, PASSWORD, PASSWORDS, Server
 
 PAGE = (ROOT / "docs" / "redis.md").read_text(encoding="utf-8")

@@ -13,8 +13,8 @@ import pytest
 
 import kvql
 from tests.golden import harness
+from tests.server.engines.mongodb.suites import comparable, sample
 from tests.servers import ADMIN, Server
-from tests.shards.suites import comparable, sample
 
 LOCAL = [p for p in harness.scripts() if not harness.read(p).server and not harness.read(p).sessions]
 REMOTE = [

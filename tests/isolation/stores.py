@@ -15,7 +15,7 @@ from kvql.client.drive import step
 from kvql.client.sync import Client
 from kvql.transport.local import LocalTransport
 from tests.cluster.members import EtcdCluster
-from tests.engine.oracle import Oracle
+from tests.server.engines.oracle import Oracle
 from tests.servers import Server
 
 ENGINES: Final = ("memory", "hashtable")

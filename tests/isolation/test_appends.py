@@ -14,11 +14,11 @@ from kvql_server.engines.hashtable import snapshots, table
 from kvql_server.engines.hashtable.guards import Guards
 
 import kvql
-from tests.engine import oracle_states
-from tests.engine.oracle import Oracle
 from tests.isolation.append_clients import History, IndexedClient, Lane, in_turns, over_killed_server, over_network
 from tests.isolation.appends import check
 from tests.isolation.stores import ENGINES, killed_often, open_store
+from tests.server.engines import oracle_states
+from tests.server.engines.oracle import Oracle
 from tests.servers import ADMIN, PASSWORD, Server
 
 SEED = 20_000

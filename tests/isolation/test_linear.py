@@ -12,10 +12,10 @@ from kvql_server.engines.hashtable.guards import Guards
 
 from kvql.errors import Error
 from kvql.transport import repeats
-from tests.engine.oracle import Oracle
 from tests.isolation.linear import Operation, explain
 from tests.isolation.linear_clients import Clients, carry_out, with_kills
 from tests.isolation.stores import ENGINES, killed_often, open_store
+from tests.server.engines.oracle import Oracle
 from tests.servers import Server
 
 SEED = 417

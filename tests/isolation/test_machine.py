@@ -1,8 +1,8 @@
 """Compare the whole server with a model, using random statements, transactions, savepoints, expiry, crashes, restarts,
 checkpoints and changes of time.
 
-The executor and the hash tables are the real ones. The disk (``tests.engine.disk``) and the clock are simulated.
-Hypothesis prints the steps of a failing run. The seed of a long run repeats it (``tests/soak/machine.py``).
+The executor and the hash tables are the real ones. The disk (``tests.server.engines.fake_disk``) and the clock are
+simulated. Hypothesis prints the steps of a failing run. The seed of a long run repeats it (``tests/soak/machine.py``).
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.system.clock import ManualClock
 
 from kvql.errors import Error
-from tests.engine.disk import Disk, PowerLoss
 from tests.hash_tables import abandon
 from tests.isolation import operations as op
 from tests.isolation.append_clients import fetched
 from tests.isolation.model import Failed, Model, Pair, Transaction
 from tests.isolation.stores import Store
+from tests.server.engines.fake_disk import Disk, PowerLoss
 
 SPACES = st.sampled_from(["a", "b"])
 KEYS = st.sampled_from(["k1", "k2", "k3", "l1", "l2"])

@@ -11,9 +11,9 @@ import pytest
 from kvql_server.engines.hashtable.guards import Guards
 
 from kvql.errors import Error
-from tests.engine.oracle import Oracle
 from tests.isolation import ring
 from tests.isolation.stores import ENGINES, Store, killed_often, open_store
+from tests.server.engines.oracle import Oracle
 from tests.servers import Server
 
 SEED, SIZE = 1729, 12

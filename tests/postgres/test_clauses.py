@@ -17,7 +17,7 @@ from kvql.errors import Error
 from kvql.values.sql_types import BY_OID
 from tests import needs
 from tests.postgres import cluster, compare
-from tests.postgres_port import port
+from tests.server.frontends.postgres import port
 from tests.server.timed import TimedStore
 from tests.soak import columns
 

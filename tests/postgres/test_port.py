@@ -13,7 +13,7 @@ import pytest
 from tests import needs
 from tests.postgres import cluster, compare, data, typed
 from tests.postgres.queries import case
-from tests.postgres_port import port
+from tests.server.frontends.postgres import port
 
 pytestmark = pytest.mark.long
 COUNT = 250

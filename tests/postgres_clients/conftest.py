@@ -1,6 +1,6 @@
 import pytest
 
-from tests.postgres_port.port import started
+from tests.server.frontends.postgres.port import started
 
 
 @pytest.fixture(scope="module")

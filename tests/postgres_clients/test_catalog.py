@@ -17,7 +17,7 @@ from pandas.testing import assert_frame_equal
 
 from tests import needs
 from tests.postgres import cluster
-from tests.postgres_port.port import environment, options
+from tests.server.frontends.postgres.port import environment, options
 from tests.servers import Server
 
 pytestmark = pytest.mark.long

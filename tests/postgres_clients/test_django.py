@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.postgres_port.port import environment, options
+from tests.server.frontends.postgres.port import environment, options
 
 SCRIPT = Path(__file__).parent / "scripts" / "django_admin.py"
 

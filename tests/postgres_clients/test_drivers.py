@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests import needs
-from tests.postgres_port.port import connect, environment, options
+from tests.server.frontends.postgres.port import connect, environment, options
 from tests.servers import WAIT_S
 
 pytestmark = pytest.mark.long

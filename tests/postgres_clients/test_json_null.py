@@ -4,7 +4,7 @@ import psycopg
 import pytest
 from psycopg.types.json import Jsonb
 
-from tests.postgres_port.port import connect
+from tests.server.frontends.postgres.port import connect
 
 
 @pytest.mark.long

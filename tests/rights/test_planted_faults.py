@@ -9,11 +9,11 @@ from typing import Final, NamedTuple
 import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 
-from tests.engine.mutants import Mutant, planted
 from tests.rights import test_same_names, test_taken_away
 from tests.rights.examples import GIVEN
 from tests.rights.test_hidden_pairs import CASES, WATCHES, compare, compare_events
 from tests.rights.test_privileges import World, wrong_answers
+from tests.server.engines.mutants import Mutant, planted
 from tests.server.here import serving
 
 

@@ -9,9 +9,9 @@ from kvql_server.frontends.redis.commands import COMMANDS
 from kvql_server.frontends.redis.server import RedisServer
 from kvql_server.frontends.shared.listener import listen
 
-from tests.redis.wire import Door, Wire
 from tests.rights.examples import GIVEN, STATES, Given, expected
 from tests.rights.test_privileges import Pairs, World
+from tests.server.frontends.redis.wire import Door, Wire
 from tests.server.here import Here, serving
 
 READS: Final = """
@@ -35,9 +35,9 @@ POLICIES: Final = {
 }
 """An example of each command that uses pairs, with the KVQL statement whose policy it has."""
 ELSEWHERE: Final = {
-    "tests/redis/lua/test_scripts.py": {b"EVALSHA", b"EVALSHA_RO", b"SCRIPT"},
-    "tests/redis/test_channels.py": {b"PUBLISH", b"PUBSUB"},
-    "tests/redis/test_info.py": {b"INFO", b"FLUSHALL", b"MOVE"},
+    "tests/server/frontends/redis/scripts/test_scripts.py": {b"EVALSHA", b"EVALSHA_RO", b"SCRIPT"},
+    "tests/server/frontends/redis/test_channels.py": {b"PUBLISH", b"PUBSUB"},
+    "tests/server/frontends/redis/test_info.py": {b"INFO", b"FLUSHALL", b"MOVE"},
 }
 """The commands that no statement resembles, by the file that tests their rights."""
 

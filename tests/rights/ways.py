@@ -14,7 +14,7 @@ from kvql_server.transaction import Transaction
 
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
-from tests.http.client import ask_once
+from tests.server.frontends.http.client import ask_once
 from tests.server.here import Here
 from tests.server.support import BEGIN, ROLLBACK, act, error_of
 

@@ -11,7 +11,7 @@ from kvql_server.system.clock import ManualClock
 
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
-from tests.engine.oracle import Oracle
+from tests.server.engines.oracle import Oracle
 from tests.server.support import command
 
 

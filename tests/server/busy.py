@@ -20,7 +20,7 @@ from kvql.errors import Error
 from kvql.parser import parse
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
-from tests.engine.oracle import Oracle
+from tests.server.engines.oracle import Oracle
 
 GAP_MAX_S = 1.0
 """For how long a request may block the event loop, in seconds of processor time.

@@ -16,7 +16,7 @@ from kvql_server.system.settings import Settings
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql.v1 import kvql_pb2_grpc
-from tests.engine.oracle import Oracle
+from tests.server.engines.oracle import Oracle
 from tests.servers import hashed
 
 

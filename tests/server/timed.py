@@ -17,7 +17,7 @@ from kvql.codec import encode_values
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
-from tests.engine.oracle import Oracle
+from tests.server.engines.oracle import Oracle
 
 ENGINES = ("memory", "hashtable")
 

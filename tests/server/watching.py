@@ -17,7 +17,7 @@ from kvql.client.events import Event
 from kvql.transport.local import LocalTransport
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import from_python
-from tests.engine.oracle import Oracle
+from tests.server.engines.oracle import Oracle
 
 EVER = -(2**63)
 """A time before all others. A snapshot with it shows expired pairs until a commit deletes them."""

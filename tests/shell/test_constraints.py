@@ -9,9 +9,9 @@ import pytest
 from kvql_shell.scripts.questions import lacks_end
 
 from kvql import connect
-from tests.files.test_constraints import SHOP, TABLES, content
+from tests.kvql.files.test_constraints import SHOP, TABLES, content
 from tests.shell.conftest import Kvql
-from tests.shell.test_overwriting import Prompt, prompt
+from tests.shell.scripts.test_overwriting import Prompt, prompt
 
 __all__ = ["prompt"]  # a fixture
 MERGE = "MERGE INTO late USING (VALUES (3), (4)) s (m) ON n = m WHEN MATCHED THEN DELETE"

@@ -20,7 +20,7 @@ from kvql_shell.scripts.script import Outcome, Runner, Text, summary
 
 from kvql.client import connect
 from kvql.client.sync import Client
-from tests.client.test_interrupt import Moment
+from tests.kvql.client.test_interrupt import Moment
 from tests.servers import PASSWORD, Server, wait_until
 
 MOMENTS = 60

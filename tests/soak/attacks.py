@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any
 
 from kvql.v1 import kvql_pb2 as pb
-from tests.redis import attacks as redis_clients
 from tests.server.attacks import EXECUTE, LOGIN, grown, health_watches, memory_of, send, silent_calls
+from tests.server.frontends.redis import attacks as redis_clients
 from tests.server.support import Wire, get, put
 from tests.servers import Server
 

@@ -6,9 +6,9 @@ import random
 import time
 from dataclasses import fields
 
-from tests.engine.damage import Counts, harm, photos_of, stores
-from tests.engine.forged import forge
-from tests.engine.workload import MODES
+from tests.server.engines.damage import Counts, harm, photos_of, stores
+from tests.server.engines.forged import forge
+from tests.server.engines.workload import MODES
 
 
 def soak(seconds: float, seed: int) -> str:

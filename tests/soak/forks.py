@@ -20,7 +20,7 @@ def soak(seconds: float, seed: int) -> str:
     folder = Path(tempfile.mkdtemp(prefix="kvql-soak-"))
     server = Server(folder).start()
     environment = {k: v for k, v in server.environment.items() if k != "GRPC_ENABLE_FORK_SUPPORT"}
-    program = [sys.executable, "-m", "tests.client.forking", server.url, str(server.ca), str(FORKS)]
+    program = [sys.executable, "-m", "tests.kvql.client.forking", server.url, str(server.ca), str(FORKS)]
     try:
         while not rounds or time.monotonic() < ends:
             rounds += 1

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.engine.test_model import StoreAgainstModel
+from tests.server.engines.test_model import StoreAgainstModel
 from tests.soak.machine import run
 
 

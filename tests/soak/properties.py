@@ -10,7 +10,7 @@ ROOT = Path(__file__).parents[2]
 
 
 def soak(seconds, seed):
-    files = [path for path in sorted(ROOT.glob("tests/*/test_*.py")) if "@given(" in path.read_text("utf-8")]
+    files = [path for path in sorted(ROOT.glob("tests/**/test_*.py")) if "@given(" in path.read_text("utf-8")]
     ends, chance, runs = time.monotonic() + seconds, random.Random(seed), 0
     while not runs or time.monotonic() < ends:
         options = ["-q", "-x", f"--hypothesis-seed={chance.randrange(2**32)}", str(chance.choice(files))]

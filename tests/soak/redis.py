@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.redis import mixed
+from tests.server.frontends.redis import mixed
 
 
 def soak(seconds: float, seed: int) -> str:

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 import kvql
-from tests.engine.steps import HAS_STRACE, NO_STRACE, STRACE
+from tests.server.engines.steps import HAS_STRACE, NO_STRACE, STRACE
 from tools.soak_kill import Soak
 
 CALLS: Final = {"pwrite64": 120, "fdatasync": 120, "fsync": 6, "rename": 5, "unlink": 4, "ftruncate": 4, "fallocate": 4}

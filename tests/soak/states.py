@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 import time
 
-from tests.engine.powerloss import Counts, explore
-from tests.engine.workload import MODES
+from tests.server.engines.powerloss import Counts, explore
+from tests.server.engines.workload import MODES
 
 
 def soak(seconds: float, seed: int) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 import time
 
-from tests.engine.steps import HAS_STRACE, NO_STRACE, Steps
+from tests.server.engines.steps import HAS_STRACE, NO_STRACE, Steps
 
 
 def soak(seconds: float, seed: int) -> str:

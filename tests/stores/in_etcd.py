@@ -3,7 +3,7 @@
     python -m tests.stores.in_etcd 1
 
 writes ``tests/stores/etcd-1.json``, with all keys and with the pairs that the store contains. Run it before you change
-anything in ``engines/etcd``. ``tests/engine/test_etcd_stores.py`` opens each of these stores.
+anything in ``engines/etcd``. ``tests/server/engines/etcd/test_etcd_stores.py`` opens each of these stores.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from pathlib import Path
 
 from kvql_server.engines.base import Put
 
-from tests.engine.fake_etcd import FakeEtcd
-from tests.engine.test_etcd import forget_leader, opened
 from tests.hash_tables import abandon, commit, state_of
+from tests.server.engines.etcd.test_etcd import forget_leader, opened
+from tests.server.engines.fake_etcd import FakeEtcd
 
 
 def main(name: str) -> None:

@@ -16,8 +16,8 @@ from typing import Any
 import pymongo
 from bson import json_util
 
+from tests.server.engines.mongodb.mongodb import running
 from tests.servers import Server, wait_until
-from tests.shards.mongodb import running
 from tests.stores.make import HERE, _fill, content
 
 INDEXED = "CREATE UNIQUE INDEX by_name ON people (name); CREATE INDEX by_age ON people (age)"

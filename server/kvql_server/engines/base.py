@@ -1,8 +1,8 @@
 """The contract between the executor and a storage engine. To write a new engine, start here.
 
 An engine stores pairs under (namespace, key), gives out snapshots, and commits transactions. It does not check rights,
-rules for keys or types, and does not know the language. ``tests/engine/oracle.py`` is the simplest engine; a new one
-must pass the tests in ``tests/engine/conformance.py``. Add it to ``opening``.
+rules for keys or types, and does not know the language. ``tests/server/engines/oracle.py`` is the simplest engine; a
+new one must pass the tests in ``tests/server/engines/conformance.py``. Add it to ``opening``.
 
 **Commits.** A transaction is a list of guards and a list of writes. The engine checks the guards and applies all writes
 or none, as etcd's Txn does. PUT has the guard ``Absent(key)`` and the write ``Put``. UPDATE has the guard

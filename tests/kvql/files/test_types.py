@@ -1,0 +1,113 @@
+"""The types that IMPORT gives to the columns of a table."""
+
+from __future__ import annotations
+
+from decimal import Decimal as D
+from typing import Any
+
+import pytest
+
+from tests.kvql.files.importer import Importer
+
+
+def table(cells: str) -> str:
+    """Return a file whose column ``c`` has these cells, which ``|`` separates."""
+    return "key;c\n" + "".join(f"k{i};{cell}\n" for i, cell in enumerate(cells.split("|")))
+
+
+@pytest.mark.parametrize(
+    ("cells", "values", "notice"),
+    [
+        ("3.1e-05|1.00E+05|2", [D("0.000031"), 100000, 2], ""),
+        (".75|-.5| 3 ", [D("0.75"), D("-0.5"), 3], ""),
+        ("+1.5|−2", [D("1.5"), -2], ""),
+        ("1,200.50|3", [D("1200.50"), 3], ""),
+        ("1,200,300|4,500", [1200300, 4500], "commas between thousands"),
+        ("1'200|1 300", [1200, 1300], ""),
+        ("12,50|1.200,5|1.300", [D("12.50"), D("1200.5"), 1300], "is read with a decimal comma"),
+        ("1.200|15", [D("1.200"), 15], "if it separates thousands, add WITH (decimal = ',')"),
+        ("TRUE|false|True|NA", [True, False, True, None], "read as NULL"),
+        (r"1|NA|NULL|\N|#N/A", [1, None, None, None, None], "4 cells of column c are read as NULL, such as 'NA' in"),
+    ],
+)
+def test_numbers_and_booleans(load: Importer, cells: str, values: list[Any], notice: str) -> None:
+    done = load(table(cells))
+    assert done.column("c") == values
+    assert notice in done.notices and bool(notice) == bool(done.notices)
+
+
+@pytest.mark.parametrize(
+    ("cells", "notice"),
+    [
+        ("01067|10115", "column c stays text: '01067' in line 2 is not a number"),
+        ("+4930123|+4489123", ""),
+        ("713752e1|220145e3", ""),
+        ("DE|NA|FR", ""),
+        ("1.2.10|10.0.0.1", ""),
+        ("1|2|unknown", "'unknown' in line 4 is not a number\nif it means NULL, add WITH (null = 'unknown')"),
+        ("1,200|15", "the comma in '1,200' in line 2 has two meanings"),
+        ("1.5|2.5|3,5", "WITH (decimal = ',') or WITH (decimal = '.')"),
+        ("1|2|1e+999999999", "stays text"),
+        ("1|2|" + "9" * 5000, "stays text"),
+        ("2024-01-31|2024-02-01", ""),
+        ("01/02/2024|03/04/2024", "WITH (date_format = 'DD/MM/YYYY') or WITH (date_format = 'MM/DD/YYYY')"),
+    ],
+    ids=lambda text: text[:20],
+)
+def test_texts_stay_as_they_are(load: Importer, cells: str, notice: str) -> None:
+    done = load(table(cells))
+    assert done.column("c") == cells.split("|")
+    assert notice in done.notices and bool(notice) == bool(done.notices)
+
+
+def test_the_decimal_comma_of_one_column_holds_for_the_file(load: Importer) -> None:
+    assert load("a;b;c\n1.200;3,5;2,100\n").values == [{"a": 1200, "b": D("3.5"), "c": D("2.1")}]
+
+
+def test_a_late_text_decides_for_all_rows(load: Importer) -> None:
+    done = load(table("|".join(["12345678901234567"] * 8000 + ["x"])))
+    assert set(done.column("c")) == {"12345678901234567", "x"} and "'x' in line 8002" in done.notices
+
+
+@pytest.mark.parametrize(
+    ("cells", "option", "values"),
+    [
+        ("1.200|15", "decimal = ','", [1200, 15]),
+        ("1,200|15", "decimal = '.'", [1200, 15]),
+        ("-|5|NA", "null = '-'", [None, 5, None]),
+        ("-999|5", "null = -999", [None, 5]),
+        ("?|x|-", 'null = ["?", "-"]', [None, "x", None]),
+        ("5|NA", "null = ''", ["5", "NA"]),
+        ("5|NA", "types = 'text'", ["5", "NA"]),
+        ("007|8", 'types = {"c": "integer"}', [7, 8]),
+        ("yes|0", "types = 'c boolean'", [True, False]),
+        ("1.2.24|01.02.2024 13:05", "date_format = 'DD.MM.YY'", ["2024-02-01", "2024-02-01T13:05:00"]),
+        ("2024/01/15", """date_format = 'YYYY/MM/DD', types = {"c": "timestamp"}""", ["2024-01-15T00:00:00Z"]),
+        ("'=1+1|'a", "escape_formulas = true", ["=1+1", "'a"]),
+        ("'=1+1|'a", "escape_formulas = false", ["'=1+1", "'a"]),
+    ],
+)
+def test_options(load: Importer, cells: str, option: str, values: list[Any]) -> None:
+    assert load(table(cells), f"WITH ({option})").column("c") == values
+
+
+@pytest.mark.parametrize(
+    "cells", ["31/05/2024|1/6/2024", "05-31-24|06-01-24", "31-May-2024|1-Jun-2024", "May 31, 2024|June 1, 2024"]
+)
+def test_the_hint_for_dates_converts_them(load: Importer, cells: str) -> None:
+    option = load(table(cells)).notices.rpartition("to convert them, add ")[2]
+    load.clear()
+    assert load(table(cells), option).column("c") == ["2024-05-31", "2024-06-01"]
+
+
+def test_the_hint_for_a_second_marker_keeps_the_first(load: Importer) -> None:
+    assert 'WITH (null = ["-", "?"])' in load(table("1|2|-|?"), "WITH (null = '-')").notices
+
+
+def test_declared_fields_decide(load: Importer) -> None:
+    load.con.execute("CREATE NAMESPACE main (zip TEXT, n INTEGER NOT NULL, price DECIMAL(5, 2))")
+    done = load("key,Zip,n,price\na,10115,007,5\nb,1,x,1\nc,2,,1\n")
+    assert done.pairs == {"a": {"zip": "10115", "n": 7, "price": D("5.00")}}
+    assert [row["reason"][:5] for row in load.rejected()] == ["22P02", "23502"]
+    assert load('{"key": "d", "zip": 10115, "n": 1}', name="a.jsonl").pairs["d"]["zip"] == "10115"
+    assert "42703 column other does not exist" in load.fails("key,n,other\ne,1,2\n")

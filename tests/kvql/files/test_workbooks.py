@@ -1,0 +1,121 @@
+"""IMPORT of Excel workbooks."""
+
+from __future__ import annotations
+
+import io
+import sys
+import zipfile
+from decimal import Decimal
+
+import pytest
+
+from tests.kvql.files.importer import Importer
+
+STYLES = '<styleSheet><cellXfs><xf numFmtId="0"/><xf numFmtId="14"/></cellXfs></styleSheet>'
+RELATIONS = "http://schemas.openxmlformats.org/officeDocument/2006/relationships"
+
+
+def workbook(merged: str = "", /, **sheets: dict[str, str | float]) -> bytes:
+    """Return a workbook with these cells. A text that ends with ``>`` is the rest of the XML of its cell."""
+    out = io.BytesIO()
+    with zipfile.ZipFile(out, "w") as archive:
+        names = "".join(f'<sheet name="{name}" sheetId="{n}" r:id="r{n}"/>' for n, name in enumerate(sheets, 1))
+        archive.writestr("xl/workbook.xml", f'<workbook xmlns:r="{RELATIONS}"><sheets>{names}</sheets></workbook>')
+        archive.writestr("xl/styles.xml", STYLES)
+        book = f'<Relationship Id="r" Type="{RELATIONS}/officeDocument" Target="xl/workbook.xml"/>'
+        archive.writestr("_rels/.rels", f"<Relationships>{book}</Relationships>")
+        links = ""
+        for n, cells in enumerate(sheets.values(), 1):
+            links += f'<Relationship Id="r{n}" Type="{RELATIONS}/worksheet" Target="worksheets/sheet{n}.xml"/>'
+            data = "".join(f'<row r="{at.lstrip("ABCDEFX")}"><c r="{at}"{xml(v)}</row>' for at, v in cells.items())
+            regions = "".join(f'<mergeCell ref="{one}"/>' for one in merged.split())
+            data = f"<sheetData>{data}</sheetData><mergeCells>{regions}</mergeCells>"
+            archive.writestr(f"xl/worksheets/sheet{n}.xml", f"<worksheet>{data}</worksheet>")
+        archive.writestr("xl/_rels/workbook.xml.rels", f"<Relationships>{links}</Relationships>")
+    return out.getvalue()
+
+
+def xml(value: str | float) -> str:
+    if not isinstance(value, str):
+        return f"><v>{value}</v></c>"
+    return value if value.endswith(">") else f' t="inlineStr"><is><t>{value}</t></is></c>'
+
+
+def test_a_sheet_with_a_title_that_begins_at_c5(load: Importer) -> None:
+    cells = {"C5": "Orders", "C7": "id", "D7": "day", "E7": "sum", "F7": "zip"}
+    first = {"C8": 1, "D8": ' s="1"><v>45293</v></c>', "E8": "><f>1.1+2.2</f><v>3.3000000000000003</v></c>"}
+    done = load(workbook(Orders={**cells, **first, "F8": "01067", "C9": 1}), "KEY id", "a.xlsx")
+    assert done.pairs == {"1": {"day": "2024-01-02", "sum": Decimal("3.3"), "zip": "01067"}}
+    assert "line 5 above the header left out: 'Orders'" in done.notices and "rejected: line 9" in done.notices
+
+
+def test_several_sheets(load: Importer) -> None:
+    book = workbook(Empty={}, One={"A1": "key", "A2": "a"}, Two={"A1": "key", "A2": "b"})
+    done = load(book, name="a.xlsx")
+    assert list(done.pairs) == ["a"] and "only the sheet 'One' is read" in done.notices
+    assert load(book, "WITH (sheet = 'two')", "a.xlsx") == ({"a": None, "b": None}, "")
+    assert "key already exists: b" in load.fails(book, "WITH (sheet = 3)", "a.xlsx")
+    assert "the sheets are 'Empty', 'One', 'Two'" in load.fails(book, "WITH (sheet = 4)", "a.xlsx")
+
+
+def test_cells_without_a_value_get_a_notice(load: Importer) -> None:
+    wrong = {"B2": ' t="e"><v>#DIV/0!</v></c>', "C2": "><f>1+1</f><v/></c>", "D2": ' t="str"><f>""</f><v></v></c>'}
+    done = load(workbook(S={"A1": "a", "B1": "b", "C1": "c", "D1": "d", "A2": 1, **wrong}), name="a.xlsx")
+    assert done.values == [{"a": 1, "b": None, "c": None, "d": None}]
+    assert "2 cells with an error or a formula without a result" in done.notices
+
+
+def test_the_decimal_mark_concerns_only_texts(load: Importer) -> None:
+    book = workbook(S={"A1": "number", "B1": "text", "A2": 1.234, "B2": "1,200"})
+    done = load(book, name="a.xlsx")
+    assert done.values == [{"number": Decimal("1.234"), "text": 1200}] and "'1,200' in line 2" in done.notices
+    assert load(book, "WITH (decimal = ',')", "a.xlsx").values[1] == {
+        "number": Decimal("1.234"),
+        "text": Decimal("1.2"),
+    }
+
+
+def test_only_cells_with_a_value_count_for_the_size(load: Importer) -> None:
+    cells = {"A1": "key", "A2": "a"}
+    assert "54001 a sheet has at most" in load.fails(workbook(S={**cells, "XFD1000000": 1}), name="a.xlsx")
+    assert list(load(workbook(S={**cells, "XFD1000000": ' s="1"/>'}), name="a.xlsx").pairs) == ["a"]
+
+
+def test_a_workbook_that_cannot_be_read(load: Importer, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert "is not a valid Excel workbook" in load.fails(workbook(S={})[:-30], name="a.xlsx")
+    monkeypatch.setitem(sys.modules, "python_calamine", None)
+    assert "pip install python-calamine" in load.fails(workbook(S={}), name="a.xlsx")
+
+
+def test_texts_that_look_like_numbers(load: Importer) -> None:
+    done = load(workbook(S={"A1": "version", "B1": "n", "A2": "1.1", "B2": "5", "A3": "1.10", "B3": 6}), name="a.xlsx")
+    assert done.values == load.asked("a.xlsx") == [{"version": "1.1", "n": 5}, {"version": "1.10", "n": 6}]
+    assert "column version stays text" in done.notices and "column n has texts that are read as numbers" in done.notices
+
+
+def test_merged_cells(load: Importer) -> None:
+    cells: dict[str, str | float] = {"B1": "Title", "B3": "region", "C3": "city", "D3": "n"}
+    book = workbook("B1:D2 B4:B5 D4:D5", S=cells | {"B4": "North", "C4": "Kiel", "D4": 5, "C5": "Lund"})
+    done = load(book, name="a.xlsx")
+    assert (done.column("region"), done.column("n")) == (["North", "North"], [5, None])
+    assert "as in line 5\nto read it only in the first" in done.notices and "merged = true" in done.notices
+    assert load.asked("a.xlsx", "WITH (merged = true)")[1] == {"region": "North", "city": "Lund", "n": 5}
+    assert load.asked("a.xlsx", "WITH (merged = false)")[1] == {"region": None, "city": "Lund", "n": None}
+
+
+def open_document(repeats: int) -> bytes:
+    """Return an .ods file whose second row and its cell repeat so often."""
+    cell = '<table:table-cell office:value-type="float" office:value="7" table:number-columns-repeated="{}"/>'
+    rows = '<table:table-row><table:table-cell office:value-type="string"><text:p>n</text:p></table:table-cell>'
+    rows += f'</table:table-row><table:table-row table:number-rows-repeated="{repeats}">{cell.format(repeats)}'
+    out = io.BytesIO()
+    with zipfile.ZipFile(out, "w") as archive:
+        archive.writestr("mimetype", "application/vnd.oasis.opendocument.spreadsheet")
+        archive.writestr("META-INF/manifest.xml", "<manifest:manifest/>")
+        archive.writestr("content.xml", f'<table:table table:name="S">{rows}</table:table-row></table:table>')
+    return out.getvalue()
+
+
+def test_open_document(load: Importer) -> None:
+    assert load(open_document(1), name="a.ods").values == [{"n": 7}]
+    assert "54001 a sheet has at most" in load.fails(open_document(10_000), name="a.ods")

@@ -1,0 +1,92 @@
+"""Compare the parser with Lark, which computed its tables but has its own lexer and parser."""
+
+from __future__ import annotations
+
+from functools import cache
+
+import pytest
+from lark import Lark
+from lark.exceptions import UnexpectedInput
+
+from kvql.errors import Error
+from kvql.parser import parse
+from kvql.parser.tables import NAMES
+from kvql.parser.trace import trace
+from tests.kvql.parser import corpus, derived
+from tools.make_grammar import compiled
+
+COUNT = 1_500
+
+
+@cache
+def lark() -> Lark:
+    return compiled("script")
+
+
+def terminals(text: str) -> list[tuple[str, int, int]] | None:
+    """Return Lark's tokens, or None if Lark refuses the text."""
+    try:
+        interactive = lark().parse_interactive(text)
+        seen = [(t.type, t.start_pos, t.end_pos) for t in interactive.iter_parse()]
+        interactive.feed_eof()
+    except UnexpectedInput:
+        return None
+    return seen
+
+
+def ours(text: str) -> list[tuple[str, int, int]] | None:
+    """Return the tokens of our parser, statement by statement."""
+    found: list[tuple[str, int, int]] = []
+    at = 0
+    while True:
+        seen = trace(text, at)
+        if not seen.complete and (seen.tokens or seen.at < len(text)) and text[seen.at : seen.at + 1] != ";":
+            return None
+        if not seen.complete and seen.tokens:
+            return None
+        found += [(NAMES[t.term], t.start, t.end) for t in seen.tokens]
+        at = seen.at
+        if at >= len(text):
+            return found
+        found.append(("SEMICOLON", at, at + 1))
+        at += 1
+
+
+def same(text: str) -> None:
+    theirs, mine = terminals(text), ours(text)
+    assert (theirs is None) == (mine is None), f"{text!r}: lark {theirs}, ours {mine}"
+    if theirs is not None and "{" not in text and "[" not in text:  # our parser reads a JSON literal as one token
+        assert mine == theirs, text
+
+
+@pytest.mark.parametrize("text", corpus.valid())
+def test_corpus(text: str) -> None:
+    same(text)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_derived(seed: int) -> None:
+    for text in derived.statements(seed, COUNT // 4):
+        same(text)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_broken(seed: int) -> None:
+    for text in derived.broken(seed, COUNT // 4):
+        same(text)
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_the_fast_parser_accepts_the_same_texts(seed: int) -> None:
+    """Both must find syntax errors in the same texts. Other errors come from later checks."""
+    for text in derived.broken(100 + seed, COUNT // 4):
+        error: Error | None = None
+        try:
+            parse(text)
+        except Error as e:
+            error = e
+        theirs = terminals(text.removeprefix("\ufeff"))  # our parser drops a leading byte-order mark
+        assert error is not None or theirs is not None, text
+        # the grammar reads ``SELECT a, FROM t`` as a field with an alias, and a builder refuses it
+        if error is not None and "as a name it stands" not in (error.hint or ""):
+            assert not error.message.startswith("syntax error") or theirs is None, text

@@ -1,0 +1,61 @@
+"""A server without the feature ``language_2`` would ignore parts of a request, so the client must not send it."""
+
+from __future__ import annotations
+
+import pytest
+
+import kvql
+import kvql.aio
+from kvql.client import connect
+from tests.kvql.client.faulty import FaultyServer
+
+NEW = [
+    "SELECT (SELECT 1)",
+    "SELECT DISTINCT ON (value) key FROM main",
+    "SELECT rank() OVER () FROM main",
+    "SELECT string_agg(key, ',' ORDER BY value) FROM main",
+    "SELECT key FROM main WHERE key = ANY (ARRAY['a'])",
+    "SELECT 1 FROM main a, main b",
+    "UPDATE main AS m SET value = 2 WHERE m.key = 'a'",
+    "UPDATE main SET value = 2 FROM main AS other WHERE FALSE",
+    "DELETE FROM main USING main AS other WHERE FALSE",
+    "INSERT INTO main VALUES ('b', (SELECT 1))",
+    "INSERT INTO main SELECT 'b', 1 UNION SELECT 'c', 2",
+    "DRY RUN DELETE FROM main WHERE key IN (SELECT 'a')",
+    "CHECK ACCESS SELECT 1 FROM main a, main b",
+    "ASSERT EXISTS (SELECT 1 FROM main)",
+]
+TOO_OLD = "the server is too old for this statement"
+
+
+def test_each_new_statement_is_refused(faulty: FaultyServer) -> None:
+    with kvql.connect(faulty.url, password="secret", insecure=True, autocommit=True) as con:
+        con.execute("PUT a 1")
+        sent = faulty.service.requests
+        for statement in NEW:
+            with pytest.raises(kvql.NotSupportedError, match=TOO_OLD):
+                con.execute(statement)
+        for _ in range(3):  # the client keeps the request of a text that is repeated
+            with pytest.raises(kvql.NotSupportedError, match=TOO_OLD):
+                con.execute("DELETE FROM main WHERE key = ANY (?)", [["a"]])
+        with pytest.raises(kvql.NotSupportedError, match=TOO_OLD):
+            con.executemany("DELETE FROM main WHERE key IN (SELECT ?)", [["a"], ["b"]])
+        assert faulty.service.requests == sent
+        con.execute("ASSERT (SELECT count(*) FROM main) = 1")
+        assert con.execute("SELECT b.value FROM main a JOIN main b ON b.key = a.key").fetchall() == [(1,)]
+
+
+@pytest.mark.parametrize("carry_on", [False, True])
+def test_in_a_script_only_the_new_statement_fails(faulty: FaultyServer, carry_on: bool) -> None:
+    script = [(one, None) for one in kvql.parse("PUT a 1; SELECT (SELECT 1); PUT b 2")]
+    with connect(faulty.url, password="secret", insecure=True) as client:
+        outcomes = dict(client.run_many(script, carry_on=carry_on))
+        assert list(outcomes) == [0, 1, 2][: 2 + carry_on] and TOO_OLD in str(outcomes[1])
+        assert list(client.run("SHOW KEYS").rows) == [("a",), ("b",)][: 1 + carry_on]
+
+
+async def test_tasks_get_the_same_error(faulty: FaultyServer) -> None:
+    async with kvql.aio.connect(faulty.url, password="secret", insecure=True) as con:
+        with pytest.raises(kvql.NotSupportedError, match=TOO_OLD):
+            await con.execute(NEW[0])
+        await con.execute("PUT a 1")

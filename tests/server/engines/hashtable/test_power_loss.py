@@ -1,0 +1,106 @@
+"""Power loss anywhere in a workload, and again anywhere in the recovery.
+
+``make soak ONLY=states`` runs many more. ``KVQL_CRASH_SEEDS=20`` has 20 seeds for each mode here.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+
+import pytest
+from kvql_server.engines.disk.log import SyncMode
+
+from tests.server.engines import crash_states
+from tests.server.engines.fake_disk import Change, Disk, Inode
+from tests.server.engines.powerloss import explore
+
+SEEDS = range(int(os.environ.get("KVQL_CRASH_SEEDS", "2")))
+STATES_MIN = 1_700
+"""The fewest disk states that each workload must give."""
+SYNC_MODES: tuple[SyncMode, ...] = ("always", "interval", "checkpoint")
+WORKLOADS = [(seed, SYNC_MODES[(seed + number) % 3]) for seed in SEEDS for number in range(3)]
+"""Each seed with each mode."""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("seed", "mode"), WORKLOADS)
+def test_every_state_that_a_crash_can_leave(seed: int, mode: SyncMode) -> None:
+    judged(seed, mode)
+
+
+@pytest.mark.long
+def test_every_state_with_another_mode_at_each_opening() -> None:
+    judged(SEEDS[-1], None)
+
+
+@pytest.mark.long
+def test_every_state_with_layers_and_merges() -> None:
+    counts = explore(SEEDS[-1], None, 21, whole=False, layers=True)
+    print(counts)
+    assert counts.all_states >= STATES_MIN and counts.kills > 100
+
+
+@pytest.mark.long
+def test_every_state_while_a_server_saves_beside_commits() -> None:
+    counts = explore(SEEDS[-1], None, 21, whole=False, layers=True, served=True)
+    print(counts)
+    assert counts.all_states >= STATES_MIN and counts.kills > 100
+
+
+def judged(seed: int, mode: SyncMode | None) -> None:
+    counts = explore(seed, mode, 40, whole=False)
+    print(f"seed {seed}, sync {mode or 'of all kinds'}: {counts}")
+    assert counts.all_states >= STATES_MIN and counts.kills > 100 and len(counts.shapes) > 20
+
+
+def test_possible_outcomes_of_a_write() -> None:
+    """A write can be lost, cut after 1, 4, 8 or 9 bytes, in the middle or before the last byte, replaced by zeros, or
+    miss a sector."""
+    inode = Inode(b"A" * 500)
+    inode.change(Change(500, b"B" * 600))
+    found = crash_states.of_file(inode, random.Random(0))
+    assert found[0] == b"A" * 500 and found[1] == b"A" * 500 + b"B" * 600
+    assert b"A" * 500 + bytes(600) in found
+    for cut in (1, 4, 8, 9, 300, 599):
+        assert b"A" * 500 + b"B" * cut in found
+        assert b"A" * 500 + b"B" * cut + bytes(600 - cut) in found
+    assert b"A" * 500 + bytes(12) + b"B" * 588 in found, "its first sector is lost"
+    assert b"A" * 500 + b"B" * 12 + bytes(512) + b"B" * 76 in found
+    assert b"A" * 500 + b"B" * 524 + bytes(76) in found
+
+
+def test_possible_outcomes_of_several_writes() -> None:
+    """Any write can be lost while later ones arrive, if they are in other sectors."""
+    size = crash_states.SECTOR
+    inode = Inode()
+    for n, letter in enumerate((b"A", b"B", b"C")):
+        inode.change(Change(n * size, letter * size))
+    found = crash_states.of_file(inode, random.Random(0))
+    for kept in range(8):
+        parts = [letter * size if kept >> n & 1 else bytes(size) for n, letter in enumerate((b"A", b"B", b"C"))]
+        assert any(data.ljust(3 * size, b"\0") == b"".join(parts) for data in found), parts
+
+
+def test_a_write_arrives_with_earlier_writes_to_its_sector() -> None:
+    inode = Inode()
+    inode.change(Change(0, b"A" * 10))
+    inode.change(Change(10, b"B" * 10))
+    found = {data.rstrip(b"\0") for data in crash_states.of_file(inode, random.Random(0))}
+    assert b"A" * 10 + b"B" * 10 in found and b"" in found
+    assert all(data.startswith(b"A" * 10) for data in found if b"B" in data)
+
+
+def test_possible_outcomes_of_changed_names() -> None:
+    """Each created, renamed or removed name arrives or is lost. A rename is never half done."""
+    disk = Disk.holding({"/old": b"1", "/gone": b"2"})
+    disk.create("/new.tmp").write_at(b"3", 0)
+    disk.rename("/new.tmp", "/old")
+    disk.remove("/gone")
+    seen: set[int] = set()
+    found = list(crash_states.states(disk, random.Random(0), seen))
+    names = {tuple(sorted(state)) for state in found}
+    assert names == {("/gone", "/old"), ("/gone", "/new.tmp", "/old"), ("/old",), ("/new.tmp", "/old")}
+    assert {state["/old"] for state in found} == {b"1", b"3", b"", b"\0"}
+    disk.sync_folder("/")
+    assert crash_states.worst(disk).names("/") == ["old"]

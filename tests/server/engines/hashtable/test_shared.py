@@ -1,0 +1,291 @@
+"""Several programs write one log. Whatever kills them, a power loss keeps each commit that one of them has shown.
+
+The programs are engines of this process, with real locks and a simulated disk.
+"""
+
+from __future__ import annotations
+
+import itertools
+import logging
+import random
+import tempfile
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+from kvql_server.engines import base
+from kvql_server.engines.base import Put, Transaction
+from kvql_server.engines.disk import log
+from kvql_server.engines.hashtable import HashTableEngine
+from kvql_server.engines.hashtable.shared import SharedEngine
+from kvql_server.system.clock import ManualClock
+from kvql_server.system.temporary import Quota, TemporaryFile
+
+from kvql.values import Json
+from tests.hash_tables import step
+from tests.server.engines.fake_disk import MUTATING, Disk, PowerLoss
+from tests.server.engines.layers import tiny_layers
+
+BULK_KEYS = 12
+
+
+@pytest.fixture(autouse=True)
+def _quiet(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    monkeypatch.setattr(log, "ALLOCATE_MIN", 1024)
+    tiny_layers(monkeypatch)
+    logging.disable()
+    yield
+    logging.disable(logging.NOTSET)
+
+
+def keys(engine: HashTableEngine) -> set[str]:
+    table = engine._store.tables.get("a")
+    return set() if table is None else {key for key, _ in table.live_pairs()}
+
+
+class Programs:
+    """Three programs that write, and one that only reads. Each step lets one of them act, perhaps with a fault."""
+
+    def __init__(self, folder: Path, seed: int) -> None:
+        folder.mkdir()
+        self.folder, self.disk, self.rng = str(folder), Disk(), random.Random(seed)
+        self.engines: list[SharedEngine | None] = [self.join(0), None, None, None]
+        self.shown: set[str] = set()
+        self.commits = self.faults = 0
+
+    def join(self, number: int) -> SharedEngine:
+        return SharedEngine.join(self.folder, ManualClock(), files=self.disk, read_only=number == 3)
+
+    def run(self, steps: int) -> None:
+        """Take so many steps, and up to as many again if they have met too few faults."""
+        try:
+            for taken in range(2 * steps):
+                if taken >= steps and self.faults > 3:
+                    break
+                self.step(self.rng.randrange(4))
+                self.check()
+        finally:
+            for number in range(4):
+                self.kill(number)
+
+    def step(self, number: int) -> None:
+        engine, choice = self.engines[number], self.rng.random()
+        if engine is None:
+            self.engines[number] = self.join(number)
+            return
+        if number == 3 or choice < 0.2:
+            engine.follow()
+            assert self.shown <= keys(engine), "a stale read"
+            self.shown = keys(engine)
+            return
+        faults = self.faults
+        if self.rng.random() < 0.3:
+            self.plan_fault(engine)
+        try:
+            if choice < 0.6:
+                self.commit(engine)
+            elif choice < 0.7:
+                self.commit_bulk(engine)
+            elif choice < 0.8:
+                engine.save()
+                engine.tick()
+            elif choice < 0.87:
+                engine.merge()
+            elif choice < 0.9:
+                engine.checkpoint()
+            else:
+                self.engines[number] = None
+                engine.close_now()
+        except (PowerLoss, base.EngineError, OSError):
+            assert self.faults > faults, "it failed without a fault"
+            if self.engines[number] is None or self.is_dead(engine) or engine.failed:
+                engine.lock.release()
+                self.engines[number] = None
+        self.disk.heal()
+
+    def commit(self, engine: SharedEngine) -> None:
+        new = [f"k{self.commits}-{n}" for n in range(self.rng.randint(1, 3))]
+        self.commits += 1
+        engine.hold()
+        try:
+            assert self.shown <= keys(engine), "a write from a stale state"
+            step(engine.commit_many([Transaction((), [Put("a", key, "x" * self.rng.randrange(700))]) for key in new]))
+        finally:
+            engine.release()
+        self.shown |= {*new}
+
+    def commit_bulk(self, engine: SharedEngine) -> None:
+        new = [f"b{self.commits}-{n}" for n in range(BULK_KEYS)]
+        self.commits += 1
+        engine.hold()
+        try:
+            assert self.shown <= keys(engine), "a write from a stale state"
+            about, temporary = Transaction((), ()), lambda: TemporaryFile(Quota(2**62))
+            if (bulk := engine.begin_bulk(about, engine._store.revision, "a", temporary)) is None:
+                return
+            with closing(bulk):
+                bulk.write("a", new, [Json('{"n": 1}')] * len(new), [None] * len(new), None)
+                revision = bulk.commit(())
+            engine.sync(revision)
+        finally:
+            engine.release()
+        self.shown |= {*new}
+
+    def plan_fault(self, engine: SharedEngine) -> None:
+        """Let one of the next changes of the disk fail, or kill the program there, perhaps in the middle of a write."""
+        left, kind = self.rng.choice([0, 1, 2, self.rng.randrange(24)]), self.rng.choice(["kill", "torn", "error"])
+        self.fail_after(left, kind, engine)
+
+    def fail_after(self, left: int, kind: str, engine: SharedEngine) -> None:
+        def on_call(name: str, path: str) -> int | None:
+            nonlocal left
+            if self.is_dead(engine):
+                raise PowerLoss
+            left -= name in MUTATING
+            if left != -1 or name not in MUTATING:
+                return None
+            self.faults += 1
+            self.check()
+            if kind == "error":
+                raise OSError(5, "simulated")
+            words: Any = [engine.lock.words[at] for at in range(9)]
+            engine.lock.words = words  # a dead program publishes nothing, whatever its handlers do
+            if kind == "torn" and name == "write":
+                return self.rng.randrange(600)
+            raise PowerLoss
+
+        self.disk.on_call = on_call
+
+    def is_dead(self, engine: SharedEngine) -> bool:
+        return isinstance(engine.lock.words, list)
+
+    def kill(self, number: int) -> None:
+        if (engine := self.engines[number]) is not None:
+            engine.lock.release()
+
+    def check(self, times: int = 1) -> None:
+        """Open the store as a server would after a power loss now."""
+        for _ in range(times):
+            engine = HashTableEngine.open(self.folder, files=self.disk.crashed(self.rng), clock=ManualClock())
+            found = keys(engine)
+            assert self.shown <= found, "a commit was lost"
+            counts = Counter(key.partition("-")[0] for key in found if key[0] == "b")
+            assert set(counts.values()) <= {BULK_KEYS}, "a bulk commit is there in part"
+
+
+@pytest.mark.parametrize("seed", [*range(3), *(pytest.param(n, marks=pytest.mark.long) for n in range(3, 30))])
+@pytest.mark.sampled(2)
+def test_kills_failures_and_power_losses(seed: int, tmp_path: Path) -> None:
+    programs = Programs(tmp_path / "store", seed)
+    programs.run(150)
+    assert programs.faults > 3 and len(programs.shown) > 20
+
+
+def take_over(programs: Programs, heir: SharedEngine) -> None:
+    """Go on after a killed writer. The power may fail before each change of the disk."""
+    programs.disk.on_call = lambda name, _: programs.check(times=4) if name in MUTATING else None
+    heir.hold()
+    heir.release()
+    programs.shown = keys(heir)
+    programs.check(times=8)
+    programs.commit(heir)
+    heir.checkpoint()
+    programs.commit(heir)
+
+
+def read_alone(programs: Programs, heir: SharedEngine) -> None:
+    heir.lock.release()
+    programs.engines[1] = reader = programs.join(3)
+    programs.shown = keys(reader)
+
+
+def leave(programs: Programs, heir: SharedEngine) -> None:
+    """Close the last program, which removes the files that the killed one has left."""
+    programs.disk.on_call = lambda name, _: programs.check(times=4) if name in MUTATING else None
+    heir.close_now()
+
+
+def read_beside(programs: Programs, heir: SharedEngine) -> None:
+    """Read without the right to repair. The repair must then keep exactly what was shown."""
+    reader = programs.join(3)
+    try:
+        reader.follow()
+        programs.shown = keys(reader)
+        programs.check(times=8)
+        heir.follow()
+        reader.follow()
+        assert keys(heir) == keys(reader) == programs.shown
+    finally:
+        reader.lock.release()
+
+
+def make_room(programs: Programs, heir: SharedEngine) -> None:
+    programs.disk.on_call = lambda name, _: programs.check(times=4) if name in MUTATING else None
+    heir._make_room()
+
+
+AFTERWARDS = (take_over, read_alone, read_beside, leave, make_room)
+
+
+@pytest.mark.parametrize(
+    "afterwards", [*AFTERWARDS[:3], *(pytest.param(each, marks=pytest.mark.long) for each in AFTERWARDS[3:])]
+)
+@pytest.mark.parametrize("is_bulk", [False, pytest.param(True, marks=pytest.mark.long)], ids=["checkpoint", "bulk"])
+def test_a_writer_is_killed_at_each_change_of_the_disk(afterwards: Any, is_bulk: bool) -> None:
+    for left in itertools.count():
+        with tempfile.TemporaryDirectory() as folder:
+            programs = Programs(Path(folder, "store"), left)
+            first = programs.engines[0]
+            assert first is not None
+            programs.engines[1] = heir = programs.join(1)
+            try:
+                programs.commit(first)
+                programs.fail_after(left, "kill", first)
+                try:
+                    programs.commit(first)
+                    programs.commit_bulk(first) if is_bulk else first.checkpoint()
+                except (PowerLoss, base.EngineError):
+                    assert programs.faults, "it failed without a fault"
+                if not programs.faults:
+                    break
+                programs.kill(0)
+                programs.disk.heal()
+                afterwards(programs, heir)
+                programs.check(times=8)
+            finally:
+                programs.kill(0)
+                programs.kill(1)
+    assert left > 15
+
+
+def test_a_program_that_joins_after_a_checkpoint_continues_the_checksums(tmp_path: Path) -> None:
+    programs = Programs(tmp_path / "store", 0)
+    first = programs.engines[0]
+    assert first is not None
+    programs.commit(first)
+    first.checkpoint()
+    store, second = first._store, programs.join(1)
+    programs.commit(second)
+    first.follow()
+    assert first._store is store and keys(first) == programs.shown
+    first.close_now()
+    second.close_now()
+
+
+def _publish_unsynced(engine: SharedEngine) -> None:
+    engine._log.flush(sync=False)
+    engine._publish()
+
+
+@pytest.mark.parametrize(
+    ("name", "fault"), [("publish", _publish_unsynced), ("_repair", lambda _: None), ("_follow", lambda _: None)]
+)
+@pytest.mark.long
+def test_planted_faults_are_caught(name: str, fault: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(SharedEngine, name, fault)
+    with pytest.raises((AssertionError, base.Corrupted)):
+        for seed in range(30):
+            Programs(tmp_path / str(seed), seed).run(150)

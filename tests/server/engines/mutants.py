@@ -1,0 +1,515 @@
+"""Plant faults in the store, one at a time, and check that the crash and damage tests find them (``make mutants``).
+
+A mutant replaces a fragment of a function's source. The changed source is compiled, and its code replaces that of the
+existing function, so that all callers use it. Afterwards the old code is restored. ``test_mutants`` checks that there
+is a mutant for every call that makes something durable.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import importlib
+import inspect
+import logging
+import sys
+import time
+from collections.abc import Callable, Iterator
+from functools import partial
+from types import CodeType, FunctionType
+from typing import Any, Final, NamedTuple
+
+import pytest
+
+from tests.server.engines.damage import harm
+from tests.server.engines.disk.test_log_ends import test_data_that_a_failed_sync_left_in_the_cache_is_written_again
+from tests.server.engines.hashtable.layers import test_layers, test_served, test_stored_indexes
+from tests.server.engines.hashtable.test_crash import (
+    test_a_checkpoint_is_read_back,
+    test_the_copy_of_a_damaged_end_is_durable,
+    test_the_first_sector_of_a_write_may_be_lost,
+)
+from tests.server.engines.hashtable.test_damage import test_damage_in_a_write_of_many_commits
+from tests.server.engines.hashtable.test_large import (
+    disagree,
+    test_a_change_before_the_commit_breaks_its_guards,
+    test_a_later_change_breaks_guards_while_a_large_commit_is_applied,
+)
+from tests.server.engines.hashtable.test_shared import AFTERWARDS, test_a_writer_is_killed_at_each_change_of_the_disk
+from tests.server.engines.powerloss import explore
+from tests.server.engines.workload import MODES
+from tests.server.system.test_clock import test_a_system_clock_that_is_years_ahead_for_a_moment_is_not_followed
+
+PACKAGE: Final = "kvql_server.engines"
+
+
+class Mutant(NamedTuple):
+    what: str
+    module: str
+    """Relative to ``PACKAGE``."""
+    function: str
+    old: str
+    new: str
+    judge: str = "always"
+    """The suite that runs first. The others follow if it finds nothing."""
+    equivalent: str = ""
+    """The reason why no test can find the fault, or "" if tests must find it."""
+
+
+MUTANTS: Final = (
+    # ── the log ───────────────────────────────────────────────────────────────────────────────────────────────────
+    Mutant("the log is not synced", "disk.log", "Log._sync", "segment.file.sync()", "pass"),
+    Mutant(
+        "the old segment is not synced before the new one is written", "disk.log", "Log._write",
+        "                self._sync()", "                pass",
+        "checkpoint",
+    ),
+    Mutant(
+        "synced is said before the sync", "disk.log", "Log.flush",
+        "                self._write(batches)",
+        "                self._on_synced(batches[-1].revision if batches else 0)\n"
+        "                self._write(batches)\n                sync = False\n"
+        "                self.synced_revision = batches[-1].revision if batches else self.synced_revision",
+    ),
+    Mutant(
+        "watches get changes before the sync", "hashtable.engine", "HashTableEngine._after_append",
+        "self._mode != \"always\"", "True",
+    ),
+    Mutant(
+        "a new segment's header is not synced", "disk.folder", "Folder.new_segment",
+        "file.sync()", "pass",
+    ),
+    Mutant(
+        "the folder is not synced after a new segment", "disk.folder", "Folder.new_segment",
+        "self.files.sync_folder(self.path)", "pass",
+    ),
+    Mutant(
+        "MANIFEST does not learn of a new segment", "disk.folder", "Folder.new_segment",
+        "(*found.segments, listed)", "found.segments",
+    ),
+    Mutant(
+        "the closing vouches for what goes with it", "hashtable.engine", "HashTableEngine.close_now",
+        "log.drain()", "log.stop(); log.synced_revision = revision",
+        "checkpoint",
+    ),
+    # ── large commits ─────────────────────────────────────────────────────────────────────────────────────────────
+    Mutant(
+        "a key that a large commit has not written yet is read as it was", "hashtable.snapshots", "Snapshot.get",
+        "if table.unapplied:", "if False:", "tests",
+    ),
+    Mutant(
+        "a namespace is scanned in the middle of a large commit", "hashtable.snapshots", "Snapshot.scan",
+        "await self._settled(namespace)", "pass", "tests",
+    ),
+    Mutant(
+        "guards of a large commit are not looked at again", "hashtable.large", "LargeCommit._conflict",
+        "store.revision == self._since", "True", "tests",
+    ),
+    Mutant(
+        "what a large commit changes counts as the newest change", "hashtable.backlog", "Backlog._carry_out",
+        "part.table.changed = max(changed, part.table.changed)", "pass", "tests",
+    ),
+    # ── MANIFEST ──────────────────────────────────────────────────────────────────────────────────────────────────
+    Mutant("MANIFEST is not synced before its rename", "disk.manifest", "write_start", "file.sync()", "pass"),
+    Mutant(
+        "the folder is not synced after MANIFEST's rename", "disk.manifest", "write", "files.sync_folder(folder)",
+        "pass"
+    ),
+    Mutant(
+        "MANIFEST is written in place", "disk.manifest", "write",
+        'write_whole(files, path + ".tmp", encode(msgspec.structs.replace(manifest, format=newest)))\n'
+        '    files.rename(path + ".tmp", path)',
+        "write_whole(files, path, encode(msgspec.structs.replace(manifest, format=newest)))",
+    ),
+    # ── the checkpoint ────────────────────────────────────────────────────────────────────────────────────────────
+    Mutant("the checkpoint is not synced", "hashtable.checkpoint_file", "Writer.finish", "self._file.sync()", "pass"),
+    Mutant(
+        "the folder is not synced after the checkpoint's rename", "hashtable.checkpoint_job", "Job.write",
+        "files.rename(beside, path)\n            files.sync_folder(folder.path)",
+        "files.rename(beside, path)",
+    ),
+    Mutant(
+        "the log is not flushed before a checkpoint", "hashtable.engine", "HashTableEngine._rotate", "log.flush()",
+        "pass",
+        "checkpoint",
+    ),
+    Mutant(
+        "old files go before MANIFEST is written", "hashtable.checkpoint_job", "Job.write",
+        "        folder.write(",
+        "        for each in before.segments:\n            if each not in kept:\n"
+        "                files.remove(os.path.join(folder.path, each.file))\n        files.sync_folder(folder.path)\n"
+        "        folder.write(",
+    ),
+    Mutant(
+        "MANIFEST is written before the checkpoint", "hashtable.checkpoint_job", "Job.write",
+        "            written = self._write_file(beside)\n",
+        "            folder.write(msgspec.structs.replace(folder.manifest, checkpoint="
+        "manifest.Checkpoint(os.path.basename(path), revision), segments=tuple("
+        "s for s in folder.manifest.segments if s.number >= first_segment)))\n"
+        "            written = self._write_file(beside)\n",
+    ),
+    Mutant(
+        "the folder is not synced after old files went", "hashtable.checkpoint_job", "Job.write",
+        "                files.remove(os.path.join(folder.path, name))\n        files.sync_folder(folder.path)",
+        "                files.remove(os.path.join(folder.path, name))",
+        equivalent="what MANIFEST does not name is removed at the next opening, whether or not it came back",
+    ),
+    Mutant(
+        "a checkpoint is not read back", "hashtable.checkpoint_job", "Job.write",
+        "length = checkpoint_file.verify(files, beside)", "length = written",
+        "tests",
+    ),
+    # ── recovery ──────────────────────────────────────────────────────────────────────────────────────────────────
+    Mutant(
+        "recovery does not sync what it read", "hashtable.recovery", "_sync_all", "            file.sync()",
+        "            pass"
+    ),
+    Mutant(
+        "what a failed sync left in memory is not written again", "hashtable.recovery", "_sync_all",
+        "_write_again(file, scan)", "pass", "tests",
+    ),
+    Mutant(
+        "more of the log is taken for durable than is called so", "hashtable.recovery", "_Synced.take",
+        "durable = read.durable", "durable = read.durable + 1", "tests",
+    ),
+    Mutant(
+        "recovery does not sync the folder", "hashtable.recovery", "_sync_all", "files.sync_folder(folder)", "pass",
+    ),
+    Mutant("the damaged end is not cut off", "hashtable.recovery", "_cut_tails", "file.truncate(scan.end)", "pass"),
+    Mutant(
+        "the cut is not synced", "hashtable.recovery", "_cut_tails", "            file.sync()", "            pass",
+        equivalent="_sync_all syncs the same file before anything else is written",
+    ),
+    Mutant(
+        "the folder is not synced after the copy of a damaged end", "hashtable.recovery", "_cut_tails",
+        "files.sync_folder(folder)", "pass",
+        "tests",
+    ),
+    Mutant(
+        "zeros behind the end stay", "hashtable.recovery", "_sync_all", "file.truncate(scan.end)", "pass",
+        equivalent="zeros read as the end, and no record is written behind them: an opening begins a new segment",
+    ),
+    Mutant(
+        "the payload's checksum is not looked at", "disk.record", "read_record",
+        "crc32(payload, header_crc) != crc", "0",
+    ),
+    Mutant(
+        "the header's checksum is not looked at", "disk.record", "read_record",
+        "crc32(data[offset : start - 4]) != header_crc", "0",
+    ),
+    Mutant(
+        "the chain of records is not looked at", "hashtable.recovery", "_replay",
+        "read.epoch != segment.epoch or (read.previous != state.crc and not first)", "0",
+        "damage",
+    ),
+    Mutant(
+        "the first record's revision is not looked at", "hashtable.recovery", "_replay", "read.revision > expected",
+        "0", "damage"
+    ),
+    Mutant(
+        "every damaged end is taken for a crash's", "hashtable.recovery", "_replay",
+        "        if at is not None:", "        if 0:",
+        "damage",
+    ),
+    Mutant("a damaged end is never a crash's", "hashtable.recovery", "_is_lost", "gap.startswith(_LOST, at)", "False"),
+    Mutant(
+        "a few zeros count as a lost sector", "hashtable.recovery", "_is_lost", "gap.startswith(_LOST, at)",
+        "bytes(32) in gap",
+        "damage",
+    ),
+    Mutant(
+        "values may look like lost sectors", "disk.record", "_escape_some",
+        "RECORD_MAGIC not in together and _ZEROS not in together", "True",
+        "tests",
+    ),
+    Mutant(
+        "a checkpoint that is newer than MANIFEST is removed", "hashtable.recovery", "why_unknown",
+        "int(reached) > revision",
+        "0", "damage",
+    ),
+    Mutant(
+        "a lost first sector is not a crash's", "hashtable.recovery", "_is_lost",
+        "begun <= len(gap) and not any(gap[:begun])", "0",
+        "tests",
+    ),
+    Mutant(
+        "an earlier segment may be damaged", "hashtable.recovery", "_judge_tails",
+        "scan.damaged and whole is not None", "0", "damage",
+    ),
+    Mutant(
+        "a block's checksum is not looked at", "hashtable.checkpoint_file", "read_blocks", "crc != expected", "0",
+        "damage",
+    ),
+    Mutant(
+        "the checkpoint's header is not looked at", "hashtable.checkpoint_file", "read_header",
+        "crc != crc32(data[:-4])", "0", "damage",
+    ),
+    Mutant(
+        "the checkpoint's footer is not looked at", "hashtable.checkpoint_file", "read_blocks",
+        "len(foot) != _FOOTER.size or _FOOTER.unpack(foot)[1:] != (blocks, pairs, crc32(foot[:-4], crc))", "0",
+        "damage",
+    ),
+    Mutant(
+        "MANIFEST's checksum is not looked at", "disk.manifest", "decode", 'tail != f"{crc32(body):08x}".encode()', "0",
+        "damage",
+    ),
+    # ── revisions ─────────────────────────────────────────────────────────────────────────────────────────────────
+    Mutant(
+        "no revisions are reserved", "hashtable.engine", "HashTableEngine._reserve",
+        "self._reserve_revisions(revisions)", "pass", "checkpoint",
+    ),
+    Mutant(
+        "a reservation is not synced", "hashtable.engine", "HashTableEngine._reserve_revisions", "self._log.flush()",
+        "pass",
+        "checkpoint",
+    ),
+    Mutant(
+        "a reservation is not repeated at a checkpoint", "hashtable.engine", "HashTableEngine._reserve_again",
+        "self._append(record.RESERVE, payload, self._clock.now())", "pass",
+        "checkpoint",
+    ),
+    Mutant(
+        "recovery forgets the reservation", "hashtable.recovery", "finish",
+        "max(state.revision, state.reserved)", "state.revision",
+        "checkpoint",
+    ),
+    Mutant(
+        "an opening does not go on behind the reservation", "hashtable.recovery", "_replay",
+        "max(state.revision, state.reserved)", "state.revision",
+        "checkpoint",
+    ),
+    Mutant(
+        "a checkpoint leaves out history", "hashtable.checkpoint_job", "Job._write_history",
+        "writer.add_payload(checkpoint_file.HISTORY, payload, steps)", "pass",
+    ),
+    Mutant(
+        "recovery takes a step for a put where there was a state before", "hashtable.checkpoint_history", "read_steps",
+        "if flags & _HAD else None", "if flags & _HAD and not flags & _GONE else None",
+    ),
+    Mutant(
+        "a decimal comes back from the log as text", "disk.record", "_plain_decimal", "type(write.value) is Decimal",
+        "0"
+    ),
+    # ── time ──────────────────────────────────────────────────────────────────────────────────────────────────────
+    Mutant(
+        "the store's time stands still while the system's clock is behind", ".system.clock", "SystemClock._compare",
+        "now = self._then + passed", "now = self._then",
+    ),
+    Mutant(
+        "one wrong moment of the system's clock puts the store years ahead", ".system.clock", "SystemClock._compare",
+        "elif self._jumped_at is None or steady - self._jumped_at >= JUMP_US:", "else:", "tests",
+    ),
+    Mutant(
+        "the clock is not moved to the time of the log", "hashtable.recovery", "carry_out",
+        "max(state.time, read.time)", "state.time",
+    ),
+    Mutant(
+        "the clock is not moved to the time of the checkpoint", "hashtable.recovery", "_read_saved",
+        "state.revision, state.time = header.revision, header.time", "state.revision = header.revision",
+    ),
+    Mutant(
+        "with each checkpoint history begins anew", "hashtable.checkpoint_history", "keep",
+        "            records = journal.records(journal.floor, revision)\n"
+        "            out.append(Kept(journal.namespace, journal.floor, journal.floor_time, records))",
+        "            out.append(Kept(journal.namespace, revision, now, []))",
+    ),
+    Mutant(
+        "nobody looks for the first puts that no file tells of", "hashtable.checkpoint_history", "Past.load",
+        "row.floor < revision", "0",
+    ),
+    Mutant(
+        "a checkpoint forgets what expired and what was deleted", "hashtable.checkpoint_history", "encode_steps",
+        "(_EXPIRED if step.expired else 0)", "0",
+    ),
+    Mutant(
+        "a checkpoint leaves out users, namespaces and outcomes", "hashtable.checkpoint_job", "Job.__init__",
+        "sorted(store.tables)", "sorted(name for name in store.tables if name != '$system')",
+    ),
+    Mutant(
+        "a pair of a checkpoint never expires", "hashtable.checkpoint_file", "_load_block",
+        "store.wheel.add(columns.namespace, columns.keys[at], expires_at)", "pass",
+    ),
+    Mutant(
+        "a checkpoint leaves out what is due", "hashtable.engine", "HashTableEngine._write_checkpoint",
+        "self._expire_all(clock.now())", "None",
+        equivalent="a pair that is due is in the checkpoint too, so its expiry can come after it",
+    ),
+    # ── several programs ──────────────────────────────────────────────────────────────────────────────────────────
+    Mutant(
+        "a reader shows what a killed writer has not synced", "hashtable.shared", "SharedEngine._load",
+        "file.sync()", "pass", "shared",
+    ),
+    Mutant(
+        "the next writer does not sync what a killed one has left", "hashtable.shared", "SharedEngine._repair",
+        "segment.file.sync()", "pass", "shared",
+    ),
+    Mutant(
+        "the next writer goes on in a segment that a power loss can drop", "hashtable.shared", "SharedEngine._repair",
+        "folder.files.sync_folder(folder.path)", "pass", "shared",
+    ),
+    Mutant(
+        "spare log files go before MANIFEST is durable", "hashtable.shared", "SharedEngine._leave",
+        "folder.files.sync_folder(folder.path)", "pass", "shared",
+    ),
+    Mutant(
+        "a reader beside a killed writer shows what is not synced", "hashtable.shared", "SharedEngine._salvage",
+        "segment.file.sync()", "pass", "shared",
+    ),
+    Mutant(
+        "room is made before MANIFEST is durable", "hashtable.layers.engine", "LayeredEngine._make_room",
+        "folder.files.sync_folder(folder.path)", "pass", "shared",
+    ),
+    Mutant(
+        "a reader shows a bulk commit that a power loss can drop", "hashtable.shared", "SharedEngine._load",
+        "files.sync_folder(lock.folder)", "pass", "bulk",
+    ),
+    Mutant(
+        "a reader beside a killed writer shows such a bulk commit", "hashtable.shared", "SharedEngine._salvage",
+        "self._folder.files.sync_folder(self._folder.path)", "pass", "bulk",
+    ),
+    Mutant(
+        "the layer of a bulk commit keeps its temporary name", "hashtable.shared", "SharedEngine._commit_layer",
+        "folder.files.rename(path, os.path.join(folder.path, name))", "pass", "bulk",
+    ),
+    Mutant(
+        "other programs follow the log past a bulk commit", "hashtable.shared", "SharedEngine._commit_layer",
+        "next_number=found.next_number + 1", "next_number=found.next_number", "bulk",
+    ),
+    # ── layers ────────────────────────────────────────────────────────────────────────────────────────────────────
+    Mutant("a layer is not synced", "hashtable.layers.writer", "Writer.sync", "self.file.sync()", "pass", "layers"),
+    Mutant("a layer is not finished on the disk", "hashtable.layers.writer", "Writer.finish", "self.sync()",
+           "self.flush()", "layers"),
+    Mutant("a step of a merge is not synced", "hashtable.layers.merging", "Merge.step", "writer.sync()",
+           "writer.flush()", "layers"),
+    Mutant("the name of a layer is not synced", "hashtable.layers.engine", "LayeredEngine._writer",
+           "folder.files.sync_folder(folder.path)", "pass", "layers"),
+    Mutant("the removal of merged layers is not synced", "hashtable.layers.engine", "LayeredEngine._remove_unlisted",
+           "folder.files.sync_folder(folder.path)", "pass", "layers"),
+    Mutant("merged layers go before MANIFEST is written", "hashtable.layers.engine", "LayeredEngine._publish_files",
+           "folder.write(new)", "folder.manifest = new; self._remove_unlisted(keeps_log=False); folder.write(new)",
+           "layers"),
+    Mutant("a merge drops removals that older layers need", "hashtable.layers.merging", "Merge.step",
+           "if section.is_whole else", "if True else", "layers"),
+    Mutant("a layer forgets TRUNCATE", "hashtable.layers.saving", "_TableChanges.__init__", "or table.born > after",
+           "", "layers"),
+    Mutant("a save has commits that came while it was written", "hashtable.layers.saving", "_TableChanges._pages",
+           "table.changed > revision", "0", "served"),
+    Mutant("a layer lacks the new keys of a load", "hashtable.layers.saving", "_TableChanges.write",
+           "for run in self._runs:", "for run in ():", "layers"),
+    Mutant("a pair of a layer never expires", "hashtable.layers.writer", "_OpenPart.add", "if may_expire:", "if 0:",
+           "layers"),
+    Mutant("the checksum of a piece is not checked", "hashtable.layers.file", "Pieces.piece",
+           "checksum(payload, self.header.salt, offset) != expected", "0", "layers"),
+    Mutant("a layer keeps the old entries of an index", "hashtable.layers.stored_index", "add_changes",
+           "before ^ after", "after - before", "indexes"),
+    Mutant("a stored entry counts though its pair has changed", "hashtable.layers.stored_index",
+           "StoredEntries._stored", "if key_of(entry) not in unsaved", "", "indexes"),
+    Mutant("an index is used though a layer lacks its changes", "hashtable.layers.stack", "Stack._has_all_changes",
+           "return section is not None", "return True", "indexes"),
+)  # fmt: skip
+
+
+def function_of(mutant: Mutant) -> FunctionType:
+    found: Any = importlib.import_module(f".{mutant.module}", PACKAGE)
+    for name in mutant.function.split("."):
+        found = inspect.unwrap(getattr(found, name))
+    assert isinstance(found, FunctionType)
+    return found
+
+
+def mutated(mutant: Mutant) -> CodeType:
+    """Compile the function with the fault. Line numbers stay the same if the fault has as many lines."""
+    function = function_of(mutant)
+    module = sys.modules[function.__module__]
+    text, own = inspect.getsource(module), inspect.getsource(function)
+    assert own.count(mutant.old) == 1, f"{mutant.what}: {mutant.old!r} is not there once in {mutant.function}"
+    assert text.count(own) == 1
+    whole = compile(
+        text.replace(own, own.replace(mutant.old, mutant.new)), inspect.getfile(module), "exec", dont_inherit=True
+    )
+    return next(code for code in _codes(whole) if code.co_qualname == function.__qualname__)
+
+
+def _codes(code: CodeType) -> Iterator[CodeType]:
+    yield code
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from _codes(constant)
+
+
+@contextlib.contextmanager
+def planted(mutant: Mutant) -> Iterator[None]:
+    function = function_of(mutant)
+    old = function.__code__
+    function.__code__ = mutated(mutant)
+    try:
+        yield
+    finally:
+        function.__code__ = old
+
+
+def judges(seeds: int) -> dict[str, list[Callable[[], object]]]:
+    """Return the suites by their names in ``Mutant.judge``."""
+    found: dict[str, list[Callable[[], object]]] = {
+        mode: [partial(explore, seed, mode, 40, whole=False) for seed in range(1, seeds + 1)] for mode in MODES
+    }
+    found["damage"] = [partial(harm, seed, 600) for seed in range(2, seeds + 2)]
+    found["tests"] = [
+        *[partial(disagree, seed) for seed in range(seeds)],
+        lambda: asyncio.run(test_a_change_before_the_commit_breaks_its_guards()),
+        lambda: asyncio.run(test_a_later_change_breaks_guards_while_a_large_commit_is_applied()),
+        test_a_checkpoint_is_read_back,
+        test_the_copy_of_a_damaged_end_is_durable,
+        test_the_first_sector_of_a_write_may_be_lost,
+        test_a_system_clock_that_is_years_ahead_for_a_moment_is_not_followed,
+        partial(test_damage_in_a_write_of_many_commits, 5000),
+        partial(test_data_that_a_failed_sync_left_in_the_cache_is_written_again, "always", 3),
+    ]
+    found["layers"] = [
+        partial(test_layers.with_tiny_layers, test)
+        for test in (test_layers.lose_power_during_merges, test_layers.compare_with_memory, test_layers.damage_bytes)
+    ]
+    found["served"] = [
+        test_served.test_a_layer_lacks_the_commits_that_came_while_it_was_written,
+        partial(explore, 1, None, 21, whole=False, layers=True, served=True),
+    ]
+    found["indexes"] = [partial(test_layers.with_tiny_layers, test_stored_indexes.compare_with_memory)]
+    found["shared"] = [partial(test_a_writer_is_killed_at_each_change_of_the_disk, on, False) for on in AFTERWARDS]
+    found["bulk"] = [partial(test_a_writer_is_killed_at_each_change_of_the_disk, on, True) for on in AFTERWARDS[2::-1]]
+    return found
+
+
+def caught(mutant: Mutant, seeds: int) -> str | None:
+    """Return the first error that the suites raise with this fault, or None."""
+    suites = judges(seeds)
+    first = suites.pop(mutant.judge)
+    with planted(mutant), pytest.MonkeyPatch.context() as patch:
+        patch.setattr(logging.root.manager, "disable", logging.CRITICAL)
+        for judge in [*first, *(judge for suite in suites.values() for judge in suite)]:
+            try:
+                judge()
+            except (Exception, pytest.fail.Exception) as e:  # noqa: BLE001 - a store with a fault may fail in any way
+                return f"{type(e).__name__}: {e}".splitlines()[0]
+    return None
+
+
+def main() -> int:
+    seeds = int(sys.argv[1]) if len(sys.argv) > 1 else 2
+    print(f"{len(MUTANTS)} planted faults; {seeds} seeds of each of {len(MODES)} modes and of damage, to find each")
+    missed = 0
+    for mutant in MUTANTS:
+        began = time.monotonic()
+        seen = caught(mutant, seeds)
+        took = time.monotonic() - began
+        verdict = "caught" if seen else "equivalent" if mutant.equivalent else "MISSED"
+        if seen and mutant.equivalent:
+            verdict = "caught, though said to be equivalent"
+        missed += verdict not in ("caught", "equivalent")
+        print(f"{verdict:10} {took:5.1f} s  {mutant.what}\n{'':20}{(seen or mutant.equivalent)[:150]}", flush=True)
+    kept = sum(not mutant.equivalent for mutant in MUTANTS)
+    print(f"{kept - missed} of {kept} caught, {len(MUTANTS) - kept} equivalent ones not counted")
+    return 1 if missed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,68 @@
+"""Python's garbage collector has little to do at a time, and the memory of a query is freed without it."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+from collections.abc import Iterator
+
+import pytest
+from kvql_server.engines.base import Put, Transaction
+
+from kvql.values import Json
+from tests.server.here import serving
+from tests.server.sql.vectors.test_columns import store as store
+from tests.server.timed import TimedStore
+from tests.servers import WAIT_S
+
+pytestmark = pytest.mark.long
+
+
+@pytest.fixture(autouse=True)
+def _no_automatic_collections() -> Iterator[None]:
+    gc.disable()
+    yield
+    gc.enable()
+
+
+async def test_documents_that_replace_others_become_old() -> None:
+    """Python begins a collection only if the number of objects grows. Until then, young ones would pile up."""
+    async with serving() as here:
+        upkeep = asyncio.create_task(here.service.tick())
+        try:
+            for text in ("[1]", "[2]", "[3]"):
+                value = Json(text)
+                await here.engine.commit_many([Transaction((), [Put("a", "k", value)])])
+                async with asyncio.timeout(WAIT_S):
+                    while not any(one is value for one in gc.get_objects(2)):
+                        await asyncio.sleep(0.1)
+        finally:
+            upkeep.cancel()
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "SELECT city, count(*), sum(n) FROM main WHERE city LIKE '%1' GROUP BY city",
+        "SELECT * FROM main WHERE n = 3 AND city = 'c1'",
+        "SELECT key FROM main ORDER BY n DESC LIMIT 3",
+        "SELECT DISTINCT city FROM main",
+        "SELECT * FROM main LIMIT 5",
+        "SELECT count(*) FROM main",
+        "SELECT count(*) FROM main AS a JOIN main AS b ON a.key = b.city",
+        "SELECT count(*) FROM main AS a WHERE a.n = (SELECT max(b.n) FROM main AS b WHERE b.city = a.city)",
+        "UPDATE main SET n = 3 WHERE n = 3 AND city = 'c1'",
+    ],
+)
+def test_a_statement_leaves_no_cycles(store: TimedStore, statement: str) -> None:
+    """The objects of a long statement become old, and a server collects old ones only every ten minutes."""
+    store(statement)
+    gc.collect()
+    gc.set_debug(gc.DEBUG_SAVEALL)
+    try:
+        store(statement)
+        gc.collect()
+        assert [kind for kind in map(type, gc.garbage) if kind.__module__.startswith("kvql")] == []
+    finally:
+        gc.set_debug(0)
+        gc.garbage.clear()

@@ -1,0 +1,32 @@
+import pytest
+
+from tests.server.frontends.postgres.port import connect, started
+
+
+@pytest.fixture(scope="session")
+def port():
+    with started("--redis", "localhost:0") as server:
+        yield server
+
+
+@pytest.fixture(scope="session")
+def both(port):
+    with connect(port) as one, connect(port) as other:
+        yield one, other
+
+
+@pytest.fixture
+def con(both):
+    """Return a connection. The table ``t`` has the rows 1, 2 and 3."""
+    for one in both:
+        one.execute("ROLLBACK")
+        one.execute("DISCARD ALL")
+    both[0].execute("DROP TABLE IF EXISTS t; DROP TABLE IF EXISTS docs")
+    both[0].execute("CREATE TABLE t (id integer PRIMARY KEY, name text)")
+    both[0].execute("INSERT INTO t VALUES (1, 'a'), (2, 'b'), (3, NULL)")
+    return both[0]
+
+
+@pytest.fixture
+def other(con, both):
+    return both[1]

@@ -1,0 +1,57 @@
+"""The port on stores in etcd and MongoDB."""
+
+import contextlib
+from concurrent.futures import ThreadPoolExecutor
+
+import psycopg
+import pytest
+
+from tests.cluster.members import EtcdCluster
+from tests.cluster.test_takeover import Pair
+from tests.server.frontends.postgres.port import POSTGRES, connect
+from tests.server.frontends.postgres.test_statements import ENDLESS, fails, firsts, load
+from tests.servers import TwoServers, wait_until
+
+pytestmark = pytest.mark.long
+
+
+def count_together(one, other):
+    def add(con):
+        for _ in range(15):
+            con.execute("UPDATE t SET n = n + %s WHERE id = %s", [1, 1])
+            assert firsts(con, "SELECT n > 0 FROM t WHERE id = %s", 1) == [True]
+
+    one.execute("CREATE TABLE t (id serial PRIMARY KEY, n integer)")
+    load(other, "COPY t (n) FROM STDIN", "0\n")
+    one.execute("DECLARE feed CURSOR FOR WATCH t")
+    with ThreadPoolExecutor() as pool, fails("57014"):
+        list(pool.map(add, (one, other)))
+        running = pool.submit(other.execute, ENDLESS)
+        wait_until(lambda: other.cancel() or running.done())
+        running.result()
+    assert firsts(one, "SELECT n FROM t") == [30] and len(firsts(one, "FETCH feed")) == 1
+
+
+def test_a_server_that_stands_by_forwards_and_takes_over(tmp_path):
+    def answers():
+        with contextlib.suppress(psycopg.OperationalError), connect(pair.other) as con:
+            return firsts(con, "SELECT n FROM t") == [30]
+
+    with contextlib.ExitStack() as stack:
+        stack.callback((etcd := EtcdCluster(tmp_path)).stop)
+        stack.callback((pair := Pair(etcd, tmp_path, *POSTGRES)).stop)
+        with connect(pair.other) as one, connect(pair.other, sslmode="disable") as other:
+            count_together(one, other)
+        pair.leader.kill()
+        wait_until(answers)
+
+
+def test_two_servers_on_mongodb(mongodb, tmp_path):
+    both = TwoServers(tmp_path, arguments=("--engine", mongodb.url("postgres"), *POSTGRES)).start()
+    try:
+        with connect(both) as one, connect(both) as other:
+            count_together(one, other)
+            with fails("0A000"):
+                one.execute("LISTEN news")
+    finally:
+        both.stop()

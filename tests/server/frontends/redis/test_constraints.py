@@ -1,0 +1,27 @@
+"""Redis commands obey the constraints of a table."""
+
+from __future__ import annotations
+
+from tests.server.frontends.redis.wire import Door
+from tests.server.statements.constraints.test_constraints import TABLES
+
+
+async def test_each_command_is_checked(door: Door) -> None:
+    wire = await door.log_in("root")
+    for statement in TABLES:
+        await wire("KVQL", statement)
+    await wire("SELECT", "teams")
+    for command, reason in (
+        (("HSET", "2", "name", "red"), "teams_name_key"),
+        (("HINCRBY", "2", "size", "-1"), "teams_size_check"),
+        (("HSET", "2", "id", "3"), "primary key"),
+        (("RENAME", "2", "3"), "primary key"),
+        (("DEL", "1"), "players_team_fkey"),
+        (("FLUSHDB",), "players_team_fkey"),
+        (("EXPIRE", "1", "60"), "cannot expire"),
+    ):
+        assert reason in str(await wire(*command)), command
+    await wire("RENAME", "2", "02")
+    assert await wire("HGET", "2", "name") == b"blue"
+    assert await wire("DEL", "2") == 1
+    assert await wire("DBSIZE") == 1

@@ -1,0 +1,255 @@
+"""Prepared statements on tables with constraints answer as the executor does."""
+
+import random
+import re
+import sys
+from contextlib import ExitStack
+from subprocess import PIPE, Popen
+
+import pytest
+from kvql_server.statements.constraints import checking
+from kvql_server.statements.prepared import kept
+from kvql_server.statements.write import sequences
+from kvql_server.system import clock
+
+import kvql
+from tests.server.statements.prepared.test_prepared import BLOCKS, NEVER, NOW, ODD, Side
+
+SCHEMA = (
+    "CREATE TABLE p (id INTEGER PRIMARY KEY, name TEXT UNIQUE, n INTEGER CHECK (n < 9), up INTEGER REFERENCES p)",
+    "CREATE TABLE c (id SERIAL PRIMARY KEY, p INTEGER REFERENCES p {action}, n INTEGER NOT NULL DEFAULT 1, "
+    "name VARCHAR(2), at TIMESTAMP DEFAULT now(), UNIQUE (name, n) {when})",
+    "CREATE TABLE t (name TEXT, n INTEGER, j JSON, d DECIMAL(5, 2), PRIMARY KEY (name, n))",
+    "CREATE TABLE u (n INTEGER, name TEXT, other TEXT REFERENCES p (name), "
+    "FOREIGN KEY (n, name) REFERENCES t (n, name) {match} {action} {when})",
+)
+# a parameter is an integer (#) or a text ($)
+FILLING = (
+    "INSERT INTO p VALUES (#, $, #, NULL)",
+    "INSERT INTO c (p, name, n) VALUES (#, $, #) RETURNING id, at",
+    "INSERT INTO t VALUES ($, #, '[1]', #)",
+    "INSERT INTO u (n, name) VALUES (#, $) RETURNING key",
+)
+OTHERS = (
+    "INSERT INTO p (id, name, up) VALUES (#, $, #), (#, $, NULL) ON CONFLICT (id) DO NOTHING",
+    "INSERT INTO p (id, name) VALUES (#, $) ON CONFLICT (id) DO UPDATE SET name = excluded.name",
+    "INSERT INTO p (id, name) VALUES (#, $) ON CONFLICT (name) DO UPDATE SET n = # RETURNING *",
+    "INSERT INTO p (id, name) VALUES (#, $) ON CONFLICT DO NOTHING RETURNING id",
+    "INSERT OR REPLACE INTO t (name, n, d) VALUES ($, #, #) RETURNING d, key.version",
+    "INSERT OR REPLACE INTO p (id, name) VALUES (#, $)",
+    "INSERT OR IGNORE INTO p (id, name) VALUES (#, $)",
+    "INSERT INTO p (id) VALUES (#) TTL 1h",
+    "INSERT INTO c (id, p, n) VALUES (#, #, DEFAULT)",
+    "INSERT INTO c (name) VALUES ($)",
+    "INSERT INTO c (p, name) VALUES (#, $), (#, NULL) RETURNING id",
+    "INSERT INTO c (n, id) VALUES (#, DEFAULT), (DEFAULT, DEFAULT) RETURNING id",
+    "INSERT INTO c (id, n) VALUES (DEFAULT, #), (#, #) RETURNING id",
+    "INSERT INTO u (key, other, n) VALUES ($, $, #)",
+    "INSERT INTO t (name, n, j) VALUES ($, #, $)",
+    "UPDATE p SET id = # WHERE id = #",
+    "UPDATE p SET name = $ WHERE id = #",
+    "UPDATE p SET n = n + 1, up = # WHERE name = $",
+    "UPDATE p SET n = # WHERE id = #",
+    "UPDATE c SET name = $, n = # WHERE p = #",
+    "UPDATE c SET p = # WHERE name = $",
+    "UPDATE t SET n = n + 1 WHERE name = $",
+    "UPDATE u SET name = $ WHERE n = #",
+    "DELETE FROM p WHERE id = #",
+    "DELETE FROM p WHERE id IN (#, #)",
+    "DELETE FROM c WHERE p = #",
+    "DELETE FROM t WHERE name = $ AND n = #",
+    "INSERT INTO t (name, n) SELECT name, n + # FROM c WHERE p = # ON CONFLICT DO NOTHING",
+    "INSERT INTO p (id, n) VALUES (#, (SELECT count(*) FROM c WHERE p = #))",
+    "UPDATE p SET n = (SELECT count(*) FROM c WHERE c.p = p.id) WHERE id = # RETURNING n",
+    "UPDATE c SET n = p.n FROM p WHERE p.id = c.p AND c.name = $ RETURNING p.name, c.n",
+    "UPDATE p SET n = c.n FROM c WHERE p.id = c.p AND p.id = #",
+    "DELETE FROM c WHERE id = (SELECT id FROM c WHERE name = $ ORDER BY n LIMIT 1) RETURNING id",
+    "DELETE FROM t USING c WHERE c.p = # AND t.name = c.name",
+    "SELECT lastval()",
+    "SELECT * FROM p WHERE name = $",
+    "SELECT id FROM p WHERE id > # AND id <= # ORDER BY id DESC LIMIT 2",
+    "SELECT n FROM t WHERE name = $ AND n >= # ORDER BY n LIMIT 2",
+    "SELECT * FROM t WHERE name BETWEEN $ AND $",
+    "SELECT max(n) FROM t WHERE name = $",
+    "SELECT c.id, p.name FROM c LEFT JOIN p ON p.id = c.p AND p.n > # WHERE c.name = $ AND c.n = # ORDER BY 1",
+    "SELECT a.name, b.name FROM p a JOIN p b ON b.id = a.n WHERE a.id = #",
+)
+CHANGES = (
+    "CREATE UNIQUE INDEX d ON t (d)", "DROP INDEX d",
+    "ALTER TABLE t ADD CONSTRAINT f FOREIGN KEY (n) REFERENCES p NOT VALID",
+    "ALTER TABLE t DROP CONSTRAINT f", "TRUNCATE c", "TRUNCATE u", "SELECT setval('c_id_seq', 3)",
+    "REVOKE READ ON NAMESPACE p FROM ann", "GRANT READ, WRITE ON NAMESPACE p WHERE KEY LIKE '000000000001%' TO ann",
+    "SET CONSTRAINTS ALL DEFERRED", "ALTER TABLE c ALTER COLUMN n SET DEFAULT 2",
+)  # fmt: skip
+
+
+def bound(text, chance):
+    usual = [chance.randrange(-1, 7) if one == "#" else chance.choice("abc:t5") for one in re.findall("[#$]", text)]
+    return re.sub("[#$]", "?", text), [
+        chance.choice([*ODD, *[None] * 9]) if chance.random() < 0.05 else one for one in usual
+    ]
+
+
+@pytest.mark.filterwarnings("ignore")
+@pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 6)]])
+def test_generated_statements_answer_alike_prepared_and_not(seed, monkeypatch):
+    chance = random.Random(seed)
+    monkeypatch.setattr(clock.SystemClock, "now", lambda self: NOW)
+    monkeypatch.setattr(kept, "SLOW_S", 60)
+    clauses = {
+        "action": ("", "ON DELETE CASCADE ON UPDATE CASCADE", "ON DELETE SET NULL")[seed % 3],
+        "when": ("", "DEFERRABLE INITIALLY DEFERRED")[seed // 3 % 2],
+        "match": ("MATCH FULL", "")[seed % 2],
+    }
+    with ExitStack() as stack:
+        sides = [Side(":memory:", after, stack, monkeypatch) for after in (2, NEVER)]
+
+        def compare(door, text, given=()):
+            found, expected = [side.answer(door, text, given) for side in sides]
+            assert found == expected, (door, text, given)
+            return type(found) is str
+
+        assert all(compare("program", text.format(**clauses)) for text in SCHEMA)
+        assert compare("program", "INSERT INTO p (id) SELECT n FROM generate_series(100, 400) AS n")
+        for _ in range(16):
+            assert all(compare("program", f"GRANT READ, WRITE ON NAMESPACE {name} TO ann") for name in "pctu")
+            door, texts = chance.choice(["program", "ann"]), [*chance.sample(FILLING, 2), *chance.sample(OTHERS, 5)]
+            for _ in range(70):
+                is_inside, kind = compare(door, "SAVEPOINT s"), chance.random()
+                if kind < 0.02:
+                    is_well = compare("program", chance.choice(CHANGES))
+                elif kind < 0.1:
+                    is_well = compare(door, chance.choice(BLOCKS[1:4]) if is_inside else "BEGIN")
+                else:
+                    is_well = compare(door, *bound(chance.choice(texts), chance))
+                if is_inside and not is_well:
+                    compare(door, "ROLLBACK TO s")
+            compare(door, "COMMIT")
+            assert all(compare("program", f"SELECT key, value, key.revision FROM {name}") for name in "pctu")
+
+
+@pytest.fixture
+def two(tmp_path):
+    with kvql.connect(tmp_path, autocommit=True) as one, kvql.connect(tmp_path, autocommit=True) as other:
+        one.executescript(";".join(SCHEMA[:2]).format(action="", when=""))
+        for number in range(40):
+            one.execute("INSERT INTO p (id, name) VALUES (?, ?)", [number, f"n{number}"])
+        for number in range(10):
+            one.execute(CHILD, [number])
+            one.execute(ORPHAN, [39 - number])
+        yield one, other
+
+
+CHILD, ORPHAN = "INSERT INTO c (p) VALUES (?) RETURNING id", "DELETE FROM p WHERE id = ?"
+
+
+@pytest.mark.parametrize("autocommit", [True, False])
+def test_usual_writes_need_no_check(two, monkeypatch, autocommit):
+    one, _ = two
+    monkeypatch.setattr(checking, "check", lambda *_, **__: pytest.fail("the writes were checked"))
+    one.autocommit = autocommit
+    one.execute("INSERT INTO p (id, name) VALUES (?, ?)", [50, "new"])
+    assert [one.execute(CHILD, [50]).fetchall() for _ in range(3)] == [[(11,)], [(12,)], [(13,)]]
+    assert one.execute(ORPHAN, [20]).rowcount == 1
+
+
+@pytest.mark.parametrize(("first", "second"), [(CHILD, ORPHAN), (ORPHAN, CHILD)])
+def test_a_new_child_and_the_deletion_of_its_parent_conflict(two, first, second):
+    one, other = two
+    one.execute("BEGIN")
+    one.execute(first, [20])
+    other.execute(second, [20])
+    with pytest.raises(kvql.Error) as raised:
+        one.execute("COMMIT")
+    assert raised.value.sqlstate == "40001"
+
+
+@pytest.mark.parametrize("autocommit", [True, False])
+@pytest.mark.parametrize("rows", ["(n) VALUES (?), (?)", "VALUES (DEFAULT, ?), (DEFAULT, ?)"])
+def test_a_function_numbers_several_rows(two, monkeypatch, autocommit, rows):
+    one, _ = two
+    one.execute("CREATE TABLE g (id INTEGER GENERATED ALWAYS AS IDENTITY PRIMARY KEY, n INTEGER)")
+    one.autocommit = autocommit
+    for number in range(1, 30, 2):
+        if number == 21:
+            monkeypatch.setattr(sequences, "fill", lambda *_: pytest.fail("the executor took the numbers"))
+        assert one.execute(f"INSERT INTO g {rows} RETURNING *", [7, 8]).fetchall() == [(number, 7), (number + 1, 8)]
+    assert one.execute("SELECT lastval()").fetchall() == [(30,)]
+
+
+def test_open_transactions_take_different_numbers(two):
+    for one in two:
+        one.execute("BEGIN")
+    assert [one.execute(CHILD, [1]).fetchone()[0] for one in two * 10] == [*range(11, 31)]
+    two[0].execute("COMMIT")
+    two[1].execute("ROLLBACK")
+    assert two[1].execute(CHILD, [1]).fetchall() == [(31,)]
+
+
+def test_defaults_are_computed_for_each_execution(two, monkeypatch):
+    one, _ = two
+    one.execute("CREATE TABLE e (id UUID PRIMARY KEY DEFAULT gen_random_uuid(), at TIMESTAMP DEFAULT now(), n INTEGER)")
+    for number in range(20):
+        monkeypatch.setattr(clock.SystemClock, "now", lambda self, number=number: 2 * NOW + number)
+        one.execute("INSERT INTO e (n) VALUES (?)", [number])
+    assert [at.microsecond for (at,) in one.execute("SELECT at FROM e ORDER BY n")] == [*range(20)]
+
+
+def test_a_row_without_a_parent_does_not_rely_on_its_definition(two):
+    one, other = two
+    one.execute("BEGIN")
+    one.execute(CHILD, [None])
+    other.execute("ALTER TABLE p ADD COLUMN more TEXT")
+    one.execute("COMMIT")
+    assert other.execute("SELECT id FROM c WHERE p IS NULL").fetchall() == [(11,)]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "INSERT INTO e (n) VALUES (?) RETURNING id",
+        "INSERT INTO e (n) VALUES (?) ON CONFLICT DO NOTHING RETURNING id",
+        "INSERT INTO e (id, n) VALUES (nextval('e_id_seq'), ?) ON CONFLICT DO NOTHING RETURNING id",
+    ],
+)
+@pytest.mark.parametrize("kind", ["PRIMARY KEY", "UNIQUE"])
+def test_programs_that_race_for_numbers_do_not_conflict(tmp_path, text, kind):
+    with kvql.connect(tmp_path, autocommit=True) as one:
+        one.execute(f"CREATE TABLE e (id SERIAL {kind}, n INTEGER)")
+        command = [sys.executable, "-c", RACER, tmp_path, text]
+        racers = [Popen(command, stdin=PIPE, stdout=PIPE, stderr=PIPE, text=True) for _ in range(3)]
+        assert [racer.stdout.readline() for racer in racers] == ["ready\n"] * 3
+        for racer in racers:
+            print(file=racer.stdin, flush=True)
+        assert [racer.communicate()[1] for racer in racers] == [""] * 3
+        assert one.execute("SELECT count(DISTINCT id) FROM e").fetchall() == [(300,)]
+
+
+RACER = """
+import sys, kvql
+with kvql.connect(sys.argv[1], autocommit=False) as con:
+    for number in range(100):
+        con.execute(sys.argv[2], [number])
+        con.commit()
+        if not number:
+            input("ready\\n")
+"""
+
+
+@pytest.mark.parametrize("where", ["id = 25", "name = 'n25'"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "SELECT n FROM p WHERE {}; INSERT INTO c (id) VALUES (nextval('c_id_seq'))",
+        "INSERT INTO c (n, id) VALUES ((SELECT id FROM p WHERE {}), nextval('c_id_seq'))",
+        "WITH s AS (SELECT id FROM p WHERE {}) INSERT INTO c (n, id) SELECT id, nextval('c_id_seq') FROM s",
+    ],
+)
+def test_reads_stay_guarded_when_a_statement_begins_again_for_a_number(two, text, where):
+    one, other = two
+    for statement in ("BEGIN", *text.format(where).split(";")):
+        one.execute(statement)
+    other.execute(ORPHAN, [25])
+    with pytest.raises(kvql.Error) as raised:
+        one.execute("COMMIT")
+    assert raised.value.sqlstate == "40001"

@@ -1,0 +1,196 @@
+"""docs/operations: run its console examples, and check that it explains every message of a damaged store."""
+
+from __future__ import annotations
+
+import ast
+import os
+import re
+import subprocess
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from kvql_server.engines.base import Put
+from kvql_server.engines.disk.files import SEE
+from kvql_server.engines.hashtable import HashTableEngine
+from kvql_server.system import exits
+from kvql_server.system.clock import ManualClock
+
+from tests.checkout import ROOT
+from tests.docs import operations
+from tests.hash_tables import commit, ends, log_of
+from tests.servers import BIN
+from tools.processes import free_ports
+
+PAGE = operations.TEXT
+SERVER = ROOT / "server" / "kvql_server"
+RAISED = {
+    "Corrupted", "NewerFormat", "Locked", "EngineError", "StoreFull", "Unusable", "DiskFailed",
+    "Damaged", "_damage", "Wrong", "Finding",
+    "NoBackup", "NoStore", "Unrepairable", "fail",
+}  # fmt: skip
+
+
+# ── messages ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def template(node: ast.expr) -> str | None:
+    """Replace the variable parts of a message by ``…``."""
+    if isinstance(node, ast.Constant):
+        return node.value if isinstance(node.value, str) else None
+    if not isinstance(node, ast.JoinedStr):
+        return None
+    parts: list[str] = []
+    for part in node.values:
+        if isinstance(part, ast.Constant):
+            parts.append(str(part.value))
+        else:
+            assert isinstance(part, ast.FormattedValue)
+            name = part.value.id if isinstance(part.value, ast.Name) else ""
+            parts.append(SEE if name == "SEE" else "…")
+    return "".join(parts).removesuffix(f"; {SEE}")  # the page gives this advice once
+
+
+def branches(node: ast.expr) -> list[ast.expr]:
+    return [node.body, node.orelse] if isinstance(node, ast.IfExp) else []
+
+
+def sentences() -> Iterator[tuple[str, str]]:
+    folders = ("engines/hashtable", "engines/disk", "tools")
+    for path in sorted(path for folder in folders for path in (SERVER / folder).glob("*.py")):
+        for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
+            found: list[ast.expr] = []
+            if isinstance(node, ast.Call):
+                name = node.func.attr if isinstance(node.func, ast.Attribute) else getattr(node.func, "id", "")
+                found = list(node.args) if name in RAISED else []
+            elif isinstance(node, ast.FunctionDef) and re.match("_?why", node.name):
+                returned = [each.value for each in ast.walk(node) if isinstance(each, ast.Return) and each.value]
+                found = [part for each in returned for part in (each, *branches(each))]
+            for each in found:
+                text = template(each)
+                if text is not None and " " in text and text != "…: …":
+                    yield f"{path.name}:{node.lineno}", text
+
+
+def test_every_message_is_on_the_page() -> None:
+    prose = re.sub(r"^```.*?^```", "", PAGE, flags=re.MULTILINE | re.DOTALL)
+    spans = {re.sub(r"\s+", " ", span) for span in re.findall(r"`([^`]+)`", prose)}
+    missing = sorted({text for _, text in sentences() if text not in spans})
+    assert not missing, "not in docs/operations:\n" + "\n".join(missing)
+
+
+def test_every_exit_code_is_on_the_page() -> None:
+    listed = {int(code) for code in re.findall(r"^\| (\d+) \|", PAGE, re.MULTILINE)}
+    assert listed == {0, *(value for value in vars(exits).values() if isinstance(value, int))}
+
+
+# ── examples ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def prepared(folder: Path) -> None:
+    engine = HashTableEngine.open(folder)
+    for n in range(1000):
+        commit(engine, Put("shop", f"box{n:04}", n), sync=False)
+    engine.checkpoint()
+    for n in range(5):
+        commit(engine, Put("shop", "hot", n))
+    engine.close_now()
+
+
+def change(folder: Path, how: str) -> None:
+    """Prepare the store between two examples."""
+    if how == "flip":
+        log = log_of(folder)
+        data = bytearray(log.read_bytes())
+        data[ends(bytes(data))[1] + 60] ^= 1
+        log.write_bytes(data)
+        return
+    ahead_us = 3650 * 86_400_000_000 if how == "ahead" else 0
+    engine = HashTableEngine.open(folder, clock=ManualClock(time.time_ns() // 1000 + ahead_us))
+    for n in range(5):
+        commit(engine, Put("shop", "hot", n))
+    engine.close_now()
+    if how == "torn":
+        log = log_of(folder)
+        os.truncate(log, ends(log.read_bytes())[3] + 30)
+
+
+@pytest.mark.long
+def test_the_examples(tmp_path: Path) -> None:
+    """Run the examples in the order of the page, in one folder. ``…`` stands for text that differs between runs."""
+    blocks = re.findall(r"^```console(?: after=(\w+))?\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
+    assert len(blocks) >= 5
+    prepared(tmp_path / "data")
+    for how, text in blocks:
+        if how:
+            change(tmp_path / "data", how)
+        for command, expected in re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", text, re.MULTILINE):
+            done = subprocess.run(
+                command,
+                shell=True,
+                cwd=tmp_path,
+                text=True,
+                check=False,
+                timeout=60,
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                env={"PATH": f"{BIN}:/usr/bin:/bin"},
+            )
+            pattern = ".*?".join(re.escape(part) for part in expected.split("…"))
+            assert re.fullmatch(pattern, done.stdout, re.DOTALL), f"{command}\n{done.stdout}"
+
+
+def served(folder: Path, port: int) -> subprocess.Popen[str]:
+    """Start a server as docs/server.md does, and wait until it prints the command that connects."""
+    command = ["kvql-server", "start", "--listen", f"localhost:{port}"]  # another process may use the default port
+    server = subprocess.Popen(
+        command, cwd=folder, env=environment(folder), text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
+    )
+    assert server.stdout is not None
+    said = ""
+    while f"@localhost:{port}/" not in said:
+        line = server.stdout.readline()
+        assert line, said
+        said += line
+    return server
+
+
+def environment(folder: Path) -> dict[str, str]:
+    return {"PATH": f"{BIN}:/usr/bin:/bin", "HOME": str(folder)}
+
+
+@pytest.mark.long
+def test_a_backup_is_restored_as_printed(tmp_path: Path) -> None:
+    """Afterwards the administrator of the first start can log in, with the password that nobody has ever read."""
+    (commands,) = re.findall(r"^To restore a backup.*?```sh\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
+    (backup,) = re.findall(r"/backups/\S+", commands)
+    port = free_ports(1)[0]
+
+    def run(command: str) -> str:
+        done = subprocess.run(
+            command, shell=True, cwd=tmp_path, env=environment(tmp_path), text=True, check=False, timeout=60,
+            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+        )  # fmt: skip
+        assert done.returncode == 0, f"{command}\n{done.stdout}"
+        return done.stdout
+
+    connect = f"kvql kvql://admin@localhost:{port}/main --ca certs/ca.pem --password-file data/admin-password -c"
+    server = served(tmp_path, port)
+    try:
+        run(f"{connect} 'PUT apples 5'")
+        run(f"kvql-server backup data {tmp_path / 'monday'}")
+        run(f"{connect} 'DELETE apples'")
+        server.terminate()
+        server.wait()
+        *steps, start = commands.replace(backup, str(tmp_path / "monday")).splitlines()
+        assert start == "kvql-server start"
+        for step in steps:
+            run(step)
+        server = served(tmp_path, port)
+        assert "apples" in run(f"{connect} 'GET apples'")
+        assert "admin" in run("kvql-server users list")
+    finally:
+        server.terminate()
+        server.wait()

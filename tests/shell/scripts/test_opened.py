@@ -1,0 +1,185 @@
+"""``kvql orders.csv`` opens a data file as a namespace in memory."""
+
+from __future__ import annotations
+
+import gzip
+import io
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+from kvql_server.sql.operators import inputs
+from kvql_shell.display.output import Output
+from kvql_shell.render import Format, Style
+from kvql_shell.scripts.data_file import Opened, namespace_of
+
+import kvql as library
+from kvql.client import Client, connect
+from tests.kvql.files.test_sources import QUERIES, varied
+from tests.server.frontends.http.ui import Ui
+from tests.shell.conftest import Kvql
+from tests.shell.terminal import Terminal
+
+ORDERS = b"id,city\n1,Ulm\n2,Bonn\n3,Ulm\n"
+LINES = b'{"city": "Ulm"}\n{"city": "Bonn"}\n{"city": "Ulm"}\n'
+
+
+@pytest.mark.parametrize(
+    ("name", "content"),
+    [
+        ("orders.csv", ORDERS),
+        ("orders.tsv.gz", gzip.compress(ORDERS.replace(b",", b"\t"))),
+        ("orders.txt", b"key;city\na b;Ulm\nc.d;Bonn\ne;Ulm\n"),
+        ("orders.ndjson", LINES),
+    ],
+    ids=["csv", "packed", "keys with spaces", "json"],
+)
+def test_one_command_answers_a_question(kvql: Kvql, tmp_path: Path, name: str, content: bytes) -> None:
+    (tmp_path / name).write_bytes(content)
+    done = kvql(name, "-c", "SELECT city, count(*) GROUP BY city ORDER BY city", "-c", "SELECT count(*) FROM orders")
+    assert (done.returncode, done.stdout, done.stderr) == (0, "city\tcount\nBonn\t1\nUlm\t2\ncount\n3\n", "")
+
+
+@pytest.mark.parametrize(
+    ("path", "name"),
+    [("a/order_items.csv", "orderitems"), ("Zürich 2024.v2.csv.GZ", "Zurich2024v2"), ("注文.csv", "data")],
+)
+def test_the_namespace_is_named_after_the_file(path: str, name: str) -> None:
+    assert namespace_of(path) == name
+
+
+def test_doubtful_cells_and_rejected_rows_get_notices_and_no_file(kvql: Kvql, tmp_path: Path) -> None:
+    (tmp_path / "a.csv").write_text("id,n\n1,1\n2,2\n3,x3\n4,4,4\n")
+    done = kvql("a.csv", "--no-header", "-c", "SELECT count(*)")
+    assert done.stdout == "3\n"
+    assert "'x3' in line 4" in done.stderr
+    assert "1 row was rejected: line 5" in done.stderr
+    assert "options belong to IMPORT" in done.stderr
+    assert [path.name for path in tmp_path.iterdir()] == ["a.csv"]
+
+
+@pytest.mark.parametrize(
+    ("text", "is_told"),
+    [
+        ("DELETE FROM orders WHERE id = 1", True),
+        ("PUT a 1; PUT b 2", True),
+        ("BEGIN; PUT a 1; ROLLBACK", False),
+        ("DELETE FROM orders WHERE id = 1; EXPORT TO 'orders.csv'", False),
+    ],
+)
+def test_a_write_gets_a_notice_that_the_file_is_unchanged(kvql: Kvql, tmp_path: Path, text: str, is_told: bool) -> None:
+    (tmp_path / "orders.csv").write_bytes(ORDERS)
+    done = kvql("orders.csv", "-c", text)
+    assert (done.returncode, done.stderr.count("orders.csv is unchanged")) == (0, is_told)
+    assert ((tmp_path / "orders.csv").read_bytes() == ORDERS) == ("EXPORT" not in text)
+
+
+def test_folders_stay_stores(kvql: Kvql, tmp_path: Path) -> None:
+    assert kvql("./x.csv", "--create", "-c", "PUT a 1").returncode == 0
+    assert (tmp_path / "x.csv").is_dir()
+    assert kvql("x.csv", "--no-header", "-c", "GET a").stdout == "a\t1\n"
+
+
+@pytest.mark.parametrize(
+    ("name", "message"),
+    [
+        ("ordrs.csv", "there is no file ordrs.csv; did you mean orders.csv?"),
+        ("seed.kvql", "kvql run seed.kvql TARGET"),
+        ("seed.sql", "kvql run seed.sql TARGET"),
+    ],
+)
+def test_scripts_and_missing_files_are_refused(kvql: Kvql, tmp_path: Path, name: str, message: str) -> None:
+    for other in ("orders.csv", "seed.kvql", "seed.sql"):
+        (tmp_path / other).write_text("PUT a 1, b 2;\n")
+    done = kvql(name, "-c", "COUNT")
+    assert (done.returncode, done.stdout) == (1, "")
+    assert message in done.stderr
+
+
+def test_the_prompt_names_the_namespace(terminal: Callable[..., Terminal], tmp_path: Path) -> None:
+    (tmp_path / "2024.csv").write_bytes(ORDERS)
+    child = terminal("2024.csv", TERM="dumb").child
+    child.expect(r'3 rows of 2024.csv in memory, as namespace "?2024')
+    child.sendline("PUT a 1;")
+    assert child.expect_exact("2024.csv is unchanged") == 0
+
+
+def opened(path: Path, client: Client) -> Opened:
+    return Opened(str(path), client, Output(io.StringIO(), io.StringIO(), Format.TABLE, Style()))
+
+
+def answer(client: Client, query: str) -> Any:
+    try:
+        result = client.run(query)
+        return repr(list(result.rows)), result.columns, result.notices
+    except library.Error as e:
+        return e.sqlstate, e.message
+
+
+@pytest.mark.parametrize("name", ["a.jsonl", "a.csv"])
+@pytest.mark.parametrize("columnar_rows", [1, 10**9], ids=["vectors", "lists"])
+def test_queries_read_the_file_as_they_read_its_pairs(
+    tmp_path: Path, name: str, columnar_rows: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(inputs, "COLUMNAR_ROWS", columnar_rows)
+    varied(tmp_path, 2500)
+    queries = [
+        *[query.format("a") for query in QUERIES],
+        "SELECT * FROM a ORDER BY city DESC LIMIT 50",
+        "SELECT key, value WHERE key > '000000002400'",
+        "SELECT count(*), count(City), sum(id) WHERE b IS MISSING",
+        "SELECT lower(city) AS id WHERE id = 'ulm' LIMIT 1",
+        "SELECT x.key, y.value FROM a x LEFT JOIN a y ON y.id = x.id * 2 ORDER BY 1",
+        "SELECT id, item FROM a, unnest(CASE WHEN jsonb_typeof(b) = 'array' THEN b END) item ORDER BY 1, 2",
+        "SELECT id, city, b FROM (SELECT value.* FROM a) ORDER BY id",
+        "SELECT sum(city)",
+        "COUNT",
+        "SHOW NAMESPACES",
+    ]
+    with connect(":memory:") as client:
+        file = opened(tmp_path / name, client)
+        from_file = [answer(client, query) for query in queries]
+        assert file.store.rows is not None
+        assert client.run("SELECT max(key.version)").rows == [(1,)] and file.store.rows is None
+        for query, before in zip(queries, from_file, strict=True):
+            assert answer(client, query) == before, query
+        file.close()
+
+
+def test_a_cancelled_import_begins_again(tmp_path: Path) -> None:
+    (tmp_path / "a.csv").write_text("n,t\n" + "".join(f"{n},{'x' * (1 << 20 if n == 7 else 1)}\n" for n in range(5000)))
+    with connect(":memory:") as client:
+        file, checks = opened(tmp_path / "a.csv", client), iter(range(2))
+        with pytest.raises(StopIteration):
+            file.store.import_rows(lambda: next(checks))
+        assert client.run("SELECT count(*)").rows == [(5000,)]
+        client.run("DELETE '000000000001'")
+        result = client.run("SELECT count(*)")
+        assert result.rows == [(4998,)] and "the store has rejected 1 row, such as row 8" in result.notices[0].message
+        file.close()
+
+
+def test_each_query_reports_rejected_rows(kvql: Kvql, tmp_path: Path) -> None:
+    (tmp_path / "a.csv").write_text("id,n\n1,1\n2,2\n4,4,4\n")
+    done = kvql("a.csv", "-c", "SELECT sum(n); SELECT 1; COUNT; PUT b 1; FROM a")
+    assert done.stderr.count("1 row was rejected: line 4") == 3
+    with Ui(tmp_path / "a.csv", cwd=tmp_path) as ui:
+        console = ui.client()
+        for _ in range(5):
+            assert "1 row was rejected: line 4" in str(console.query("SELECT sum(n) FROM a").json)
+        assert console.query("FROM 'a.csv'").failure[1] == "0A000"
+
+
+def test_files_after_from(kvql: Kvql, tmp_path: Path) -> None:
+    (tmp_path / "own").mkdir()
+    for path in ("orders.csv", "own/orders.csv"):
+        (tmp_path / path).write_bytes(ORDERS)
+    text = "LET last = (SELECT max(id) FROM 'orders.csv'); SELECT city FROM 'orders.csv' WHERE id = :last;"
+    (tmp_path / "own/a.kvql").write_text(f"{text}\nFROM '../orders.csv';")
+    assert kvql(":memory:", "-c", text).stdout == "city\nUlm\n"
+    done = kvql("run", "own/a.kvql", ":memory:")
+    assert done.stdout == "city\nUlm\n" and "ERROR 42501 at own/a.kvql:2:6" in done.stderr
+    joined = "SELECT n, city FROM '-' a JOIN 'orders.csv' o ON o.id = a.n WHERE n IN (SELECT n FROM '-')"
+    assert kvql(":memory:", "-c", joined, input='{"n": 2}\n{"n": 99}\n').stdout == "n\tcity\n2\tBonn\n"
+    assert "write SELECT key, value.*" in kvql("orders.csv", "--format", "csv", "-c", "SELECT *").stderr
