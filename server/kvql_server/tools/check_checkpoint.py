@@ -16,7 +16,7 @@ from kvql_server.engines.hashtable.checkpoint_columns import UNREADABLE, decode_
 from kvql_server.engines.hashtable.checkpoint_file import Block, Columns, Header
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.tools.findings import Effect, FileLine, Finding, refusal
-from kvql_server.tools.values import why_no_values, why_unordered
+from kvql_server.tools.values import why_no_entries, why_unordered
 
 _MARKS: Final = frozenset((int(Type.NULL), int(Type.DECIMAL), int(Type.JSON)))
 
@@ -92,4 +92,4 @@ def _why_wrong(columns: Columns, pairs: int, newest: int) -> str | None:
         return "a pair's version is less than 1"
     if not _MARKS.issuperset(columns.types):
         return "a value has an invalid type mark"
-    return why_no_values(entry.value for entry in decode_states(columns))
+    return why_no_entries(decode_states(columns))

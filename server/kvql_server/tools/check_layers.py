@@ -21,7 +21,7 @@ from kvql_server.engines.hashtable.layers import writer
 from kvql_server.engines.hashtable.layers.file import GONE, HEADER_BYTES, INDEX, PIECE, Damaged, Layer, Part, Section
 from kvql_server.engines.hashtable.layers.stack import PAGE_MAX, Stack, stored_pages, why_not_named
 from kvql_server.tools.findings import Effect, FileLine, Finding, refusal
-from kvql_server.tools.values import why_no_values, why_unordered
+from kvql_server.tools.values import why_no_entries, why_unordered
 
 
 class LayersCheck:
@@ -125,7 +125,7 @@ class LayersCheck:
 def _why_wrong(entries: list[Entry], part: Part) -> str | None:
     if not all(entry is GONE or (0 < entry.revision <= part.newest and entry.version > 0) for entry in entries):
         return "a pair has an invalid revision or version"
-    return why_no_values([entry.value for entry in entries])
+    return why_no_entries(entries)
 
 
 def _lost_keys(layer: Layer, namespace: str, part: Part, offset: int) -> str:

@@ -85,6 +85,7 @@ class Sequence:
 
     def _take_group(self, read: Record) -> Wrong | None:
         changes = 0
+        is_new = read.revision > self.revision  # each member raises the revision
         try:
             for member in record.members(read):
                 wrong = self.take(member)
@@ -92,7 +93,7 @@ class Sequence:
                     return wrong
                 changes += self.changes
         except ValueError as e:
-            return Wrong(str(e), read.revision > self.revision)
+            return Wrong(str(e), is_new)
         self.changes = changes
         return None
 
@@ -119,11 +120,11 @@ class Sequence:
 
     def _commit(self, read: Record) -> Wrong | None:
         try:
-            user, comment, values = _contents(read)
+            user, comment, values, ends = _contents(read)
         except ValueError as e:
             return Wrong(str(e), read.revision > self.revision)
         self.changes = len(values)
-        why = why_no_values(values)
+        why = why_no_values(values) or why_no_values(ends)
         if why is not None or type(user) is not str or type(comment) is not str:
             return Wrong(why or "user or comment is not text", False)
         if self._last is None:
@@ -141,12 +142,14 @@ class Sequence:
         return None
 
 
-def _contents(read: Record) -> tuple[str, str, list[Any]]:
-    """Return the user, the comment and the values of a commit in the log, with None for each removal. Raise
-    ``ValueError`` if they cannot be read."""
+def _contents(read: Record) -> tuple[str, str, list[Any], list[int | None]]:
+    """Return the user, the comment, the values and the times of expiry of a commit in the log. The values have None for
+    each removal. Raise ``ValueError`` if they cannot be read."""
     if read.kind != record.PUTS:
         commit = record.decode_payload(read.payload)
-        return commit.user, commit.comment, [write.value if type(write) is Put else None for write in commit.writes]
+        values = [write.value if type(write) is Put else None for write in commit.writes]
+        ends = [write.expires_at for write in commit.writes if type(write) is Put]
+        return commit.user, commit.comment, values, ends
     run = record.decode_puts(read)
     record.check_distinct(run)
-    return run.user, run.comment, list(run.values)
+    return run.user, run.comment, list(run.values), []

@@ -6,13 +6,14 @@ value.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from datetime import datetime
 from decimal import Decimal
 from itertools import pairwise
 from typing import Any, Final
 
 from kvql.values import INTEGER_MAX, INTEGER_MIN, Json
+from kvql_server.engines.entries import ChangedEntry, Entry
 
 _PLAIN: Final = frozenset((type(None), bool, float, str, bytes))
 
@@ -35,6 +36,15 @@ def why_no_value(value: Any) -> str | None:
 
 def why_no_values(values: Iterable[Any]) -> str | None:
     return next(filter(None, map(why_no_value, values)), None)
+
+
+def why_no_entries(entries: Sequence[Entry]) -> str | None:
+    """Check the values, versions and times of pairs."""
+    numbers = {entry.meta.time for entry in entries}
+    for entry in entries:
+        if type(entry) is ChangedEntry:
+            numbers.update((entry.version, entry.created_at, entry.expires_at or 0))
+    return why_no_values([entry.value for entry in entries]) or why_no_values(numbers)
 
 
 def why_unordered(last: str | None, keys: list[str]) -> str | None:
