@@ -10,7 +10,7 @@ import struct
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from operator import attrgetter
-from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import Annotated, Any, Final, NamedTuple, TypeAlias, TypeVar
 from zlib import crc32
 
 import msgspec
@@ -135,7 +135,8 @@ class Directory(msgspec.Struct, array_like=True, frozen=True):
 
     after: int
     revision: int
-    time: int
+    time: Annotated[int, msgspec.Meta(le=2**63 - 1)]
+    """The clock of the store goes on from here, so it must fit into a record of the log."""
     expired: Expiry
     """All pairs that come before this one in the order of expiry are removed."""
     sections: list[Section]

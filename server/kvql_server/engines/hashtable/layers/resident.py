@@ -65,7 +65,7 @@ class Resident:
         self._leaving: deque[Iterator[None]] = deque()
 
     def attach(self, stack: Stack) -> None:
-        """Make the tables of an empty store from layers. This reads no pairs."""
+        """Make the tables of an empty store from layers. This reads no pairs, except the catalog of a server."""
         store, self.stack = self._store, stack
         store.revision = stack.revision
         for namespace in stack.namespaces:
@@ -77,6 +77,9 @@ class Resident:
             store.grow(table, totals.bytes)
             self._shed(table.journal)
         store.wheel.follow(StoredExpiry(stack))
+        # Code that cannot wait reads the catalog. If it is damaged, the start must fail before it changes any file.
+        if store.threads.is_on and (system := store.tables.get(base.SYSTEM_NAMESPACE)) is not None:
+            self.load(system)
 
     def load_all(self) -> None:
         """Read everything into memory, and close the layers."""

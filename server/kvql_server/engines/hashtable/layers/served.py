@@ -58,8 +58,6 @@ class ServedEngine(LayeredEngine):
         self._is_overrun = False
         self._waited = 0, 0
         """The number of reads that requests had waited for at the last commit, and the time when it last grew."""
-        if (system := store.tables.get(base.SYSTEM_NAMESPACE)) is not None:
-            self._resident.load(system)  # code that cannot wait reads the catalog
 
     @staticmethod
     def new_store() -> Store:
