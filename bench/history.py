@@ -24,7 +24,7 @@ UPDATE = """
 import asyncio, json, sys
 from kvql_server.system.clock import ManualClock
 from kvql_server.engines.base import Put, Transaction
-from kvql_server.engines.hashtable import HashTableEngine
+from kvql_server.engines.opening import in_folder
 
 folder, rate, updates, bound = sys.argv[1], *map(int, sys.argv[2:])
 KEYS, BATCH = 100_000, rate // 10
@@ -34,7 +34,7 @@ def rss():
 
 async def main():
     clock = ManualClock()
-    engine = HashTableEngine.open(folder, clock=clock, sync="checkpoint", checkpoint_interval_s=1e9)
+    engine = in_folder(folder, clock, sync="checkpoint", checkpoint_interval_s=1e9)
     engine.keep_history("a", 0, 0)
     async def write(n):
         clock.advance(BATCH / rate)

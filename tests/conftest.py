@@ -20,6 +20,7 @@ from hypothesis.internal.conjecture import providers
 
 from kvql import imports
 from tests.cluster.members import EtcdCluster
+from tests.folders import Opener
 from tests.hash_tables import killed_store
 from tests.servers import Server, TwoServers
 
@@ -39,6 +40,7 @@ def pytest_configure(config: pytest.Config) -> None:
     settings.load_profile("kvql")
     # Hypothesis also takes examples from the constants of loaded modules, and these depend on the tests before
     providers._get_local_constants = providers.Constants
+    config.pluginmanager.import_plugin("tests.openers")
     if config.pluginmanager.has_plugin("xdist"):
         config.pluginmanager.import_plugin("tests.scheduling")
 
@@ -146,6 +148,6 @@ def server(tmp_path: Path) -> Iterator[Server]:
 
 
 @pytest.fixture
-def store(tmp_path: Path) -> Path:
+def store(tmp_path: Path, open_folder: Opener) -> Path:
     """Return a folder as ``kill -9`` leaves it; see ``killed_store``."""
-    return killed_store(tmp_path / "store")
+    return killed_store(tmp_path / "store", open_folder)

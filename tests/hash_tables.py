@@ -17,6 +17,8 @@ from kvql_server.tools.backup import Backup, copy_store
 from kvql_server.tools.examine import examine
 from kvql_server.tools.targets import FolderTarget
 
+from tests.folders import Opener, as_program, as_server
+
 RECORDS = 8
 """The number of commits in the log of ``killed_store``."""
 
@@ -42,14 +44,31 @@ def state_of(engine: HashTableEngine) -> dict[str, Any]:
     """Return the pairs of namespace ``a``."""
     snapshot = engine.snapshot()
     table = snapshot.table("a")
-    pairs = {} if table is None else dict(iter(table.page("", None, "key", 4096, snapshot.revision, snapshot.time)[0]))
+    state = {}
+    start: str | None = ""
+    while table is not None and start is not None:
+        page, start = table.page(start, None, "key", 4096, snapshot.revision, snapshot.time)
+        state |= {key: entry.value for key, entry in page}
     snapshot.close()
-    return {key: entry.value for key, entry in pairs.items()}
+    return state
 
 
 def abandon(engine: HashTableEngine) -> None:
     """Abandon the engine as ``kill -9`` does: nothing more is written."""
     engine._log.stop()
+
+
+def on_a_layer(engine: Any) -> Any:
+    """Give a new store a layer with a pair of namespace ``saved``, and return its engine."""
+    commit(engine, Put("saved", "k", 0))
+    engine.save()
+    return engine
+
+
+def close_unsaved(engine: Any) -> None:
+    """Close the engine without the layer that would replace a long log."""
+    engine._prepare_close = lambda: None
+    engine.close_now()
 
 
 def refused(engine: HashTableEngine, kind: int, payload: bytes, size: int, why: str) -> bool:
@@ -62,8 +81,9 @@ def refused(engine: HashTableEngine, kind: int, payload: bytes, size: int, why: 
     log.flush()
     abandon(engine)
     engine.lock.release()
-    with pytest.raises(base.Corrupted, match=why):
-        HashTableEngine.open(folder)
+    for open_folder in (as_program, as_server):
+        with pytest.raises(base.Corrupted, match=why):
+            open_folder(folder)
     return any(why in finding.reason for finding in examine(OsFiles(), folder).findings)
 
 
@@ -73,9 +93,9 @@ def back_up(store: Path, to: Path, reader: Reader | None = None, files: Files | 
     return copy_store(reader, str(store), FolderTarget(reader, files or OsFiles(), str(to)))
 
 
-def killed_store(folder: Path) -> Path:
-    """Fill ``folder`` with a checkpoint and ``RECORDS`` commits of two pairs each, as if killed after that."""
-    engine = HashTableEngine.open(folder)
+def killed_store(folder: Path, open_folder: Opener = as_server) -> Path:
+    """Fill ``folder`` with a layer and ``RECORDS`` commits of two pairs each, as if killed after that."""
+    engine = open_folder(folder)
     commit(engine, Put("a", "base", 0))
     engine.checkpoint()
     for n in range(RECORDS):
@@ -90,6 +110,12 @@ def expected(commits: int) -> dict[str, Any]:
     """Return the state of ``killed_store`` if only this many commits are left."""
     state: dict[str, Any] = {"base": 0, **{f"k{n}": "x" * 50 for n in range(commits)}}
     return {**state, "k": commits - 1} if commits else state
+
+
+def saved_file(folder: Path) -> Path:
+    """Return the only layer or checkpoint of a store."""
+    (path,) = folder.glob("*.kv[tc]")
+    return path
 
 
 def log_of(folder: Path) -> Path:

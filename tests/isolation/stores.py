@@ -7,7 +7,6 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any, Final
 
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.frontends import local
 
 import kvql
@@ -15,6 +14,7 @@ from kvql.client.drive import step
 from kvql.client.sync import Client
 from kvql.transport.local import LocalTransport
 from tests.cluster.members import EtcdCluster
+from tests.folders import as_program
 from tests.server.engines.oracle import Oracle
 from tests.servers import Server
 
@@ -59,4 +59,4 @@ def open_store(engine: str, folder: Any) -> Store:
     clock = SystemClock()
     if engine == "memory":
         return Store(Oracle(clock), clock)
-    return Store(HashTableEngine.open(folder, clock=clock, sync="checkpoint"), clock)
+    return Store(as_program(folder, clock=clock, sync="checkpoint"), clock)

@@ -15,15 +15,16 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.system.clock import ManualClock
 
 from kvql.errors import Error
+from tests.folders import Opener, add_layer
 from tests.hash_tables import abandon
 from tests.isolation import operations as op
 from tests.isolation.append_clients import fetched
 from tests.isolation.model import Failed, Model, Pair, Transaction
 from tests.isolation.stores import Store
+from tests.openers import BOTH
 from tests.server.engines.fake_disk import Disk, PowerLoss
 
 SPACES = st.sampled_from(["a", "b"])
@@ -74,8 +75,9 @@ def micros(value: datetime) -> int:
 class WholeServer(RuleBasedStateMachine):
     """Runs each step on a store and on the model. The store is reopened after each crash."""
 
-    @initialize(default_ttl=TTLS)
-    def open(self, default_ttl: int | None) -> None:
+    @initialize(default_ttl=TTLS, open_folder=st.sampled_from(BOTH))
+    def open(self, default_ttl: int | None, open_folder: Opener) -> None:
+        self.open_folder = open_folder
         self.clock = ManualClock()
         self.disk = Disk()
         self.revision = 0
@@ -87,7 +89,7 @@ class WholeServer(RuleBasedStateMachine):
             self.create(space, ttl)
 
     def _start(self) -> None:
-        self.engine = HashTableEngine.open("/store", clock=self.clock, files=self.disk)
+        self.engine = self.open_folder("/store", clock=self.clock, files=self.disk)
         self.store = Store(self.engine, self.clock)
         self.one, self.other = self.store.connect("a"), self.store.connect("a")
         assert self.engine.status()["revision"] >= self.revision, "revisions went back"
@@ -261,6 +263,10 @@ class WholeServer(RuleBasedStateMachine):
         self.committed(None)
 
     @rule()
+    def save(self) -> None:
+        add_layer(self.engine)
+
+    @rule()
     def checkpoint(self) -> None:
         self.engine.checkpoint()
         self.model.expire()
@@ -284,7 +290,12 @@ class WholeServer(RuleBasedStateMachine):
         self.disk = self.disk.crashed(random.Random(seed))
         self._start()
 
-    @rule(operation=WRITES, calls=st.integers(0, 6), seed=st.integers(0, 2**32 - 1), power=st.booleans())
+    @rule(
+        operation=WRITES,
+        calls=st.integers(0, 6) | st.integers(0, 60),
+        seed=st.integers(0, 2**32 - 1),
+        power=st.booleans(),
+    )
     def crash_in_the_middle(self, operation: op.Operation, calls: int, seed: int, power: bool) -> None:
         """Crash at a call to the disk, during a statement or a checkpoint. The statement must be applied as a whole or
         not at all."""

@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Any
 
 from kvql_server.catalog.auth import LOCAL, Principal
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.executor import Executor, Lane, Pages, step
 from kvql_server.frontends.shared import text
 from kvql_server.system.clock import ManualClock
@@ -17,6 +16,7 @@ from kvql.codec import encode_values
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
+from tests.folders import as_server
 from tests.server.engines.oracle import Oracle
 
 ENGINES = ("memory", "hashtable")
@@ -45,9 +45,7 @@ class TimedStore:
 
     def open(self) -> None:
         self.engine = (
-            Oracle(clock=self.clock)
-            if self.kind == "memory"
-            else HashTableEngine.open(self.folder / "store", clock=self.clock)
+            Oracle(clock=self.clock) if self.kind == "memory" else as_server(self.folder / "store", clock=self.clock)
         )
         self.executor = Executor(self.engine, self.clock, start_namespace="main")
         step(self.executor.start())

@@ -6,6 +6,7 @@ import random
 import time
 from dataclasses import fields
 
+from tests.openers import ALL
 from tests.server.engines.damage import Counts, harm, photos_of, stores
 from tests.server.engines.forged import forge
 from tests.server.engines.workload import MODES
@@ -17,9 +18,10 @@ def soak(seconds: float, seed: int) -> str:
     counts: list[Counts] = []
     forged = 0
     while not counts or time.monotonic() < ends:
-        counts.append(harm(rng.randrange(2**32), 4000))
+        open_folder = rng.choice(ALL)
+        counts.append(harm(open_folder, rng.randrange(2**32), 4000))
         seed = rng.randrange(2**32)
-        for store in stores(photos_of(seed, rng.choice(MODES))):
-            forged += forge(store, seed, 1000).total()
+        for store in stores(photos_of(open_folder, seed, rng.choice(MODES))):
+            forged += forge(open_folder, store, seed, 1000).total()
     total = Counts(*(sum(getattr(each, field.name) for each in counts) for field in fields(Counts)))
     return f"{len(counts)} stores, {total}, {forged:,} forged ones, 0 wrong answers"

@@ -5,6 +5,8 @@ from __future__ import annotations
 import random
 import time
 
+from tests.folders import as_server
+from tests.openers import ALL
 from tests.server.engines.powerloss import Counts, explore
 from tests.server.engines.workload import MODES
 
@@ -18,7 +20,10 @@ def soak(seconds: float, seed: int) -> str:
         steps = rng.choice((24, 40, 40, 60)) if seconds >= 60 else 24
         for mode in (*MODES, None):
             workload = rng.randrange(2**32)
-            counts.append(explore(workload, mode, steps, whole=seconds >= 60))
+            open_folder = ALL[(seed + len(counts)) % len(ALL)]
+            busy = open_folder is as_server and rng.random() < 0.5
+            counts.append(explore(open_folder, workload, mode, steps, whole=seconds >= 60, busy=busy))
+            print(open_folder.__name__, "with a busy worker" if busy else "alone", end=", ")
             print(f"seed {workload}, {steps} steps, sync {mode or 'of all kinds'}: {counts[-1]}", flush=True)
             if time.monotonic() >= ends:
                 break

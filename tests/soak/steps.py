@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import time
 
+from tests.openers import BOTH
 from tests.server.engines.steps import HAS_STRACE, NO_STRACE, Steps
 
 
@@ -15,8 +16,8 @@ def soak(seconds: float, seed: int) -> str:
     ends = time.monotonic() + seconds
     kills = whole = 0
     while not kills or time.monotonic() < ends:
-        steps = Steps(rng.randrange(2**32), 24)
-        print(f"seed {steps.seed}: {len(steps.kills)} system calls", flush=True)
+        steps = Steps(BOTH[(seed + whole) % 2], rng.randrange(2**32), 24)
+        print(f"{steps.open_folder.__name__}, seed {steps.seed}: {len(steps.kills)} system calls", flush=True)
         for kill in rng.sample(steps.kills, len(steps.kills)):
             if kills and time.monotonic() >= ends:
                 break

@@ -423,3 +423,4 @@ def test_an_idempotency_key_outlives_the_server(server: Server) -> None:
             again = con.execute("UPDATE shop SET value = value + 1 RETURNING value", idempotency_key="once")
             assert (again.rows, again.rowcount, again.revision) == answer
             assert con.execute("GET n").fetchone() == ("n", 1)
+            con.execute("VACUUM")  # the next start finds the outcome in a layer

@@ -15,12 +15,12 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from kvql_server.catalog import tokens
 from kvql_server.catalog.auth import LOCAL
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.executor import Lane
 from kvql_server.transaction import Transaction
 
 import kvql.aio
 from kvql.v1 import kvql_pb2 as pb
+from tests.folders import as_server
 from tests.server.here import Here
 from tests.server.support import Wire, command, error_of, get, put
 from tests.servers import BIN, PASSWORDS, WAIT_S, Server, wait_until
@@ -42,7 +42,7 @@ def forged(backup: Path, user: str) -> str:
     """Sign an access token with the key of a backup."""
 
     async def key() -> tuple[str, Any]:
-        engine = HashTableEngine.open(backup)
+        engine = as_server(backup)
         transaction = Transaction(engine, "test", tracked=False)
         (found,) = (await tokens._keys(transaction)).items()
         transaction.close()

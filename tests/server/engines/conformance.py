@@ -30,6 +30,9 @@ VALUES = [
 class Conformance:
     """``make`` opens an engine. Tests get it as the fixture ``engine``, and its time as ``clock``."""
 
+    many = 70_000
+    """The number of pairs in the largest commits. It must exceed ``SWEEP_PAIRS`` and a page of a scan."""
+
     async def make(self, clock: ManualClock, tmp_path: Any) -> Any:
         raise NotImplementedError
 
@@ -151,10 +154,11 @@ class Conformance:
         assert isinstance(outcome, int) is holds
         snapshot.close()
 
-    @pytest.mark.parametrize("count", [3, 70_000])
-    async def test_keys_that_stayed_absent_are_unchanged(self, engine: Any, count: int) -> None:
+    @pytest.mark.parametrize("is_large", [False, pytest.param(True, marks=pytest.mark.long)])
+    async def test_keys_that_stayed_absent_are_unchanged(self, engine: Any, is_large: bool) -> None:
         """This must also hold after the namespace was emptied, and after more deletions than an engine records
         singly."""
+        count = self.many if is_large else 3
         keys = [f"k{n:05}" for n in range(count)]
         await self.commit(engine, *[Put("a", key, 1) for key in keys])
         snapshot = engine.snapshot()
@@ -234,7 +238,7 @@ class Conformance:
 
     # ── ranges ────────────────────────────────────────────────────────────────────────────────────────────────
 
-    @pytest.mark.parametrize("count", [0, 1, 10, 5000, 20_000])
+    @pytest.mark.parametrize("count", [0, 1, 10, 5000, pytest.param(20_000, marks=pytest.mark.long)])
     async def test_scans(self, engine: Any, count: int) -> None:
         keys = [f"{(n * 7919) % 100_000:05d}" for n in range(count)]
         for at in range(0, count, 1000):
@@ -258,6 +262,7 @@ class Conformance:
         await self.commit(engine, *[Put("a", key, 1) for key in keys])
         assert await self.keys(engine) == sorted(keys, key=str.encode)
 
+    @pytest.mark.long
     async def test_a_scan_continues_while_others_write(self, engine: Any) -> None:
         await self.commit(engine, *[Put("a", f"{n:05d}", n) for n in range(10_000)])
         snapshot = engine.snapshot()
@@ -360,6 +365,7 @@ class Conformance:
         assert await self.keys(engine) == ["k"]
         assert await self.commit(engine, Put("a", "later", 7), guards=[Absent("a", "later")]) == written + 2
 
+    @pytest.mark.long
     async def test_many_expire_at_once(self, engine: Any, clock: ManualClock) -> None:
         due = clock.now() + 1_000_000
         await self.commit(engine, *[Put("a", f"k{n}", n, due) for n in range(10_000)])
@@ -458,6 +464,7 @@ class Conformance:
         change = {c.key: c for c in (await asyncio.wait_for(anext(watching), WAIT_S)).changes}["k"]
         assert (change.previous.value, change.entry.value) == (2, 3), "one change, from the old state to the new one"
 
+    @pytest.mark.long
     async def test_watching_from_a_compacted_revision_fails(self, engine: Any) -> None:
         engine.keep_history("a", 0, 0)
         for _ in range(3):

@@ -3,6 +3,8 @@
 The files are those that ``kill -9`` leaves. Opening must refuse the damaged store and name the file and the offset.
 There is one exception: damage at the end of the log may look like a write that a crash interrupted. Then the end is cut
 off with a warning. A store must never serve pairs that were not committed, and never lose commits before the damage.
+
+A layer is checked when it is read. So its damage may fail a read instead of the opening, and ``verify`` must find it.
 """
 
 from __future__ import annotations
@@ -14,19 +16,22 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import pairwise
-from typing import Final
+from typing import Any, Final
 
 import pytest
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.log import SyncMode
 from kvql_server.system.clock import ManualClock
+from kvql_server.tools.examine import examine
 
-from tests.hash_tables import abandon
+from tests.folders import Opener
+from tests.hash_tables import abandon, step
 from tests.server.engines.crash_states import SECTOR
 from tests.server.engines.fake_disk import Disk
+from tests.server.engines.history_model import expected, reported
 from tests.server.engines.powerloss import Violation
-from tests.server.engines.workload import CROWD, FOLDER, Photo, States, Workload, open_store, picture, which
+from tests.server.engines.workload import CROWD, FOLDER, HISTORIES, Photo, States, Workload, picture, which
 
 OFFSET: Final = re.compile(r"offset \d+|is too short|is not a log segment|has format \d+|MANIFEST|ends at")
 
@@ -36,6 +41,10 @@ class Counts:
     changed: int = 0
     refused: int = 0
     cut: int = 0
+    failed_reads: int = 0
+    """Damaged layers that were opened, and failed a read."""
+    unread: int = 0
+    """Damaged layers that gave the right answers, because no read needed the damaged piece."""
     harmless: int = 0
     """Changes without any effect, such as a missing line feed at the end of MANIFEST."""
     laid_over: int = 0
@@ -44,13 +53,14 @@ class Counts:
     def __str__(self) -> str:
         return (
             f"{self.changed:,} damaged stores: {self.refused:,} refused, {self.cut:,} cut at the end, "
+            f"{self.failed_reads:,} failed a read, {self.unread:,} found only by verify, "
             f"{self.harmless:,} harmless; {self.laid_over:,} older copies refused"
         )
 
 
-def photos_of(seed: int, mode: SyncMode = "always") -> list[Photo]:
+def photos_of(open_folder: Opener, seed: int, mode: SyncMode = "always") -> list[Photo]:
     photos: list[Photo] = []
-    Workload(seed, mode, 40, photos.append).run()
+    Workload(open_folder, seed, mode, 40, photos.append).run()
     return photos
 
 
@@ -95,8 +105,7 @@ def _named(disk: Disk) -> dict[str, bytes]:
     if path not in files:
         return {}
     found = manifest.decode(files[path], path)
-    names = [manifest.NAME, *(segment.file for segment in found.segments)]
-    names += [found.checkpoint.file] if found.checkpoint else []
+    names = [manifest.NAME, *(each.file for each in (*found.segments, *found.saved, *found.merges))]
     return {os.path.join(FOLDER, name): files[os.path.join(FOLDER, name)] for name in names}
 
 
@@ -109,7 +118,8 @@ def _segments_in_use(files: dict[str, bytes]) -> list[str]:
 
 
 class Judge:
-    def __init__(self, store: Store) -> None:
+    def __init__(self, open_folder: Opener, store: Store) -> None:
+        self.open_folder = open_folder
         self.store = store
         self.counts = Counts()
 
@@ -125,7 +135,7 @@ class Judge:
         where = f"{what} at {first} of {os.path.basename(path)}"
         disk = Disk.holding({**store.files, path: data})
         try:
-            engine = open_store(disk, ManualClock(store.now), "always")
+            engine = self.open_folder(FOLDER, files=disk, clock=ManualClock(store.now))
         except base.EngineError as e:
             # a segment that ends after a whole record looks complete; only the next segment shows that records are
             # missing
@@ -136,10 +146,41 @@ class Judge:
                 raise Violation(f"{where}: a refusal changed the files") from e
             self.counts.refused += 1
             return
+        if path.endswith(".kvt"):
+            self._read(engine, disk, os.path.basename(path), where)
+            return
         served = which(store.states, picture(engine), engine.status()["revision"])
         warned = bool(engine.warnings)
         abandon(engine)
         self._served(path, data, first, where, served, warned)
+
+    def _read(self, engine: Any, disk: Disk, name: str, where: str) -> None:
+        """Read all pairs and their history from a store with a damaged layer."""
+        store = self.store
+        abandon(engine)
+        if name not in [finding.file for finding in examine(disk, FOLDER).findings]:
+            raise Violation(f"{where}: verify does not notice it")
+        try:
+            if picture(engine) != store.states[store.newest]:
+                raise Violation(f"{where}: wrong pairs are served")
+            for namespace in HISTORIES:
+                if not self._has_history(engine, namespace):
+                    raise Violation(f"{where}: a wrong history of {namespace} is served")
+        except base.DamagedLayer as e:
+            if f"{name} is damaged at offset" not in str(e):
+                raise Violation(f"{where}: a read failed without naming the file and offset: {e}") from e
+            self.counts.failed_reads += 1
+        else:
+            self.counts.unread += 1
+
+    def _has_history(self, engine: Any, namespace: str) -> bool:
+        """Return whether the history is right. It may begin at a TRUNCATE that has removed the damaged pairs."""
+        states = self.store.states
+        oldest, _ = step(engine.find_oldest(namespace))
+        if any(name[0] == namespace and pair.revision < oldest for name, pair in states[oldest].items()):
+            return False
+        kept = {revision: state for revision, state in states.items() if revision >= oldest or not revision}
+        return step(reported(engine, namespace)) == expected(kept, namespace, self.store.newest)
 
     def _served(self, path: str, data: bytes, first: int, where: str, served: int, warned: bool) -> None:
         store = self.store
@@ -200,22 +241,24 @@ class Judge:
         self.judge(path, bytes(data), first, f"{length} zeros")
 
 
-def _point(photo: Photo) -> manifest.Checkpoint | None:
+def _point(photo: Photo) -> manifest.Checkpoint | manifest.Layer | None:
+    """Return the newest layer, or the checkpoint."""
     path = os.path.join(FOLDER, manifest.NAME)
     found = _named(photo.disk)
-    return manifest.decode(found[path], path).checkpoint if found else None
+    saved = manifest.decode(found[path], path).saved if found else ()
+    return saved[-1] if saved else None
 
 
-def lay_over(earlier: Photo, later: Photo) -> bool:
+def lay_over(open_folder: Opener, earlier: Photo, later: Photo) -> bool:
     """Copy earlier files of a store over its later ones, and return whether opening refuses the result.
 
-    It may open only if nothing is lost that the later checkpoint contains.
+    It may open only if nothing is lost that the later layers or checkpoint contain.
     """
     point = _point(later)
     files = {**_files(later.disk), **_named(earlier.disk)}
     disk = Disk.holding(files)
     try:
-        engine = open_store(disk, ManualClock(later.now), "always")
+        engine = open_folder(FOLDER, files=disk, clock=ManualClock(later.now))
     except base.EngineError as e:
         if _files(disk) != files:
             raise Violation(f"a refusal changed the files: {e}") from e
@@ -246,7 +289,7 @@ def _whole_records(data: bytes, start: int) -> Iterator[tuple[int, int]]:
         at = data.find(record.RECORD_MAGIC, at + 1)
 
 
-def harm(seed: int, positions: int) -> Counts:
+def harm(open_folder: Opener, seed: int, positions: int) -> Counts:
     """Damage the files of a workload in many ways; raise :class:`Violation` for the first wrong result.
 
     Changes and cuts every byte of the last three records, changes ``positions`` random bytes of all files, and then
@@ -255,9 +298,9 @@ def harm(seed: int, positions: int) -> Counts:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(logging.root.manager, "disable", logging.CRITICAL)
         rng = random.Random(seed)
-        photos = photos_of(seed)
+        photos = photos_of(open_folder, seed)
         store, crowded = stores(photos)
-        judge = Judge(store)
+        judge = Judge(open_folder, store)
         try:
             start = store.bounds[-4][0] if len(store.bounds) > 3 else record.SEGMENT_HEADER_BYTES
             for at in range(start, store.end):
@@ -278,21 +321,21 @@ def harm(seed: int, positions: int) -> Counts:
                     judge.zero(path, at, rng.choice((1, 40, 512)))
             points = [_point(photo) for photo in photos]
             for later in range(1, len(photos)):
-                # a new checkpoint is where an older copy does most harm: the log after it is still empty
+                # a new layer is where an older copy does most harm: the log after it is still empty
                 for _ in range(20 if points[later] != points[later - 1] else positions // 2000):
-                    judge.counts.laid_over += lay_over(photos[rng.randrange(later)], photos[later])
+                    judge.counts.laid_over += lay_over(open_folder, photos[rng.randrange(later)], photos[later])
             judge.store = crowded
             for at in rng.choices(range(crowded.bounds[-CROWD][0], crowded.end), k=positions // 4):
                 judge.flip(crowded.last_segment, at, rng.randrange(8))
                 if rng.random() < 0.2:
                     judge.zero(crowded.last_segment, at, rng.choice((1, 40, 512, 2000)))
         except Violation as e:
-            raise Violation(f"seed {seed}: {e}") from e
+            raise Violation(f"{open_folder.__name__}, seed {seed}: {e}") from e
     return judge.counts
 
 
 def _positions(store: Store, rng: random.Random, count: int) -> Iterator[tuple[str, int]]:
-    used = {path: len(data.rstrip(b"\0")) for path, data in store.files.items() if path.endswith(("VQL", "kvl", "kvc"))}
+    used = {path: len(data.rstrip(b"\0")) for path, data in store.files.items() if path.endswith(("kvl", "kvc", "kvt"))}
     used |= {path: len(data) for path, data in store.files.items() if path.endswith("MANIFEST")}
     paths = [path for path, length in used.items() if length]
     for _ in range(count):

@@ -1,6 +1,6 @@
 """Replace content in store files and give them valid checksums, as a bug of ours or an attacker could.
 
-One value in MANIFEST, in a record or in a block of a checkpoint is changed. Every operation on the folder must then
+One value in MANIFEST, a record, a layer or a checkpoint is changed. Every operation on the folder must then
 either work or raise one of its documented errors. ``verify`` must agree with what opening the store does.
 """
 
@@ -11,7 +11,6 @@ import os
 import random
 import tempfile
 from collections import Counter
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 from zlib import crc32
@@ -19,9 +18,11 @@ from zlib import crc32
 import msgspec
 from kvql_server.engines import base
 from kvql_server.engines.base import Put
-from kvql_server.engines.disk import manifest, record
+from kvql_server.engines.disk import record
 from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.engines.hashtable import checkpoint_file as checkpoint
+from kvql_server.engines.hashtable.layers.file import Header, Layer
+from kvql_server.engines.hashtable.layers.writer import Writer
 from kvql_server.system.clock import ManualClock
 from kvql_server.tools.examine import NoStore, examine
 from kvql_server.tools.findings import Effect
@@ -30,11 +31,12 @@ from kvql_server.tools.status import figures
 from kvql_server.tools.stored_pairs import contents
 from kvql_server.tools.targets import NoBackup
 
+from tests.folders import Opener
 from tests.hash_tables import abandon, back_up, commit
 from tests.server.engines.damage import Store
 from tests.server.engines.fake_disk import Disk
 from tests.server.engines.powerloss import Violation
-from tests.server.engines.workload import FOLDER, open_store
+from tests.server.engines.workload import FOLDER
 
 DEEP: Final = 100_000
 _NUMBERS: Final = (0, 1, -1, 7, 2**16, 2**31, 2**32 - 1, 2**32, 2**62, 2**63 - 1, 2**63, 2**64 - 1, -(2**63))
@@ -57,10 +59,14 @@ def changed(tree: Any, rng: random.Random) -> Any:
 
 
 def payload(data: bytes, rng: random.Random) -> bytes:
-    """Change something in a MessagePack payload."""
+    """Change something in a payload, which is usually MessagePack."""
     if rng.random() < 0.05:
         return rng.choice((b"", b"\xc1", b"\xc1\xc1", bytes(_NESTED), data + b"\0", data[:-1]))
-    tree = msgspec.msgpack.decode(data)
+    try:
+        tree = msgspec.msgpack.decode(data)
+    except (msgspec.DecodeError, UnicodeDecodeError):  # a group of records, a hash table or a footer
+        at = rng.randrange(len(data))
+        return data[:at] + rng.randbytes(1) + data[at + 1 :]
     if rng.random() < 0.05:
         return msgspec.msgpack.encode([*tree[:-1], _NESTED] if isinstance(tree, list) else _NESTED)
     return msgspec.msgpack.encode(changed(tree, rng))
@@ -111,19 +117,61 @@ def checkpoint_file(data: bytes, rng: random.Random) -> bytes:
     return bytes(disk.names_now["/new"].data)
 
 
+class _Forger(Writer):
+    """Writes a layer with one changed piece."""
+
+    def __init__(self, disk: Disk, header: Header, number: int, rng: random.Random) -> None:
+        super().__init__(disk.create("/new"), "/new", header.salt, 0)
+        self._append(header.encode())
+        self.pieces = 0
+        self._number = number
+        self._rng = rng
+
+    def add_piece(self, data: bytes) -> int:
+        self.pieces += 1
+        if self.pieces == self._number:
+            data = payload(data, self._rng)
+        return super().add_piece(data)
+
+    def copy(self, layer: Layer) -> None:
+        sections = []
+        for old in layer.directory.sections:
+            section = msgspec.structs.replace(old, parts=[], history=[])
+            for part in old.parts:
+                for _, keys, entries in layer.blocks(part):
+                    self.add_pairs(section, keys, entries)
+                self.end_part(section)
+            for block in old.history:
+                self.add_steps(section, layer.steps(block), block.bytes)
+            sections.append(section)
+        self.finish(msgspec.structs.replace(layer.directory, sections=sections))
+
+
+def layer_file(path: str, data: bytes, rng: random.Random) -> bytes:
+    """Change one piece of a layer. In a third of the cases this is its directory."""
+    disk = Disk.holding({path: data})
+    layer = Layer.open(disk, path)
+    plain = _Forger(disk, layer.header, 0, rng)
+    plain.copy(layer)
+    number = plain.pieces - 1 if rng.random() < 1 / 3 else rng.randint(1, plain.pieces)
+    _Forger(disk, layer.header, number, rng).copy(layer)
+    return bytes(disk.names_now["/new"].data)
+
+
 def manifest_file(data: bytes, rng: random.Random) -> bytes:
     body = msgspec.json.encode(changed(msgspec.json.decode(data.rstrip(b"\n").rpartition(b"\n")[0]), rng))
     return body + f"\n{crc32(body):08x}\n".encode()
 
 
-FORGERS: Final[dict[str, Callable[[bytes, random.Random], bytes]]] = {
-    ".kvl": log_file,
-    ".kvc": checkpoint_file,
-    manifest.NAME: manifest_file,
-}
+def forged(path: str, data: bytes, rng: random.Random) -> bytes:
+    if path.endswith(".kvt"):
+        return layer_file(path, data, rng)
+    if path.endswith(".kvc"):
+        return checkpoint_file(data, rng)
+    return log_file(data, rng) if path.endswith(".kvl") else manifest_file(data, rng)
 
 
-def judge(files: dict[str, bytes], now: int) -> str:
+def judge(open_folder: Opener, files: dict[str, bytes], now: int) -> str:
     """Use a folder in every way, and return whether it was served, refused or repaired.
 
     Undocumented errors are not caught.
@@ -136,8 +184,9 @@ def judge(files: dict[str, bytes], now: int) -> str:
         assert done.manifest is not None
         contents(disk, FOLDER, done.manifest)
     said = done.effect
-    start = _start(disk, now, sound=said in (None, Effect.CUT))
-    if (start is not None) != (said is Effect.REFUSED):
+    start = _start(open_folder, disk, now, sound=said in (None, Effect.CUT))
+    # the damage of a layer stops only a start that needs it
+    if said is not Effect.READ and (start is not None) != (said is Effect.REFUSED):
         raise Violation(f"a start says {start!r}, verify {[str(finding) for finding in done.findings]}")
     if start is None:
         return "served"
@@ -147,16 +196,16 @@ def judge(files: dict[str, bytes], now: int) -> str:
         carry_out(disk, plan(disk, done))
     except (Unrepairable, base.NewerFormat):
         return "refused"
-    if (again := _start(disk, now)) is not None:
+    if (again := _start(open_folder, disk, now)) is not None:
         raise Violation(f"{start}: repaired, and then {again}")
     return "repaired"
 
 
-def _start(disk: Disk, now: int, *, sound: bool = True) -> str | None:
+def _start(open_folder: Opener, disk: Disk, now: int, *, sound: bool = True) -> str | None:
     """Open the store and return the error, or None. If it opens and should be ``sound``, commit and make a
     checkpoint."""
     try:
-        engine = open_store(disk, ManualClock(now), "always")
+        engine = open_folder(FOLDER, files=disk, clock=ManualClock(now))
     except base.EngineError as e:
         return str(e)
     if sound:
@@ -182,17 +231,16 @@ def copy(files: dict[str, bytes]) -> None:
             raise Violation("the copy is damaged")
 
 
-def forge(store: Store, seed: int, count: int) -> Counter[str]:
+def forge(open_folder: Opener, store: Store, seed: int, count: int) -> Counter[str]:
     """Test ``count`` changed folders; raise :class:`Violation` for the first wrong result."""
     counts: Counter[str] = Counter()
     paths = sorted(path for path, data in store.files.items() if len(data.rstrip(b"\0")) > 100)
     for number in range(count):
         rng = random.Random(f"{seed} {number}")
         path = rng.choice(paths)
-        forger = next(forger for end, forger in FORGERS.items() if path.endswith(end))
-        files = {**store.files, path: forger(store.files[path], rng)}
+        files = {**store.files, path: forged(path, store.files[path], rng)}
         try:
-            counts[judge(files, store.now)] += 1
+            counts[judge(open_folder, files, store.now)] += 1
             if number % 10 == 0:
                 copy(files)
         except Exception as e:

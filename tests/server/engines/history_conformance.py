@@ -289,13 +289,14 @@ class HistoryConformance:
         assert (await state_at(engine, second))["k1"][0] == "new"
         old.close()
 
+    @pytest.mark.long
     async def test_truncating_many(self, engine: Any, clock: ManualClock) -> None:
         """There are more pairs than an engine records singly."""
         engine.keep_history("a", 3600 * SECOND, 1 << 30)
-        (first,) = await engine.commit_many([Transaction((), [Put("a", f"k{n}", n) for n in range(70_000)])])
+        (first,) = await engine.commit_many([Transaction((), [Put("a", f"k{n}", n) for n in range(self.many)])])
         (second,) = await engine.commit_many([Transaction((), [Clear("a"), Put("a", "k5", "five"), Put("a", "x", 1)])])
         await engine.synced(second)
-        assert len(await state_at(engine, first)) == 70_000
+        assert len(await state_at(engine, first)) == self.many
         assert {k: s[0] for k, s in (await state_at(engine, second)).items()} == {"k5": "five", "x": 1}
         watching = engine.watch("a", first)
         changes = {change.key: change for change in (await asyncio.wait_for(anext(watching), WAIT_S)).changes}
@@ -308,17 +309,19 @@ class HistoryConformance:
             engine.tick()
         assert {k: s[0] for k, s in (await state_at(engine, second)).items()} == {"k5": "five", "x": 1}
 
+    @pytest.mark.long
     async def test_two_truncations_in_one_commit(self, engine: Any, clock: ManualClock) -> None:
-        (first,) = await engine.commit_many([Transaction((), [Put("a", f"k{n}", n) for n in range(70_000)])])
-        between = [Put("a", f"n{n}", n) for n in range(70_000)]
+        (first,) = await engine.commit_many([Transaction((), [Put("a", f"k{n}", n) for n in range(self.many)])])
+        between = [Put("a", f"n{n}", n) for n in range(self.many)]
         writes = [Clear("a"), *between, Clear("a"), Put("a", "last", 1)]
         (second,) = await engine.commit_many([Transaction((), writes)])
-        assert await state_at(engine, first) == {f"k{n}": (n, first, 1) for n in range(70_000)}
+        assert await state_at(engine, first) == {f"k{n}": (n, first, 1) for n in range(self.many)}
         assert await state_at(engine, second) == {"last": (1, second, 1)}
 
+    @pytest.mark.long
     async def test_a_slow_watcher_never_gets_half_a_commit(self, engine: Any, clock: ManualClock) -> None:
         """The history is deleted while a watch is behind. The watch must deliver whole commits or fail."""
-        (first,) = await engine.commit_many([Transaction((), [Put("a", f"k{n}", n) for n in range(70_000)])])
+        (first,) = await engine.commit_many([Transaction((), [Put("a", f"k{n}", n) for n in range(self.many)])])
         watching = engine.watch("a", first)
         puts = Transaction((), [Put("a", "k", 1)])
         second, third = await engine.commit_many([puts, Transaction((), [Clear("a")])])

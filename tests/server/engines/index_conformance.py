@@ -84,6 +84,8 @@ class IndexConformance(Conformance):
         engine.indexes.declare("a", [PLAIN, UNIQUE])
         snapshot = engine.snapshot()
         assert await self.find(engine, snapshot, ALL) is None
+        if engine.indexes.is_lazy:  # a program builds unique indexes later, too
+            list(engine.indexes.complete("a", "unique"))
         assert await self.find(engine, snapshot, ALL, index="unique") == ["k1", "k2", "k3"]
         building = engine.indexes.complete("a", "plain")
         next(building)

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import time
+from functools import partial
 from typing import Any
 
 import pytest
 from kvql_server.engines.hashtable.layers import merging, writer
-from kvql_server.engines.hashtable.layers.engine import LayeredEngine
 from kvql_server.engines.hashtable.layers.served import ServedEngine
 from kvql_server.system.budget import BUDGET_VARIABLE
+
+from tests.folders import add_layer
 
 
 def tiny_layers(patch: pytest.MonkeyPatch, pairs: int = 8, budget: int = 0) -> None:
@@ -23,33 +25,18 @@ def tiny_layers(patch: pytest.MonkeyPatch, pairs: int = 8, budget: int = 0) -> N
     patch.setattr(merging, "STEP_PAIRS", 3 * pairs)
 
 
-class Stepping(LayeredEngine):
-    """Its checkpoint is a layer and one step of a merge."""
+def restless(engine: Any) -> Any:
+    """Let an engine write a layer after each call that commits, and return it."""
 
-    def checkpoint(self) -> None:
-        self._expire_all(self._clock.now())
-        self.rest()
-
-    def rest(self) -> None:
-        self.save()
-        self.merge()
-        self._resident.adopt(self._stack)
-        self._resident.tidy()
-
-
-class Restless(Stepping):
-    """Writes a layer after each call that commits."""
-
-    async def commit_many(self, *arguments: Any) -> Any:
-        return self._rested(await super().commit_many(*arguments))
-
-    async def commit_puts(self, *arguments: Any) -> Any:
-        return self._rested(await super().commit_puts(*arguments))
-
-    def _rested(self, result: Any) -> Any:
-        if self._log._group is None and self._store.backlog is None:
-            self.rest()
+    async def commit_and_save(commit: Any, *arguments: Any) -> Any:
+        result = await commit(*arguments)
+        if engine._log._group is None and engine._store.backlog is None:
+            add_layer(engine)
         return result
+
+    engine.commit_many = partial(commit_and_save, engine.commit_many)
+    engine.commit_puts = partial(commit_and_save, engine.commit_puts)
+    return engine
 
 
 class Interleaved(ServedEngine):

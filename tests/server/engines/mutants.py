@@ -21,11 +21,14 @@ from typing import Any, Final, NamedTuple
 
 import pytest
 
+from tests.folders import as_program, as_server, with_checkpoints
+from tests.openers import BOTH
 from tests.server.engines.damage import harm
 from tests.server.engines.disk.test_log_ends import test_data_that_a_failed_sync_left_in_the_cache_is_written_again
 from tests.server.engines.hashtable.layers import test_layers, test_served, test_stored_indexes
 from tests.server.engines.hashtable.test_crash import (
     test_a_checkpoint_is_read_back,
+    test_a_layer_is_read_back,
     test_the_copy_of_a_damaged_end_is_durable,
     test_the_first_sector_of_a_write_may_be_lost,
 )
@@ -35,6 +38,7 @@ from tests.server.engines.hashtable.test_large import (
     test_a_change_before_the_commit_breaks_its_guards,
     test_a_later_change_breaks_guards_while_a_large_commit_is_applied,
 )
+from tests.server.engines.hashtable.test_power_loss import STEPS, WORKLOADS
 from tests.server.engines.hashtable.test_shared import AFTERWARDS, test_a_writer_is_killed_at_each_change_of_the_disk
 from tests.server.engines.powerloss import explore
 from tests.server.engines.workload import MODES
@@ -51,7 +55,8 @@ class Mutant(NamedTuple):
     old: str
     new: str
     judge: str = "always"
-    """The suite that runs first. The others follow if it finds nothing."""
+    """The suite that runs first. The others follow if it finds nothing. Only "etcd" and "etcd damage" write
+    checkpoints, and they never follow."""
     equivalent: str = ""
     """The reason why no test can find the fault, or "" if tests must find it."""
 
@@ -122,11 +127,13 @@ MUTANTS: Final = (
         "write_whole(files, path, encode(msgspec.structs.replace(manifest, format=newest)))",
     ),
     # ── the checkpoint ────────────────────────────────────────────────────────────────────────────────────────────
-    Mutant("the checkpoint is not synced", "hashtable.checkpoint_file", "Writer.finish", "self._file.sync()", "pass"),
+    Mutant("the checkpoint is not synced", "hashtable.checkpoint_file", "Writer.finish", "self._file.sync()", "pass",
+           "etcd"),
     Mutant(
         "the folder is not synced after the checkpoint's rename", "hashtable.checkpoint_job", "Job.write",
         "files.rename(beside, path)\n            files.sync_folder(folder.path)",
         "files.rename(beside, path)",
+        "etcd",
     ),
     Mutant(
         "the log is not flushed before a checkpoint", "hashtable.engine", "HashTableEngine._rotate", "log.flush()",
@@ -139,6 +146,7 @@ MUTANTS: Final = (
         "        for each in before.segments:\n            if each not in kept:\n"
         "                files.remove(os.path.join(folder.path, each.file))\n        files.sync_folder(folder.path)\n"
         "        folder.write(",
+        "etcd",
     ),
     Mutant(
         "MANIFEST is written before the checkpoint", "hashtable.checkpoint_job", "Job.write",
@@ -147,17 +155,18 @@ MUTANTS: Final = (
         "manifest.Checkpoint(os.path.basename(path), revision), segments=tuple("
         "s for s in folder.manifest.segments if s.number >= first_segment)))\n"
         "            written = self._write_file(beside)\n",
+        "etcd",
     ),
     Mutant(
         "the folder is not synced after old files went", "hashtable.checkpoint_job", "Job.write",
         "                files.remove(os.path.join(folder.path, name))\n        files.sync_folder(folder.path)",
-        "                files.remove(os.path.join(folder.path, name))",
+        "                files.remove(os.path.join(folder.path, name))", "etcd",
         equivalent="what MANIFEST does not name is removed at the next opening, whether or not it came back",
     ),
     Mutant(
         "a checkpoint is not read back", "hashtable.checkpoint_job", "Job.write",
         "length = checkpoint_file.verify(files, beside)", "length = written",
-        "tests",
+        "etcd",
     ),
     # ── recovery ──────────────────────────────────────────────────────────────────────────────────────────────────
     Mutant(
@@ -238,16 +247,16 @@ MUTANTS: Final = (
     ),
     Mutant(
         "a block's checksum is not looked at", "hashtable.checkpoint_file", "read_blocks", "crc != expected", "0",
-        "damage",
+        "etcd damage",
     ),
     Mutant(
         "the checkpoint's header is not looked at", "hashtable.checkpoint_file", "read_header",
-        "crc != crc32(data[:-4])", "0", "damage",
+        "crc != crc32(data[:-4])", "0", "etcd damage",
     ),
     Mutant(
         "the checkpoint's footer is not looked at", "hashtable.checkpoint_file", "read_blocks",
         "len(foot) != _FOOTER.size or _FOOTER.unpack(foot)[1:] != (blocks, pairs, crc32(foot[:-4], crc))", "0",
-        "damage",
+        "etcd damage",
     ),
     Mutant(
         "MANIFEST's checksum is not looked at", "disk.manifest", "decode", 'tail != f"{crc32(body):08x}".encode()', "0",
@@ -281,6 +290,7 @@ MUTANTS: Final = (
     Mutant(
         "a checkpoint leaves out history", "hashtable.checkpoint_job", "Job._write_history",
         "writer.add_payload(checkpoint_file.HISTORY, payload, steps)", "pass",
+        "etcd",
     ),
     Mutant(
         "recovery takes a step for a put where there was a state before", "hashtable.checkpoint_history", "read_steps",
@@ -306,16 +316,19 @@ MUTANTS: Final = (
     Mutant(
         "the clock is not moved to the time of the checkpoint", "hashtable.recovery", "_read_saved",
         "state.revision, state.time = header.revision, header.time", "state.revision = header.revision",
+        "etcd",
     ),
     Mutant(
         "with each checkpoint history begins anew", "hashtable.checkpoint_history", "keep",
         "            records = journal.records(journal.floor, revision)\n"
         "            out.append(Kept(journal.namespace, journal.floor, journal.floor_time, records))",
         "            out.append(Kept(journal.namespace, revision, now, []))",
+        "etcd",
     ),
     Mutant(
         "nobody looks for the first puts that no file tells of", "hashtable.checkpoint_history", "Past.load",
         "row.floor < revision", "0",
+        "etcd",
     ),
     Mutant(
         "a checkpoint forgets what expired and what was deleted", "hashtable.checkpoint_history", "encode_steps",
@@ -324,14 +337,16 @@ MUTANTS: Final = (
     Mutant(
         "a checkpoint leaves out users, namespaces and outcomes", "hashtable.checkpoint_job", "Job.__init__",
         "sorted(store.tables)", "sorted(name for name in store.tables if name != '$system')",
+        "etcd",
     ),
     Mutant(
         "a pair of a checkpoint never expires", "hashtable.checkpoint_file", "_load_block",
         "store.wheel.add(columns.namespace, columns.keys[at], expires_at)", "pass",
+        "etcd",
     ),
     Mutant(
         "a checkpoint leaves out what is due", "hashtable.engine", "HashTableEngine._write_checkpoint",
-        "self._expire_all(clock.now())", "None",
+        "self._expire_all(clock.now())", "None", "etcd",
         equivalent="a pair that is due is in the checkpoint too, so its expiry can come after it",
     ),
     # ── several programs ──────────────────────────────────────────────────────────────────────────────────────────
@@ -406,6 +421,56 @@ MUTANTS: Final = (
            "StoredEntries._stored", "if key_of(entry) not in unsaved", "", "indexes"),
     Mutant("an index is used though a layer lacks its changes", "hashtable.layers.stack", "Stack._has_all_changes",
            "return section is not None", "return True", "indexes"),
+    # ── saving a layer ────────────────────────────────────────────────────────────────────────────────────────────
+    Mutant("a layer is not read back", "hashtable.layers.writer", "Writer.sync", "crc != self._crc", "0", "tests"),
+    Mutant("a layer that has failed keeps its file", "hashtable.layers.engine", "LayeredEngine._writer",
+           "folder.files.remove(writer.path)", "pass", "tests"),
+    Mutant("a layer leaves out history", "hashtable.layers.saving", "_TableChanges._add_history",
+           "writer.add_history(section, steps_of(records))", "pass"),
+    Mutant("with each layer history begins anew", "hashtable.layers.saving", "_TableChanges.__init__",
+           "if journal.keep_us:", "if 0:"),
+    Mutant("a layer leaves out users, namespaces and outcomes", "hashtable.layers.saving", "Changes.__init__",
+           "if table.is_needed", "if table.is_needed and table._table.name != base.SYSTEM_NAMESPACE"),
+    Mutant("a layer leaves out removals", "hashtable.layers.saving", "_TableChanges.write",
+           "if section.is_whole else", "if True else", "layers"),
+    Mutant("a save drops the log file that is in use", "hashtable.layers.engine", "LayeredEngine._save",
+           "segment.number >= self._log", "segment.number > self._log"),
+    Mutant("a server saves commits that the log does not have on the disk", "hashtable.layers.served",
+           "ServedEngine._changes", "self._rotate(super()._changes)", "super()._changes()", "interval"),
+    # ── merging layers ────────────────────────────────────────────────────────────────────────────────────────────
+    Mutant("a merge leaves out history", "hashtable.layers.merging", "Merge._add_history",
+           "writer.add_history(section, self._kept(section, journal))", "pass", "layers"),
+    Mutant("a merge forgets its earlier steps", "hashtable.layers.merging", "Merge._finish",
+           "steps.append(note.sections)", "pass", "layers"),
+    Mutant("a merge skips keys when it goes on", "hashtable.layers.merging", "Merge.step",
+           "last.key if", "last.key[:-1] + '~' if", "layers"),
+    Mutant("a merge takes the figures of its oldest layer", "hashtable.layers.merging", "Merge.step",
+           "inputs[-1].totals", "inputs[0].totals", "layers"),
+    Mutant("a merge of new layers hides the old ones", "hashtable.layers.merging", "Merge.step",
+           "self._is_full or any(one.is_whole for one in inputs)", "True", "layers"),
+    Mutant("a merge forgets TRUNCATE", "hashtable.layers.merging", "Merge.step",
+           " or any(one.is_whole for one in inputs)", "", "layers"),
+    Mutant("a merge keeps what an interrupted step has left", "hashtable.layers.engine", "LayeredEngine._writer",
+           "written.file.truncate(length)", "pass", "layers"),
+    # ── reading layers ────────────────────────────────────────────────────────────────────────────────────────────
+    Mutant("a look-up asks the oldest layer first", "hashtable.layers.stack", "look_up",
+           "in layers:", "in reversed(layers):", "layers"),
+    Mutant("a scan prefers the oldest layer", "hashtable.layers.stack", "merged",
+           "for run in runs:", "for run in reversed(runs):", "layers"),
+    Mutant("a look-up goes on below a removal", "hashtable.layers.file", "_entry_in",
+           "return GONE if", "return None if", "layers"),
+    Mutant("layers before a TRUNCATE are read", "hashtable.layers.stack", "Stack.parts",
+           "if section.is_whole:", "if 0:", "layers"),
+    Mutant("the header of a layer is not checked", "hashtable.layers.file", "Pieces.__init__",
+           "data != self.header.encode()", "0", "damage"),
+    Mutant("the layer of another store is accepted", "hashtable.layers.stack", "Stack.open",
+           "why is not None", "0", "layers"),
+    Mutant("the clock is not moved to the time of the layers", "hashtable.recovery", "_read_saved",
+           "stack.layers[-1].directory.time", "0"),
+    Mutant("an opening forgets when the pairs of layers expire", "hashtable.layers.resident", "Resident.attach",
+           "store.wheel.follow(StoredExpiry(stack))", "pass"),
+    Mutant("nobody looks for the first puts that no layer records", "hashtable.layers.resident", "Resident._shed",
+           "partial(self._store.first_puts, namespace), stack.revision", "None, 0"),
 )  # fmt: skip
 
 
@@ -450,28 +515,38 @@ def planted(mutant: Mutant) -> Iterator[None]:
 
 def judges(seeds: int) -> dict[str, list[Callable[[], object]]]:
     """Return the suites by their names in ``Mutant.judge``."""
-    found: dict[str, list[Callable[[], object]]] = {
-        mode: [partial(explore, seed, mode, 40, whole=False) for seed in range(1, seeds + 1)] for mode in MODES
-    }
-    found["damage"] = [partial(harm, seed, 600) for seed in range(2, seeds + 2)]
+    found: dict[str, list[Callable[[], object]]] = {}
+    for open_folder, first, mode in WORKLOADS:
+        found[mode] = [partial(explore, open_folder, first + seed, mode, STEPS) for seed in range(seeds)]
+    found["damage"] = [partial(harm, BOTH[seed % 2], seed, 600) for seed in range(seeds)]
+    found["etcd"] = [
+        partial(test_a_checkpoint_is_read_back, with_checkpoints),
+        partial(explore, with_checkpoints, 3, None, STEPS),
+    ]
+    found["etcd damage"] = [partial(harm, with_checkpoints, 2, 600)]
     found["tests"] = [
-        *[partial(disagree, seed) for seed in range(seeds)],
+        *[partial(disagree, BOTH[seed % 2], seed) for seed in range(seeds)],
         lambda: asyncio.run(test_a_change_before_the_commit_breaks_its_guards()),
         lambda: asyncio.run(test_a_later_change_breaks_guards_while_a_large_commit_is_applied()),
-        test_a_checkpoint_is_read_back,
-        test_the_copy_of_a_damaged_end_is_durable,
-        test_the_first_sector_of_a_write_may_be_lost,
+        partial(test_a_layer_is_read_back, as_server, "save"),
+        partial(test_the_copy_of_a_damaged_end_is_durable, as_program),
+        partial(test_the_first_sector_of_a_write_may_be_lost, as_program),
         test_a_system_clock_that_is_years_ahead_for_a_moment_is_not_followed,
-        partial(test_damage_in_a_write_of_many_commits, 5000),
-        partial(test_data_that_a_failed_sync_left_in_the_cache_is_written_again, "always", 3),
+        partial(test_damage_in_a_write_of_many_commits, as_server, 5000),
+        partial(test_data_that_a_failed_sync_left_in_the_cache_is_written_again, as_server, "always", 3),
     ]
     found["layers"] = [
+        partial(test_layers.test_a_merge_of_new_layers_keeps_a_truncation, as_server),
+        test_layers.test_a_merge_cuts_off_what_an_interrupted_step_has_left,
+        partial(test_layers.test_a_layer_of_another_store_is_refused, as_server),
+    ]
+    found["layers"] += [
         partial(test_layers.with_tiny_layers, test)
         for test in (test_layers.lose_power_during_merges, test_layers.compare_with_memory, test_layers.damage_bytes)
     ]
     found["served"] = [
         test_served.test_a_layer_lacks_the_commits_that_came_while_it_was_written,
-        partial(explore, 1, None, 21, whole=False, layers=True, served=True),
+        partial(explore, as_server, 1, "always", 21, busy=True),
     ]
     found["indexes"] = [partial(test_layers.with_tiny_layers, test_stored_indexes.compare_with_memory)]
     found["shared"] = [partial(test_a_writer_is_killed_at_each_change_of_the_disk, on, False) for on in AFTERWARDS]
@@ -483,6 +558,7 @@ def caught(mutant: Mutant, seeds: int) -> str | None:
     """Return the first error that the suites raise with this fault, or None."""
     suites = judges(seeds)
     first = suites.pop(mutant.judge)
+    suites = {name: suite for name, suite in suites.items() if not name.startswith("etcd")}
     with planted(mutant), pytest.MonkeyPatch.context() as patch:
         patch.setattr(logging.root.manager, "disable", logging.CRITICAL)
         for judge in [*first, *(judge for suite in suites.values() for judge in suite)]:
@@ -496,6 +572,10 @@ def caught(mutant: Mutant, seeds: int) -> str | None:
 def main() -> int:
     seeds = int(sys.argv[1]) if len(sys.argv) > 1 else 2
     print(f"{len(MUTANTS)} planted faults; {seeds} seeds of each of {len(MODES)} modes and of damage, to find each")
+    logging.disable()
+    for suite in judges(seeds).values():
+        for judge in suite:
+            judge()  # one that fails without a fault would seem to catch them all
     missed = 0
     for mutant in MUTANTS:
         began = time.monotonic()

@@ -27,11 +27,12 @@ from kvql_server.engines.disk.log import SyncMode
 from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.system.clock import ManualClock
 
+from tests.folders import Opener, add_layer
 from tests.hash_tables import abandon, step
-from tests.server.engines import crash_states, workload
+from tests.server.engines import crash_states
 from tests.server.engines.fake_disk import MUTATING, Disk
 from tests.server.engines.history_model import expected, reported, wrong_watch
-from tests.server.engines.layers import Busy, Stepping, tiny_layers
+from tests.server.engines.layers import Busy, tiny_layers
 from tests.server.engines.workload import (
     FOLDER,
     HISTORIES,
@@ -40,7 +41,6 @@ from tests.server.engines.workload import (
     States,
     Workload,
     expired,
-    open_store,
     picture,
     picture_of,
     settle,
@@ -66,6 +66,10 @@ class Counts:
     openings: int = 0
     pasts: int = 0
     """Checks of the history."""
+    layered: int = 0
+    """Openings of a store with layers."""
+    merging: int = 0
+    """Openings of a store with an unfinished merge."""
     shapes: set[tuple[str, ...]] = field(default_factory=set)
     """The sequences of system calls that recoveries made."""
 
@@ -77,7 +81,8 @@ class Counts:
         return (
             f"{self.all_states:,} disk states ({self.states:,} after a power loss in the workload, "
             f"{self.in_recovery:,} in recoveries, {self.kills:,} kills), {self.photos:,} moments, "
-            f"{len(self.shapes)} shapes of recovery, {self.openings:,} openings, "
+            f"{len(self.shapes)} shapes of recovery, {self.openings:,} openings ({self.layered:,} with layers, "
+            f"{self.merging:,} during a merge), "
             f"{self.pasts:,} checks of the history"
         )
 
@@ -89,7 +94,8 @@ class Explorer:
     calls, and other recoveries are crashed at one random call. With ``draws``, each opening uses another sync mode.
     """
 
-    def __init__(self, seed: int, *, whole: bool, draws: bool = False) -> None:
+    def __init__(self, open_folder: Opener, seed: int, *, whole: bool, draws: bool = False) -> None:
+        self._open_folder = open_folder
         self.rng = random.Random(seed)
         self.counts = Counts()
         self._whole = whole
@@ -169,9 +175,11 @@ class Explorer:
         earlier_us = 0 if self.counts.openings % 4 else 3_600_000_000  # the system's clock may have been set back
         mode = MODES[self.counts.openings % 3] if self._draws else photo.mode
         try:
-            engine = open_store(disk, ManualClock(photo.now - earlier_us), mode)
+            engine = self._open_folder(FOLDER, files=disk, clock=ManualClock(photo.now - earlier_us), sync=mode)
         except base.EngineError as e:
             raise Violation(f"recovery refuses what a crash can leave: {e}") from e
+        self.counts.layered += bool(engine._folder.manifest.layers)
+        self.counts.merging += bool(engine._folder.manifest.merges)
         revision, pairs = engine.status()["revision"], picture(engine)
         if revision < photo.given_out:
             raise Violation(f"revision {photo.given_out} was given out, and the store begins again at {revision}")
@@ -215,7 +223,7 @@ class Explorer:
         self.counts.pasts += 1
 
     def _live(self, photo: Photo, engine: HashTableEngine) -> Photo:
-        """Let time pass and make one more commit, sometimes a checkpoint. Return what the next crash must not lose."""
+        """Let time pass and make one more commit, sometimes a layer. Return what the next crash must not lose."""
         now = photo.now + self.rng.choice((0, 1, 6)) * 1_000_000
         engine._clock.advance_to(now)
         there = picture(engine)
@@ -228,7 +236,7 @@ class Explorer:
         settle(engine)
         after = picture(engine)
         if self.rng.random() < 0.1:
-            engine.checkpoint()
+            add_layer(engine)
         abandon(engine)
         if {name: pair for name, pair in after.items() if name != LIFE} != before or LIFE not in after:
             raise Violation(f"a commit after the recovery changed more than its own pair: {before} {after}")
@@ -242,31 +250,25 @@ class Explorer:
 
 
 def explore(
-    seed: int, mode: SyncMode | None, steps: int, *, whole: bool, layers: bool = False, served: bool = False
+    open_folder: Opener, seed: int, mode: SyncMode | None, steps: int, *, whole: bool = False, busy: bool = False
 ) -> Counts:
     """Run a workload and judge all its crashes. Raise :class:`Violation`, with the seed, for the first failure.
 
-    With the mode ``None``, each opening uses another mode. With ``layers``, the store is that of a program.
-    If it is also ``served``, its layers are written while the workload goes on.
+    With the mode ``None``, each opening uses another mode. If it is ``busy``, the worker of a server writes
+    the layers while the workload goes on.
     """
-    explorer = Explorer(seed, whole=whole, draws=mode is None)
+    explorer = Explorer(open_folder, seed, whole=whole, draws=mode is None)
     photos: list[Photo] = []
     with pytest.MonkeyPatch.context() as patch:
         # stop the log's own thread from waking, so that each run is the same; do not log the warnings about torn ends
         patch.setattr(log, "INTERVAL_S", 3600.0)
         patch.setattr(logging.root.manager, "disable", logging.CRITICAL)
-        if layers:
-            tiny_layers(patch, pairs=4)
-            patch.setattr(workload, "HashTableEngine", Stepping)
-            patch.setattr(workload, "CHECKPOINTS", 7)
-        if served:
-            patch.setattr(
-                Workload, "open", lambda w: Busy.open(FOLDER, files=w.disk, clock=w.machine.clock(), sync=w.mode)
-            )
+        tiny_layers(patch, pairs=4)
         try:
-            Workload(seed, mode, steps, photos.append).run()
+            Workload(Busy.open if busy else open_folder, seed, mode, steps, photos.append).run()
             for photo in photos:
                 explorer.see(photo)
         except Violation as e:
-            raise Violation(f"seed {seed}, sync {mode}, moment {explorer.counts.photos}: {e}") from e
+            where = f"{open_folder.__name__}, seed {seed}, sync {mode}, moment {explorer.counts.photos}"
+            raise Violation(f"{where}: {e}") from e
     return explorer.counts

@@ -1,6 +1,6 @@
 """Run the workload on real files, in a process that can be killed at any system call.
 
-    python -m tests.server.engines.step_writer FOLDER SEED STEPS
+    python -m tests.server.engines.step_writer as_program|as_server FOLDER SEED STEPS
 
 Prints a line ``branch floor`` for each confirmed revision. A pipe keeps these lines when the process dies. Each opening
 of the store begins a new branch.
@@ -14,6 +14,8 @@ import sys
 from kvql_server.engines.disk.log import SyncMode
 from kvql_server.engines.hashtable import HashTableEngine
 
+from tests import folders
+from tests.folders import Opener
 from tests.hash_tables import abandon
 from tests.server.engines.workload import States, Workload
 
@@ -21,19 +23,17 @@ from tests.server.engines.workload import States, Workload
 class Writer(Workload):
     """Makes the same commits as the workload in memory that has the same seed."""
 
-    def __init__(self, folder: str, seed: int, mode: SyncMode, steps: int) -> None:
-        super().__init__(seed, mode, steps, lambda photo: None)
+    def __init__(self, open_folder: Opener, folder: str, seed: int, mode: SyncMode, steps: int) -> None:
+        super().__init__(open_folder, seed, mode, steps, lambda photo: None)
         self._folder = folder
         self._branch = 0
 
     def open(self) -> HashTableEngine:
-        return HashTableEngine.open(self._folder, clock=self.machine.clock(), sync=self.mode)
+        return self.open_folder(self._folder, clock=self.machine.clock(), sync=self.mode)
 
     def kill(self) -> None:
         abandon(self.engine)
-        # a killed process would release the lock
-        os.close(self.engine.lock._fd)
-        self.engine.lock._fd = -1
+        self.engine.lock.after_fork()  # it only closes the files, as the death of the process would
 
     def start(self) -> None:
         super().start()
@@ -48,7 +48,7 @@ class Writer(Workload):
         os.write(1, f"{self._branch} {self.floor}\n".encode())
 
 
-def branches(seed: int, mode: SyncMode, steps: int) -> list[States]:
+def branches(open_folder: Opener, seed: int, mode: SyncMode, steps: int) -> list[States]:
     """Return the states of each branch, by revision. Branch 0 is an empty store."""
     found: list[States] = [{0: {}}]
 
@@ -57,9 +57,10 @@ def branches(seed: int, mode: SyncMode, steps: int) -> list[States]:
             super().start()
             found.append(self.states)
 
-    Noting(seed, mode, steps, lambda photo: None).run()
+    Noting(open_folder, seed, mode, steps, lambda photo: None).run()
     return found
 
 
 if __name__ == "__main__":
-    Writer(sys.argv[1], int(sys.argv[2]), "always", int(sys.argv[3])).run()
+    opener, folder, seed, steps = sys.argv[1:]
+    Writer(getattr(folders, opener), folder, int(seed), "always", int(steps)).run()

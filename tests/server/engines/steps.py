@@ -20,10 +20,10 @@ from typing import Final, NamedTuple
 
 import pytest
 from kvql_server.engines.base import Put, Transaction
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.system.clock import ManualClock
 
 from tests.checkout import ROOT
+from tests.folders import Opener
 from tests.hash_tables import step
 from tests.server.engines.powerloss import Violation
 from tests.server.engines.step_writer import branches
@@ -44,14 +44,16 @@ class Kill(NamedTuple):
 class Steps:
     """A workload with this seed, and all system calls at which it can be killed."""
 
-    def __init__(self, seed: int, steps: int) -> None:
+    def __init__(self, open_folder: Opener, seed: int, steps: int) -> None:
+        self.open_folder = open_folder
         self.seed = seed
         self.steps = steps
-        self.branches: list[States] = branches(seed, "always", steps)
+        self.branches: list[States] = branches(open_folder, seed, "always", steps)
         self.kills = self._count()
 
     def _writer(self, folder: Path) -> list[str]:
-        return [sys.executable, "-m", "tests.server.engines.step_writer", str(folder), str(self.seed), str(self.steps)]
+        arguments = [self.open_folder.__name__, str(folder), str(self.seed), str(self.steps)]
+        return [sys.executable, "-m", "tests.server.engines.step_writer", *arguments]
 
     def _count(self) -> list[Kill]:
         """Trace a whole run, and list the calls that it makes."""
@@ -89,7 +91,7 @@ class Steps:
                 capture_output=True,
                 timeout=300,
             )
-            where = f"seed {self.seed}, killed at {kill.call} {kill.number}"
+            where = f"{self.open_folder.__name__}, seed {self.seed}, killed at {kill.call} {kill.number}"
             if done.returncode not in (-signal.SIGKILL, 128 + signal.SIGKILL):
                 raise Violation(f"{where}: it did not die of that, but with {done.returncode}: {done.stderr[-500:]!r}")
             printed = done.stdout.decode().splitlines()
@@ -100,7 +102,7 @@ class Steps:
                 raise Violation(f"{where}, {floor} of opening {branch} was confirmed: {e}") from e
 
     def _recover(self, folder: Path, branch: int, floor: int) -> int:
-        engine = HashTableEngine.open(folder, clock=ManualClock())
+        engine = self.open_folder(folder, clock=ManualClock())
         revision, found = engine.status()["revision"], picture(engine)
         # the process may have died in its next opening, before it could print anything
         possible = [which(states, found, revision) for states in self.branches[branch : branch + 2]]
@@ -110,7 +112,7 @@ class Steps:
         engine.sync(later)
         after = picture(engine)
         engine.close_now()
-        again = HashTableEngine.open(folder, clock=ManualClock())
+        again = self.open_folder(folder, clock=ManualClock())
         assert picture(again) == after, "a commit after the recovery was lost"
         again.close_now()
         return int(revision)

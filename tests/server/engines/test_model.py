@@ -1,4 +1,4 @@
-"""Random operations on both engines give the same results as a model that copies a dict."""
+"""Random operations on a program's folder, a server's folder and the oracle agree with a model that copies a dict."""
 
 from __future__ import annotations
 
@@ -6,15 +6,25 @@ import shutil
 import tempfile
 from typing import Any
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
+from hypothesis.stateful import (
+    RuleBasedStateMachine,
+    initialize,
+    invariant,
+    precondition,
+    rule,
+    run_state_machine_as_test,
+)
 from kvql_server.engines.base import Absent, Clear, Conflict, Delete, Put, RangeUnchanged, Transaction, Unchanged
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.engines.sizes import pair_bytes
 
+from tests.folders import Opener, add_layer
 from tests.hash_tables import abandon, step
 from tests.machine import DAY_S, SECOND, YEAR_S, Machine
+from tests.openers import BOTH
+from tests.server.engines.layers import tiny_layers
 from tests.server.engines.oracle import Oracle
 
 NAMESPACES = st.sampled_from(["a", "b"])
@@ -31,9 +41,12 @@ State = dict[tuple[str, str], tuple[Any, int, int, int, int | None]]  # value, r
 class StoreAgainstModel(RuleBasedStateMachine):
     """The model: a dict of all pairs, copied for each snapshot."""
 
-    @initialize(durable=st.booleans())
-    def open(self, durable: bool) -> None:
-        self.durable = durable
+    @initialize(open_folder=st.sampled_from([*BOTH, None]), budget=st.sampled_from([0, 1 << 30]))
+    def open(self, open_folder: Opener | None, budget: int) -> None:
+        self.open_folder = open_folder
+        self.durable = open_folder is not None
+        self.patch = pytest.MonkeyPatch()
+        tiny_layers(self.patch, pairs=4, budget=budget)
         self.machine = Machine()
         self.folder = tempfile.mkdtemp(prefix="kvql-model-")
         self.engine: Any = self.make()
@@ -45,10 +58,11 @@ class StoreAgainstModel(RuleBasedStateMachine):
 
     def make(self) -> Any:
         self.clock = self.machine.clock()
-        return HashTableEngine.open(self.folder, clock=self.clock) if self.durable else Oracle(self.clock)
+        return self.open_folder(self.folder, clock=self.clock) if self.durable else Oracle(self.clock)
 
     def teardown(self) -> None:
         if hasattr(self, "engine"):
+            self.patch.undo()
             step(self.engine.close())
             shutil.rmtree(self.folder)
 
@@ -147,6 +161,11 @@ class StoreAgainstModel(RuleBasedStateMachine):
 
     @precondition(lambda self: self.durable)
     @rule()
+    def save(self) -> None:
+        add_layer(self.engine)
+
+    @precondition(lambda self: self.durable)
+    @rule()
     def checkpoint(self) -> None:
         self.expire()
         self.engine.checkpoint()
@@ -206,7 +225,11 @@ def compare(snapshot: Any, seen: State) -> None:
         assert [entry and entry.value for entry in got] == [expected.get(f"k{n}", (None,))[0] for n in range(8)]
 
 
-TestStoreAgainstModel = StoreAgainstModel.TestCase
+TestStoreAgainstModel = pytest.mark.long(StoreAgainstModel.TestCase)
 TestStoreAgainstModel.settings = settings(
     max_examples=80, stateful_step_count=30, deadline=None, suppress_health_check=list(HealthCheck)
 )
+
+
+def test_a_few_runs() -> None:
+    run_state_machine_as_test(StoreAgainstModel, settings=settings(TestStoreAgainstModel.settings, max_examples=10))

@@ -21,12 +21,13 @@ from kvql_server.engines.base import Absent, Clear, Conflict, Delete, Put, PutRu
 from kvql_server.engines.disk import log
 from kvql_server.engines.disk.log import SyncMode
 from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.system.clock import Clock
 
 from kvql.values import Json
+from tests.folders import Opener, add_layer
 from tests.hash_tables import abandon, step
 from tests.machine import DAY_S, SECOND, YEAR_S, Machine
 from tests.server.engines.fake_disk import MUTATING, Disk
+from tests.server.engines.layers import Busy
 
 FOLDER: Final = "/store"
 BEFORE_ALL: Final = -(2**63)
@@ -35,7 +36,9 @@ HISTORIES: Final = ("a", "b")
 NAMESPACES: Final = (*HISTORIES, base.SYSTEM_NAMESPACE)
 """The last one contains users, namespaces and grants as ordinary pairs."""
 KEYS: Final = tuple(f"k{n}" for n in range(9))
-CHECKPOINTS: Final = 3
+SAVES: Final = 6
+VACUUM: Final = 4
+"""The index of the save that rewrites all files. The one before it begins a merge."""
 CROWD: Final = 8
 MODES: Final[tuple[SyncMode, ...]] = ("always", "checkpoint", "interval")
 WRONG_S: Final = (0, 0, -1, -DAY_S, 10 * YEAR_S)
@@ -76,13 +79,10 @@ class Photo(NamedTuple):
     """Whether revisions may be missing after a crash. In mode ``always`` they never are."""
 
 
-def open_store(disk: Disk, clock: Clock, mode: SyncMode) -> HashTableEngine:
-    return HashTableEngine.open(FOLDER, files=disk, clock=clock, sync=mode)
-
-
 def settle(engine: HashTableEngine) -> None:
     """Write and sync everything that was committed, in every mode."""
-    engine._log.flush()
+    engine.sync(engine._store.revision)
+    engine.flush()
 
 
 def picture(engine: HashTableEngine) -> State:
@@ -152,11 +152,14 @@ class Workload:
     """Makes random commits, and checks the engine against the model.
 
     There are single and simultaneous commits, guards that hold and that fail, runs of puts, groups, deletes, expiring
-    pairs and TRUNCATE. There are also three checkpoints, a clean restart and one after ``kill -9``. The last write
+    pairs and TRUNCATE. There are also saves and merges, a clean restart and one after ``kill -9``. The last write
     contains many commits. With the mode ``None``, each start chooses a random mode.
     """
 
-    def __init__(self, seed: int, mode: SyncMode | None, steps: int, see: Callable[[Photo], None]) -> None:
+    def __init__(
+        self, open_folder: Opener, seed: int, mode: SyncMode | None, steps: int, see: Callable[[Photo], None]
+    ) -> None:
+        self.open_folder = open_folder
         self.rng = random.Random(seed)
         self.mode: SyncMode = mode or "always"
         self.skips = mode != "always"
@@ -192,12 +195,12 @@ class Workload:
     def run(self) -> None:
         self.disk.on_call = self._on_call
         self.start()
-        checkpoints = {self._steps * (n + 1) // (CHECKPOINTS + 1) for n in range(CHECKPOINTS)}
+        saves = [self._steps * (n + 1) // (SAVES + 1) for n in range(SAVES)]
         in_order, killed = self._steps * 3 // 8, self._steps * 5 // 8
         for number in range(self._steps):
-            if number in checkpoints:
-                self.checkpoint()
-            elif number == in_order:
+            if number in saves:
+                self.save(rewrites=number == saves[VACUUM])
+            if number == in_order:
                 self.engine.close_now()
                 self.floor = self.revision
                 self.start()
@@ -219,7 +222,7 @@ class Workload:
         self.disk.locked = False
 
     def open(self) -> HashTableEngine:
-        return open_store(self.disk, self.machine.clock(), self.mode)
+        return self.open_folder(FOLDER, files=self.disk, clock=self.machine.clock(), sync=self.mode)
 
     def start(self) -> None:
         if self._draws:
@@ -245,9 +248,13 @@ class Workload:
         self.revision += 1
         self.states[self.revision] = state
 
-    def checkpoint(self) -> None:
+    def save(self, *, rewrites: bool) -> None:
         self._expire()
-        self.engine.checkpoint()
+        self.engine.expire_due()
+        if rewrites or isinstance(self.engine, Busy):
+            self.engine.checkpoint()
+        else:
+            add_layer(self.engine)
         self.confirmed()
 
     def confirmed(self) -> None:

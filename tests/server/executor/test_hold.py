@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 from kvql_server.engines.base import Conflict
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.executor.executor import TRIES_FREE
 from kvql_server.transaction import Transaction
 
 from kvql.compiler import compile_statement
 from kvql.parser import parse
+from tests.folders import as_server
 from tests.server.busy import BusyStore
 from tests.server.engines.fake_disk import Disk
 from tests.servers import WAIT_S
@@ -33,7 +33,7 @@ async def test_a_mass_update_beside_writers(free_s: float, expected: int, monkey
         return outcome
 
     monkeypatch.setattr(Transaction, "commit", counted)
-    store = BusyStore(engine=HashTableEngine.open("/store", files=Disk()))
+    store = BusyStore(engine=as_server("/store", files=Disk()))
     hold = store.executor.hold
 
     async def run(text: str, namespace: str = "t") -> Any:

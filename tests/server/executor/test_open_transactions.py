@@ -17,7 +17,6 @@ import pytest
 from kvql_server.catalog.passwords import hash_password
 from kvql_server.catalog.tokens import Tokens
 from kvql_server.catalog.users import Listed, apply
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.executor import Executor
 from kvql_server.frontends.grpc import Service
 from kvql_server.frontends.grpc.reception import Reception
@@ -30,13 +29,14 @@ from kvql.client.drive import step
 from kvql.client.sync import Client
 from kvql.transport.local import LocalTransport
 from kvql.v1 import kvql_pb2_grpc
+from tests.folders import as_server
 from tests.server.engines.oracle import Oracle
 from tests.servers import WAIT_S, Server
 
 
 @pytest.fixture(params=["memory", "hashtable"])
 def engine(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Any]:
-    made: Any = Oracle() if request.param == "memory" else HashTableEngine.open(tmp_path, sync="checkpoint")
+    made: Any = Oracle() if request.param == "memory" else as_server(tmp_path, sync="checkpoint")
     yield made
     step(made.close())
 
@@ -172,7 +172,7 @@ def test_savepoints_at_the_limit(engine: Any, count: int) -> None:
 def test_a_time_to_live_counts_from_the_statement(tmp_path: Path, default: bool) -> None:
     """This must also hold in a transaction that began long before, and for every statement."""
     clock = ManualClock()
-    engine = HashTableEngine.open(tmp_path, clock=clock, sync="checkpoint")
+    engine = as_server(tmp_path, clock=clock, sync="checkpoint")
     (connection,) = connections(engine, 1, clock=clock)
     connection.execute("CREATE NAMESPACE t" + (" WITH (default_ttl = '5s')" if default else ""))
     clause = "" if default else " TTL 5s"
@@ -194,7 +194,7 @@ def test_pairs_that_expired_before_begin_are_no_conflict(kind: str, tmp_path: Pa
     """The store may delete expired pairs late. A transaction that began after their expiry must not conflict with
     that."""
     clock = ManualClock()
-    engine: Any = Oracle(clock) if kind == "memory" else HashTableEngine.open(tmp_path, clock=clock)
+    engine: Any = Oracle(clock) if kind == "memory" else as_server(tmp_path, clock=clock)
     (connection,) = connections(engine, 1, clock=clock)
     connection.execute("CREATE NAMESPACE t")
     connection.execute("PUT a 1, b 2")

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 from kvql_server.catalog.auth import LOCAL
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.executor import Executor, Lane
 from kvql_server.request.scheduler import Scheduler
 
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
+from tests.folders import as_server
 from tests.server.support import BEGIN, COMMIT, PUT, UPDATE, UPSERT, Wire, act, command, get, request, write
 from tests.server.timed import ENGINES, TimedStore
 
@@ -155,7 +155,7 @@ def test_one_of_two_transactions_gets_the_last_place(admin: Wire) -> None:
 
 async def test_large_commits_and_small_ones_do_not_use_the_same_space(tmp_path: Path) -> None:
     """Each fits alone. The small writes come while the large ones are measured and applied."""
-    engine = HashTableEngine.open(tmp_path, sync="checkpoint")
+    engine = as_server(tmp_path, sync="checkpoint")
     executor, scheduler = Executor(engine), Scheduler()
 
     async def run(statement: str, *, at_once: bool = False) -> str:

@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines.base import Put, Transaction
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.engines.hashtable.store import EXPIRE_STEP
 from kvql_server.executor import Executor, Lane, Pages, step
 from kvql_server.request import scheduler
@@ -22,6 +21,7 @@ from kvql.compiler import compile_statement
 from kvql.errors import Error
 from kvql.parser import parse
 from kvql.v1 import kvql_pb2 as pb
+from tests.folders import as_server
 
 PAGES = 5
 COUNT = PAGES * EXPIRE_STEP
@@ -38,7 +38,7 @@ class Expiring:
 
     def __init__(self, folder: Path) -> None:
         self.clock = ManualClock()
-        self.engine = HashTableEngine.open(folder, sync="checkpoint", clock=self.clock)
+        self.engine = as_server(folder, sync="checkpoint", clock=self.clock)
         self.executor = Executor(self.engine, self.clock, start_namespace="t")
         self.lane = Lane("t")
         self.turns = 0

@@ -14,7 +14,6 @@ from typing import Any
 import pytest
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines.base import Delete, Order, Page, Put, Transaction
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.engines.hashtable.history import PAGE_CHANGES
 from kvql_server.engines.hashtable.snapshots import KEYED_PAGE_PAIRS
 from kvql_server.engines.hashtable.store import EXPIRE_STEP
@@ -34,6 +33,7 @@ from kvql_server.transaction.write_set import PAGE_WRITES
 from kvql.compiler import compile_statement
 from kvql.parser import parse
 from kvql.v1 import kvql_pb2 as pb
+from tests.folders import as_server
 from tests.servers import WAIT_S
 
 PAIRS = 20_000
@@ -186,7 +186,7 @@ class Store:
 
     def __init__(self, folder: Path) -> None:
         self.clock = ManualClock()
-        self.engine = HashTableEngine.open(folder, sync="checkpoint", clock=self.clock)
+        self.engine = as_server(folder, sync="checkpoint", clock=self.clock)
         self.executor = Executor(self.engine, self.clock, start_namespace="t")
         self.fill(0)
 
@@ -300,7 +300,7 @@ def test_the_history_of_many_deleted_pairs_has_turns(store: Store) -> None:
 
 
 def test_a_scan_over_many_deleted_pairs_has_turns(tmp_path: Path) -> None:
-    engine, keys = HashTableEngine.open(tmp_path), [f"k{n:05}" for n in range(PAIRS)]
+    engine, keys = as_server(tmp_path), [f"k{n:05}" for n in range(PAIRS)]
     step(engine.commit_many([Transaction((), [Put("t", key, 1) for key in keys])]))
     step(engine.commit_many([Transaction((), [Delete("t", key) for key in keys[1:]])]))
 

@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from kvql_server.engines.base import Put
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.system.clock import SystemClock
 
+from tests.folders import as_server
 from tests.hash_tables import commit, state_of
 from tests.machine import DAY_S, SECOND, YEAR_S, Machine
 
@@ -103,7 +103,7 @@ def test_a_difference_is_logged_when_it_begins_and_when_it_ends(caplog: pytest.L
 def test_pairs_expire_and_checkpoints_run_while_the_clock_is_wrong(tmp_path: Path, wrong_s: int) -> None:
     """Write a pair that lives for a second while the system clock is wrong, then restart the server."""
     machine = Machine()
-    engine = HashTableEngine.open(tmp_path, clock=machine.clock(), checkpoint_interval_s=5)
+    engine = as_server(tmp_path, clock=machine.clock(), checkpoint_interval_s=5)
     commit(engine, Put("a", "there", 1))
     machine.wait(1)
     machine.wrong_s = wrong_s
@@ -114,26 +114,26 @@ def test_pairs_expire_and_checkpoints_run_while_the_clock_is_wrong(tmp_path: Pat
     assert state_of(engine) == {"there": 1}
     machine.wrong_s = 0 if wrong_s > 0 else wrong_s
     engine.tick()
-    assert not engine.status()["checkpoint_running"]
+    assert not list(tmp_path.glob("layer-*"))
     machine.wait(5)
     engine.tick()
-    assert engine.status()["checkpoint_running"]
+    assert list(tmp_path.glob("layer-*"))
     engine.close_now()
 
 
 def test_a_store_that_is_years_ahead_keeps_its_time(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     machine = Machine()
     machine.wrong_s = 10 * YEAR_S
-    engine = HashTableEngine.open(tmp_path, clock=machine.clock())
+    engine = as_server(tmp_path, clock=machine.clock())
     commit(engine, Put("a", "k", 1))
     engine.close_now()
     machine.wrong_s = 0
-    engine = HashTableEngine.open(tmp_path, clock=machine.clock(), checkpoint_interval_s=5)
+    engine = as_server(tmp_path, clock=machine.clock(), checkpoint_interval_s=5)
     assert "3650 days, 0:00:00 ahead" in caplog.text and "kvql-server reset-time" in caplog.text
     commit(engine, Put("a", "short", 1, engine._clock.now() + SECOND))
     machine.wait(1.1)
     assert state_of(engine) == {"k": 1}
     machine.wait(5)
     engine.tick()
-    assert engine.status()["checkpoint_running"]
+    assert list(tmp_path.glob("layer-*"))
     engine.close_now()

@@ -19,23 +19,25 @@ from kvql_server.engines.base import Put, Transaction
 from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.os_files import OsFiles, OsReader
 from kvql_server.engines.hashtable import HashTableEngine, recovery
+from kvql_server.engines.hashtable.layers.served import ServedEngine
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.tools import backup as module
 from kvql_server.tools.examine import NoStore, examine
 from kvql_server.tools.findings import Effect
 from kvql_server.tools.targets import NoBackup
 
-from tests.hash_tables import RECORDS, abandon, back_up, commit, ends, expected, log_of, state_of, step
+from tests.folders import Opener, as_server
+from tests.hash_tables import RECORDS, abandon, back_up, commit, ends, expected, log_of, saved_file, state_of, step
+from tests.openers import both_formats
 from tests.servers import wait_until
 
 WRITER = """
 import asyncio, os, random, sys
 from kvql_server.engines.base import Put, Transaction
-from kvql_server.engines.hashtable import HashTableEngine
-from tests.servers import wait_until
+from tests.folders import as_server
 
 async def main(folder, journal, mode):
-    engine = HashTableEngine.open(folder, checkpoint_interval_s=0.15, sync=mode)
+    engine = as_server(folder, checkpoint_interval_s=0.15, sync=mode)
     fd = os.open(journal, os.O_WRONLY | os.O_CREAT | os.O_APPEND)
     rng = random.Random(1)
 
@@ -107,8 +109,7 @@ def loaded(folder: Path) -> tuple[dict[str, Any], int]:
     tables = Store()
     found = manifest.decode((folder / "MANIFEST").read_bytes(), "MANIFEST")
     recovery.load(OsReader(), str(folder), found, tables)
-    point = 0 if found.checkpoint is None else found.checkpoint.revision
-    return dict(tables.table("a").entries), max(tables.revision, point)
+    return dict(tables.table("a").entries), max(tables.revision, found.revision)
 
 
 def written(revision: int) -> dict[str, int]:
@@ -139,7 +140,7 @@ def test_backups_while_others_write(tmp_path: Path, writers: Callable[[str], Wri
         assert revision == done.revision >= (confirmed if mode == "always" else 0)
         assert {key: entry.revision for key, entry in pairs.items()} == written(revision), "a prefix without gaps"
         assert revision == 0 or pairs["hot"].value == revision
-        points |= {path.name for path in to.glob("checkpoint-*")}
+        points |= {path.name for path in to.glob("layer-*")}
         taken.append(revision)
         if number == 15 and mode == "always":
             live.kill()
@@ -148,7 +149,7 @@ def test_backups_while_others_write(tmp_path: Path, writers: Callable[[str], Wri
     assert taken == sorted(taken) and taken[-1] > taken[0]
     live.kill()
     done = back_up(tmp_path / "live", tmp_path / "last")
-    engine = HashTableEngine.open(tmp_path / "last")
+    engine = as_server(tmp_path / "last")
     assert not engine.warnings
     assert engine.snapshot().revision >= done.revision >= (live.confirmed if mode == "always" else 1)
     commit(engine, Put("a", "after", 1))
@@ -190,10 +191,10 @@ class MeanwhileFile:
 
 
 def a_checkpoint_in_steps(engine: HashTableEngine) -> Iterator[None]:
-    """Yield between the steps of two checkpoints, and commit at each step."""
+    """Yield between the steps of two rewrites of all files, and commit at each step."""
     threads = engine._store.threads
     for _ in range(2):
-        threads.start(engine._write_checkpoint)
+        threads.start(engine._erase_first if isinstance(engine, ServedEngine) else engine._write_checkpoint)
         while threads.is_busy:
             if threads._calls:
                 commit(engine, Put("a", "hot", 1))
@@ -204,13 +205,14 @@ def a_checkpoint_in_steps(engine: HashTableEngine) -> Iterator[None]:
             time.sleep(0.001)
 
 
+@both_formats
 @pytest.mark.long
-def test_a_checkpoint_between_any_two_calls(tmp_path: Path) -> None:
+async def test_a_checkpoint_between_any_two_calls(open_folder: Opener, tmp_path: Path) -> None:
     """Stop the store at each step of a checkpoint and continue it at each step of the backup.
 
     The copy must always contain all commits up to some revision.
     """
-    engine = HashTableEngine.open(tmp_path / "s")
+    engine = open_folder(tmp_path / "s")
     commit(engine, Put("a", "first", 1))
     engine.checkpoint()
     tried = 0
@@ -233,7 +235,8 @@ def test_a_checkpoint_between_any_two_calls(tmp_path: Path) -> None:
     assert tried > 40
 
 
-def test_a_stopped_store_and_its_copy_can_both_be_used(store: Path, tmp_path: Path) -> None:
+@both_formats
+def test_a_stopped_store_and_its_copy_can_both_be_used(open_folder: Opener, store: Path, tmp_path: Path) -> None:
     before = {path.name: (path.read_bytes(), path.stat().st_mtime_ns) for path in store.iterdir()}
     to = tmp_path / "copy"
     done = back_up(store, to)
@@ -242,21 +245,21 @@ def test_a_stopped_store_and_its_copy_can_both_be_used(store: Path, tmp_path: Pa
     assert to.stat().st_mode & 0o777 == 0o700
     assert {path.name for path in to.iterdir()} == {path.name for path in store.iterdir()} - {"LOCK"}
     assert all(path.stat().st_mode & 0o777 == 0o600 for path in to.iterdir())
-    engine = HashTableEngine.open(to)
+    engine = open_folder(to)
     assert state_of(engine) == expected(RECORDS)
     commit(engine, Put("a", "k", "another"))
     engine.close_now()
     # each store refuses the other's files
     (store / log_of(store).name).write_bytes((to / log_of(store).name).read_bytes())
     with pytest.raises(base.Corrupted, match="is not the segment that MANIFEST names"):
-        HashTableEngine.open(store)
+        open_folder(store)
 
 
 def test_an_empty_store(tmp_path: Path) -> None:
-    HashTableEngine.open(tmp_path / "s").close_now()
+    as_server(tmp_path / "s").close_now()
     done = back_up(tmp_path / "s", tmp_path / "copy")
     assert done.revision == 0
-    HashTableEngine.open(tmp_path / "copy").close_now()
+    as_server(tmp_path / "copy").close_now()
 
 
 def test_only_files_of_the_store_are_copied(store: Path, tmp_path: Path) -> None:
@@ -267,11 +270,7 @@ def test_only_files_of_the_store_are_copied(store: Path, tmp_path: Path) -> None
     (store / "users.json").write_text("[]")
     (store / "log-00000001.kvl").write_text("left over")
     back_up(store, tmp_path / "copy")
-    assert {path.name for path in (tmp_path / "copy").iterdir()} == {
-        "MANIFEST",
-        "checkpoint-0000000000000001.kvc",
-        log.name,
-    }
+    assert {path.name for path in (tmp_path / "copy").iterdir()} == {"MANIFEST", saved_file(store).name, log.name}
     assert not (tmp_path / "copy" / log.name).is_symlink()
 
 
@@ -338,7 +337,8 @@ class FailingFile:
         self._file.sync()
 
 
-def test_a_failed_backup_leaves_no_files(store: Path, tmp_path: Path) -> None:
+@both_formats
+def test_a_failed_backup_leaves_no_files(open_folder: Opener, store: Path, tmp_path: Path) -> None:
     before = sorted(tmp_path.iterdir())
     for at in range(1, 1000):
         files = Failing(at)
@@ -368,7 +368,7 @@ def test_a_torn_beginning_of_a_segment_is_left_out(
 ) -> None:
     """After a crash, records may call revisions durable that only earlier segments contain. That is not damage."""
     monkeypatch.setattr(module, "SETTLE_S", 0.01)
-    engine = HashTableEngine.open(store, sync=sync)
+    engine = as_server(store, sync=sync)
     step(engine.commit_many([Transaction((), [Put("a", f"n{n}", "x" * 300)]) for n in range(10)]))
     engine._log.flush(sync=False)
     abandon(engine)
@@ -381,16 +381,19 @@ def test_a_torn_beginning_of_a_segment_is_left_out(
     assert examine(OsReader(), str(store)).effect is Effect.CUT
     done = back_up(store, tmp_path / "copy")
     assert done.revision == RECORDS + 1 and done.left_out > 3000
-    engine = HashTableEngine.open(tmp_path / "copy")
+    engine = as_server(tmp_path / "copy")
     assert state_of(engine) == expected(RECORDS)
     engine.close_now()
 
 
-def test_a_damaged_store_is_not_copied(store: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@both_formats
+def test_a_damaged_store_is_not_copied(
+    open_folder: Opener, store: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(module, "SETTLE_S", 0.01)
     monkeypatch.setattr(module, "OPEN_AGAIN_S", 0.001)
     files = {path: path.read_bytes() for path in store.iterdir()}
-    log, point = log_of(store), next(store.glob("checkpoint-*"))
+    log, point = log_of(store), saved_file(store)
     start = ends(files[log])[2]
     rng = random.Random(3)
     for _ in range(60):
@@ -418,7 +421,7 @@ def test_the_log_may_end_with_a_zero(tmp_path: Path, monkeypatch: pytest.MonkeyP
     """A valid last record shows that a crash did not damage the one before it, even if its checksum ends with a
     zero."""
     monkeypatch.setattr(module, "SETTLE_S", 0.01)
-    engine = HashTableEngine.open(tmp_path / "store")
+    engine = as_server(tmp_path / "store")
     revision = commit(engine, Put("a", "k", 0), sync=False)
     while engine._log.crc >> 24:
         revision = commit(engine, Put("a", "k", revision), sync=False)

@@ -13,12 +13,12 @@ import pytest
 from kvql_server.engines.base import Clear, Delete, Put, Transaction, WholeEntry
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.os_files import OsReader
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.system.clock import ManualClock
 from kvql_server.tools.content_hash import content_hash
 from kvql_server.tools.stored_pairs import Contents, contents
 
 from kvql.values import Json
+from tests.folders import as_server
 from tests.hash_tables import abandon, back_up, step
 from tests.server.engines.oracle import Oracle
 
@@ -73,7 +73,7 @@ def test_equal_content_has_equal_hashes(tmp_path: Path) -> None:
     clock = ManualClock()
     start = clock.now()
     folder = tmp_path / "store"
-    engine = HashTableEngine.open(folder, clock=clock)
+    engine = as_server(folder, clock=clock)
     carry_out(engine, clock)
     engine.sync(engine.status()["revision"])
     in_log = hash_of(folder)
@@ -84,7 +84,7 @@ def test_equal_content_has_equal_hashes(tmp_path: Path) -> None:
     assert copied.revision == engine.status()["revision"] and hash_of(tmp_path / "copy") == in_log
     engine.close_now()
     closed = hash_of(folder)
-    again = HashTableEngine.open(folder, clock=clock)
+    again = as_server(folder, clock=clock)
     reopened = hash_of(folder)
     abandon(again)
     assert in_log == in_checkpoint == closed == reopened

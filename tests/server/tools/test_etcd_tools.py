@@ -17,8 +17,6 @@ from kvql_server.engines.base import Put
 from kvql_server.engines.etcd import files as files_module
 from kvql_server.engines.etcd import members, new_store
 from kvql_server.engines.etcd.presence import Standby
-from kvql_server.engines.hashtable import HashTableEngine
-from kvql_server.engines.hashtable.layers.engine import LayeredEngine
 from kvql_server.main import main
 from kvql_server.system import exits
 from kvql_server.system.gateway_reports import Gateways
@@ -26,7 +24,9 @@ from kvql_server.tools import backup as backup_module
 from kvql_server.tools import examine
 
 from kvql.v1 import kvql_pb2 as pb
+from tests.folders import Opener, as_program, as_server, with_checkpoints
 from tests.hash_tables import abandon, commit, killed_store
+from tests.openers import case
 from tests.server.engines.etcd.test_etcd import files, forget_leader, opened
 from tests.server.engines.fake_etcd import FakeEtcd
 from tests.servers import wait_until
@@ -53,11 +53,11 @@ def hash_of(place: object) -> str:
     return found[0]
 
 
-@pytest.mark.parametrize("has_layers", [False, True])
-def test_a_copy_to_etcd_and_back(etcd: FakeEtcd, tmp_path: Path, has_layers: bool) -> None:
-    store = killed_store(tmp_path / "data")
-    if has_layers:
-        layered = LayeredEngine.open(store)
+@pytest.mark.parametrize("open_folder", [case(with_checkpoints), as_server])
+def test_a_copy_to_etcd_and_back(etcd: FakeEtcd, tmp_path: Path, open_folder: Opener) -> None:
+    store = killed_store(tmp_path / "data", open_folder)
+    if open_folder is as_server:
+        layered = as_program(store)
         layered.save()
         commit(layered, Put("a", "logged", 1))
         layered.close_now()
@@ -110,7 +110,7 @@ def test_an_interrupted_copy_leaves_no_store(
 
 @pytest.mark.long
 def test_a_store_that_does_not_fit_is_refused(etcd: FakeEtcd, tmp_path: Path) -> None:
-    engine = HashTableEngine.open(tmp_path / "data")
+    engine = as_server(tmp_path / "data")
     commit(engine, *[Put("a", f"k{n}", random.Random(n).randbytes(100_000)) for n in range(100)])
     engine.checkpoint()
     engine.close_now()

@@ -13,12 +13,12 @@ from pathlib import Path
 import pytest
 from kvql_server.engines.base import Put
 from kvql_server.engines.disk.files import SEE
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.system import exits
 from kvql_server.system.clock import ManualClock
 
 from tests.checkout import ROOT
 from tests.docs import operations
+from tests.folders import as_server
 from tests.hash_tables import commit, ends, log_of
 from tests.servers import BIN
 from tools.processes import free_ports
@@ -89,7 +89,7 @@ def test_every_exit_code_is_on_the_page() -> None:
 
 
 def prepared(folder: Path) -> None:
-    engine = HashTableEngine.open(folder)
+    engine = as_server(folder)
     for n in range(1000):
         commit(engine, Put("shop", f"box{n:04}", n), sync=False)
     engine.checkpoint()
@@ -107,7 +107,7 @@ def change(folder: Path, how: str) -> None:
         log.write_bytes(data)
         return
     ahead_us = 3650 * 86_400_000_000 if how == "ahead" else 0
-    engine = HashTableEngine.open(folder, clock=ManualClock(time.time_ns() // 1000 + ahead_us))
+    engine = as_server(folder, clock=ManualClock(time.time_ns() // 1000 + ahead_us))
     for n in range(5):
         commit(engine, Put("shop", "hot", n))
     engine.close_now()

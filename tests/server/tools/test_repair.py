@@ -14,14 +14,15 @@ import pytest
 from kvql_server.engines.base import Put
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.os_files import OsFiles, OsReader
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.system.clock import ManualClock
 from kvql_server.tools import repair
 from kvql_server.tools.examine import NoStore, examine
 from kvql_server.tools.findings import Effect
 from kvql_server.tools.stored_pairs import contents
 
-from tests.hash_tables import RECORDS, abandon, commit, ends, expected, log_of, state_of
+from tests.folders import Opener, as_server, with_checkpoints
+from tests.hash_tables import RECORDS, abandon, commit, ends, expected, log_of, saved_file, state_of
+from tests.openers import ALL, both_formats, seeds
 from tests.server.engines.fake_disk import PowerLoss
 from tests.server.tools.test_verify import FOLDER, mutated, small_store
 
@@ -49,7 +50,7 @@ def repaired(folder: Path) -> str:
 
 def reopened(folder: Path) -> tuple[dict[str, Any], int]:
     """Open the store, and return its state and next revision."""
-    engine = HashTableEngine.open(folder)
+    engine = as_server(folder)
     assert not engine.warnings
     state = state_of(engine)
     revision = commit(engine, Put("z", "k", 1))
@@ -93,8 +94,9 @@ def test_a_repaired_store_can_be_damaged_and_repaired_again(store: Path) -> None
     assert reopened(store)[0] == expected(RECORDS)
 
 
+@both_formats
 @pytest.mark.parametrize("content", [None, b"", b"nonsense\n", "flipped"])
-def test_a_manifest_is_built_from_the_other_files(store: Path, content: Any) -> None:
+def test_a_manifest_is_built_from_the_other_files(open_folder: Opener, store: Path, content: Any) -> None:
     path = store / "MANIFEST"
     whole = path.read_bytes()
     found = manifest.decode(whole, "MANIFEST")
@@ -104,7 +106,8 @@ def test_a_manifest_is_built_from_the_other_files(store: Path, content: Any) -> 
     else:
         path.write_bytes(whole.replace(b"1", b"7", 1) if content == "flipped" else content)
     said = repaired(store)
-    assert "MANIFEST is written again from checkpoint-0000000000000001.kvc and 1 segment of the log" in said
+    saved = "checkpoint-0000000000000001.kvc" if open_folder is with_checkpoints else "1 layer"
+    assert f"MANIFEST is written again from {saved} and 1 segment of the log" in said
     assert "up to revision 9" in said
     new = manifest.decode(path.read_bytes(), "MANIFEST")
     assert new == found
@@ -112,8 +115,9 @@ def test_a_manifest_is_built_from_the_other_files(store: Path, content: Any) -> 
     assert reopened(store) == (expected(RECORDS), RECORDS + 2)
 
 
-def test_an_older_manifest_is_rebuilt_from_the_files(tmp_path: Path) -> None:
-    engine = HashTableEngine.open(tmp_path)
+@both_formats
+def test_an_older_manifest_is_rebuilt_from_the_files(open_folder: Opener, tmp_path: Path) -> None:
+    engine = open_folder(tmp_path)
     commit(engine, Put("a", "k", 1))
     old = (tmp_path / "MANIFEST").read_bytes()
     engine.checkpoint()
@@ -125,9 +129,10 @@ def test_an_older_manifest_is_rebuilt_from_the_files(tmp_path: Path) -> None:
     assert reopened(tmp_path) == ({"k": 2}, 3)
 
 
-def test_an_older_manifest_is_detected_if_only_a_segment_is_missing(tmp_path: Path) -> None:
+@both_formats
+def test_an_older_manifest_is_detected_if_only_a_segment_is_missing(open_folder: Opener, tmp_path: Path) -> None:
     """Nothing was committed after the checkpoint. Cutting off the log would lose everything."""
-    engine = HashTableEngine.open(tmp_path)
+    engine = open_folder(tmp_path)
     commit(engine, Put("a", "k", 1))
     old = (tmp_path / "MANIFEST").read_bytes()
     engine.checkpoint()
@@ -153,7 +158,7 @@ def test_a_segments_header_is_rewritten(store: Path) -> None:
 def many_segments(folder: Path) -> list[Path]:
     """Open a store four times with three commits each. Return its segments."""
     for opening in range(4):
-        engine = HashTableEngine.open(folder)
+        engine = as_server(folder)
         for n in range(3):
             commit(engine, Put("a", f"k{opening}", n))
         engine.close_now()
@@ -181,7 +186,7 @@ def test_the_last_segment_missing(tmp_path: Path) -> None:
 
 def test_a_missing_empty_segment(tmp_path: Path) -> None:
     """A failed checkpoint leaves an empty segment. The chain of checksums shows that nothing is missing."""
-    engine = HashTableEngine.open(tmp_path)
+    engine = as_server(tmp_path)
     commit(engine, Put("a", "k", 1))
     empty = engine._folder.new_segment()
     empty.file.close()
@@ -204,8 +209,9 @@ def test_garbage_at_the_end_of_an_earlier_segment(tmp_path: Path) -> None:
     assert reopened(tmp_path) == ({"k0": 2, "k1": 2, "k2": 2, "k3": 2}, 13)
 
 
-def test_a_damaged_checkpoint_needs_a_backup(store: Path) -> None:
-    path = next(store.glob("checkpoint-*"))
+@both_formats
+def test_a_damaged_checkpoint_needs_a_backup(open_folder: Opener, store: Path) -> None:
+    path = saved_file(store)
     for damage in ("flip", "missing"):
         data = path.read_bytes()
         if damage == "flip":
@@ -217,9 +223,10 @@ def test_a_damaged_checkpoint_needs_a_backup(store: Path) -> None:
         path.write_bytes(data)
 
 
-def test_a_damaged_checkpoint_whose_log_is_still_whole(tmp_path: Path) -> None:
+@both_formats
+def test_a_damaged_checkpoint_whose_log_is_still_whole(open_folder: Opener, tmp_path: Path) -> None:
     """The power failed after MANIFEST was written, and before the old files were removed."""
-    engine = HashTableEngine.open(tmp_path / "s")
+    engine = open_folder(tmp_path / "s")
     commit(engine, Put("a", "k", 1))
     kept = {path: path.read_bytes() for path in (tmp_path / "s").glob("log-*")}
     engine.checkpoint()
@@ -228,7 +235,7 @@ def test_a_damaged_checkpoint_whose_log_is_still_whole(tmp_path: Path) -> None:
     engine.lock.release()
     for path, data in kept.items():
         path.write_bytes(data)
-    point = next((tmp_path / "s").glob("checkpoint-*"))
+    point = saved_file(tmp_path / "s")
     point.write_bytes(point.read_bytes()[:-3])
     assert "MANIFEST is written again from no checkpoint and 2 segments" in repaired(tmp_path / "s")
     assert reopened(tmp_path / "s") == ({"k": 2}, 3)
@@ -236,7 +243,7 @@ def test_a_damaged_checkpoint_whose_log_is_still_whole(tmp_path: Path) -> None:
 
 def test_files_of_two_stores_are_not_mixed(store: Path, tmp_path: Path) -> None:
     other = tmp_path / "other"
-    engine = HashTableEngine.open(other)
+    engine = as_server(other)
     commit(engine, Put("a", "k", 1))
     engine.close_now()
     shutil.copy(log_of(other), store)
@@ -271,12 +278,11 @@ def test_leftovers_are_set_aside_and_nothing_else(store: Path, tmp_path: Path) -
     assert all((store / name).read_text() == "half" for name in ("notes.txt", "users.json", "x.broken"))
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("seed", range(10))
-def test_a_repaired_store_has_the_state_of_one_revision(seed: int) -> None:
+@seeds(10, quick=0, openers=ALL)
+def test_a_repaired_store_has_the_state_of_one_revision(open_folder: Opener, seed: int) -> None:
     """A repair must not reuse revisions either, and must keep a copy of every byte that it drops."""
     rng = random.Random(seed)
-    whole, history = small_store()
+    whole, history = small_store(open_folder)
     newest = max(history)
     outcomes = {"repaired": 0, "refused": 0}
     for _ in range(120):
@@ -295,7 +301,7 @@ def test_a_repaired_store_has_the_state_of_one_revision(seed: int) -> None:
         assert set(before.values()) <= after, how
         again = examine(disk, FOLDER)
         assert again.effect is None, f"{how}: {[str(f) for f in again.findings]}"
-        engine = HashTableEngine.open(FOLDER, files=disk, clock=ManualClock())
+        engine = open_folder(FOLDER, files=disk, clock=ManualClock())
         assert not engine.warnings
         assert state_of(engine) == history[again.revision], how
         revision = commit(engine, Put("a", "after", 1))
@@ -306,8 +312,8 @@ def test_a_repaired_store_has_the_state_of_one_revision(seed: int) -> None:
 
 
 @pytest.mark.parametrize("kind", ["middle", "manifest", "missing"])
-def test_a_power_loss_during_a_repair(kind: str) -> None:
-    whole, history = small_store()
+def test_a_power_loss_during_a_repair(open_folder: Opener, kind: str) -> None:
+    whole, history = small_store(open_folder)
     path = max(path for path in whole.names_now if len(ends(bytes(whole.names_now[path].data))) > 2)
     if kind == "middle":
         whole.names_now[path].data[ends(bytes(whole.names_now[path].data))[0] - 10] ^= 1
@@ -338,7 +344,7 @@ def test_a_power_loss_during_a_repair(kind: str) -> None:
         repair.carry_out(disk, again)
         done = examine(disk, FOLDER)
         assert done.effect is None and done.revision == good
-        engine = HashTableEngine.open(FOLDER, files=disk, clock=ManualClock())
+        engine = open_folder(FOLDER, files=disk, clock=ManualClock())
         assert state_of(engine) == history[good]
         assert commit(engine, Put("a", "after", 1)) > max(history) or kind == "manifest"
         abandon(engine)

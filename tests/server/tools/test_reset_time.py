@@ -20,8 +20,10 @@ from kvql_server.tools.examine import examine
 
 from kvql.errors import Error
 from kvql.values import from_micros
+from tests.folders import Opener, as_server
 from tests.hash_tables import abandon, commit, step
 from tests.machine import DAY_S, SECOND, YEAR_S
+from tests.openers import ALL, seeds
 from tests.server.engines.fake_disk import Disk, PowerLoss
 from tests.server.engines.workload import BEFORE_ALL, FOLDER, HISTORIES, Pair, Workload, pair_of, picture
 from tests.server.timed import TimedStore
@@ -87,7 +89,7 @@ async def history(engine: HashTableEngine, namespace: str) -> list[tuple[str, in
 
 def seen(disk: Disk, now: int) -> tuple[Any, ...]:
     """Return everything that can be read except times. Expiry is relative to the commit."""
-    engine = HashTableEngine.open(FOLDER, files=disk, clock=ManualClock(now))
+    engine = as_server(FOLDER, files=disk, clock=ManualClock(now))
 
     pairs = {name: timeless(pair) for name, pair in picture(engine).items()}
     states = [step(history(engine, namespace)) for namespace in HISTORIES]
@@ -99,14 +101,13 @@ def seen(disk: Disk, now: int) -> tuple[Any, ...]:
     return revision, pairs, states
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("seed", range(4))
-def test_nothing_is_lost_by_a_power_loss_at_any_call(seed: int) -> None:
-    work = Workload(seed, None, 40, lambda photo: None)
+@seeds(4, quick=0, openers=ALL)
+def test_nothing_is_lost_by_a_power_loss_at_any_call(open_folder: Opener, seed: int) -> None:
+    work = Workload(open_folder, seed, None, 40, lambda photo: None)
     work.run()
     whole, now = work.disk.killed(), work.machine.true
     mode: SyncMode = "interval" if seed % 3 else "always"
-    engine = HashTableEngine.open(FOLDER, files=whole, clock=ManualClock(now + 30 * YEAR_S * SECOND), sync=mode)
+    engine = open_folder(FOLDER, files=whole, clock=ManualClock(now + 30 * YEAR_S * SECOND), sync=mode)
     for n in range(4):
         engine._clock.advance(1)
         commit(engine, Put("a", f"k{n}", "much later", now + 31 * YEAR_S * SECOND), Put("b", f"k{n}", n))
@@ -137,7 +138,7 @@ def test_nothing_is_lost_by_a_power_loss_at_any_call(seed: int) -> None:
 def test_the_command(tmp_path: Path) -> None:
     store = tmp_path / "store"
     clock = ManualClock(time.time_ns() // 1000 + 10 * YEAR_S * SECOND)
-    engine = HashTableEngine.open(store, clock=clock)
+    engine = as_server(store, clock=clock)
     commit(engine, Put("a", "k", 1))
     engine.close_now()
     before = {path.name: path.read_bytes() for path in store.iterdir()}

@@ -21,7 +21,6 @@ import pexpect
 import pytest
 from click.testing import CliRunner, Result
 from kvql_server.engines.disk.os_files import lock_holder
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.executor import Executor, step
 from kvql_server.frontends.grpc import urls
 from kvql_server.main import main
@@ -29,7 +28,9 @@ from kvql_server.system import exits
 
 import kvql
 from kvql.transport.target import parse_target
-from tests.hash_tables import RECORDS, ends, log_of
+from tests.folders import Opener, as_server, with_checkpoints
+from tests.hash_tables import RECORDS, ends, log_of, saved_file
+from tests.openers import both_formats
 from tests.servers import BIN, WAIT_S, Server, wait_until
 
 
@@ -55,21 +56,24 @@ def flip(path: Path, at: int) -> None:
 # ── verify ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def test_a_sound_store(store: Path) -> None:
+@both_formats
+def test_a_sound_store(open_folder: Opener, store: Path) -> None:
     before = touched(store)
     done = run("verify", store, "--hash")
     assert done.exit_code == 0
     lines = done.output.splitlines()
     assert lines[0].startswith("MANIFEST") and "format 9, store " in lines[0] and "epoch 1, 1 segment" in lines[0]
-    assert " ".join(lines[1].split()) == "checkpoint-0000000000000001.kvc 153 bytes 2 blocks, 1 pair, revision 1"
+    saved = "153 bytes 2 blocks, 1 pair" if open_folder is with_checkpoints else "207 bytes 1 key"
+    assert " ".join(lines[1].split()) == f"{saved_file(store).name} {saved}, revision 1"
     assert lines[2].endswith("8 records, 16 changes, revisions 2 to 9")
     assert lines[3] == "sound, up to revision 9"
     assert lines[4].startswith("sha256:") and lines[4].endswith(" revision 9 pairs 10")
     assert touched(store) == before
 
 
+@both_formats
 @pytest.mark.parametrize("damage", ["none", "torn", "flip", "checkpoint", "manifest", "no manifest", "leftovers"])
-def test_verify_changes_nothing_without_repair(store: Path, damage: str) -> None:
+def test_verify_changes_nothing_without_repair(open_folder: Opener, store: Path, damage: str) -> None:
     log = log_of(store)
     match damage:
         case "torn":
@@ -77,7 +81,7 @@ def test_verify_changes_nothing_without_repair(store: Path, damage: str) -> None
         case "flip":
             flip(log, 100)
         case "checkpoint":
-            flip(next(store.glob("checkpoint-*")), 60)
+            flip(saved_file(store), 60)
         case "manifest":
             flip(store / "MANIFEST", 10)
         case "no manifest":
@@ -167,7 +171,7 @@ def test_the_id_of_a_dead_process_is_not_printed(store: Path) -> None:
     ("/run/a b.sock", -1, "kvql+unix:///run/a%20b.sock"),
 ])  # fmt: skip
 def test_the_address_of_a_running_server(store: Path, host: str, port: int, url: str) -> None:
-    engine = HashTableEngine.open(store)
+    engine = as_server(store)
     urls.announce(engine.lock, urls.local_url(host, port))
     assert lock_holder(str(store)) == (True, os.getpid(), url)
     asyncio.run(engine.close())
@@ -176,7 +180,7 @@ def test_the_address_of_a_running_server(store: Path, host: str, port: int, url:
 
 
 def test_a_server_that_cannot_record_its_address_works(store: Path, caplog: pytest.LogCaptureFixture) -> None:
-    engine = HashTableEngine.open(store)
+    engine = as_server(store)
     engine.lock.announce = Mock(side_effect=OSError(errno.EIO, "no"))  # type: ignore[method-assign]  # a broken disk
     urls.announce(engine.lock, "kvql://localhost:7443")
     assert "cannot store the server's address" in caplog.text
@@ -226,8 +230,9 @@ def test_repair_asks_on_a_terminal(store: Path, answer: str) -> None:
     assert bool(list(store.glob("*.before-repair"))) == (answer == "y")
 
 
-def test_damage_that_cannot_be_repaired(store: Path) -> None:
-    point = next(store.glob("checkpoint-*"))
+@both_formats
+def test_damage_that_cannot_be_repaired(open_folder: Opener, store: Path) -> None:
+    point = saved_file(store)
     flip(point, 60)
     done = run("verify", store, "--repair", "--yes")
     assert done.exit_code == exits.DAMAGED
@@ -325,26 +330,31 @@ def test_an_interrupted_backup_leaves_no_files(store: Path, tmp_path: Path) -> N
     assert sorted(path.name for path in tmp_path.iterdir()) == ["store"]
 
 
-def test_the_messages_of_a_backup(store: Path, tmp_path: Path) -> None:
+@both_formats
+def test_the_messages_of_a_backup(open_folder: Opener, store: Path, tmp_path: Path) -> None:
     done = run("backup", store, tmp_path / "copy")
     assert done.exit_code == 0
     assert done.output.startswith(f"{tmp_path / 'copy'}: store ") and "up to revision 9, " in done.output
     done = run("backup", store, tmp_path / "copy")
     assert done.exit_code == exits.FAILED and "choose another path" in done.output
-    flip(next(store.glob("checkpoint-*")), 60)
+    flip(saved_file(store), 60)
     done = run("backup", store, tmp_path / "other")
-    assert done.exit_code == exits.DAMAGED and "is damaged at offset" in done.output
+    place = " is damaged at offset 44" if open_folder is with_checkpoints else ", offset 32: a checksum does not match"
+    assert done.exit_code == exits.DAMAGED and saved_file(store).name + place in done.output
 
 
 # ── status ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def test_status_of_a_stopped_store(store: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@both_formats
+def test_status_of_a_stopped_store(open_folder: Opener, store: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     before = touched(store)
     shown = json.loads(run("status", store, "--format", "json").output)
     assert shown["checkpoint_age_s"] < 100 and shown.pop("checkpoint_time") > 10**15 and len(shown.pop("store")) == 16
     assert shown.pop("time") > 10**15
     del shown["checkpoint_age_s"]
+    label, size = ("checkpoint", 153) if open_folder is with_checkpoints else ("1 layer", 207)
+    assert open_folder is with_checkpoints or shown.pop("layers") == 1
     assert shown == {
         "state": "stopped",
         "process": None,
@@ -358,9 +368,9 @@ def test_status_of_a_stopped_store(store: Path, monkeypatch: pytest.MonkeyPatch)
         "records": RECORDS,
         "log_bytes": log_of(store).stat().st_size,
         "log_bytes_allocated": log_of(store).stat().st_size,
-        "checkpoint": "checkpoint-0000000000000001.kvc",
+        "checkpoint": saved_file(store).name,
         "checkpoint_revision": 1,
-        "checkpoint_bytes": 153,
+        "checkpoint_bytes": size,
         "checkpoint_pairs": 1,
         "history": {},
         "ahead_s": 0,
@@ -368,12 +378,12 @@ def test_status_of_a_stopped_store(store: Path, monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setenv("KVQL_SERVER_DATA", str(store))
     lines = dict(line.split(":", 1) for line in run("status").output.splitlines())
     assert lines["state"].strip() == "stopped without a clean shutdown" and lines["revision"].strip() == "9"
-    assert "1 segment, 8 records" in lines["log"] and "revision 1, 1 pair, 153 bytes" in lines["checkpoint"]
+    assert "1 segment, 8 records" in lines["log"] and f"revision 1, 1 pair, {size} bytes" in lines[label]
     assert touched(store) == before
 
 
-def test_status_shows_the_size_of_history(tmp_path: Path) -> None:
-    from kvql_server.engines.hashtable import HashTableEngine
+@both_formats
+def test_status_shows_the_size_of_history(open_folder: Opener, tmp_path: Path) -> None:
 
     with kvql.connect(str(tmp_path / "s"), autocommit=True) as connection:
         for text in (
@@ -390,7 +400,7 @@ def test_status_shows_the_size_of_history(tmp_path: Path) -> None:
             "PUT a 1",
         ):
             connection.execute(text)
-    engine = HashTableEngine.open(tmp_path / "s")
+    engine = open_folder(tmp_path / "s")
     step(Executor(engine).start())
     engine.checkpoint()
     engine.close_now()

@@ -11,31 +11,30 @@ from typing import Any
 import pytest
 from kvql_server.engines import base
 from kvql_server.engines.base import Delete, Put, Transaction
-from kvql_server.engines.disk import manifest, record
+from kvql_server.engines.disk import record
 from kvql_server.engines.disk.os_files import OsReader
-from kvql_server.engines.hashtable import HashTableEngine, checkpoint_file, recovery
-from kvql_server.engines.hashtable.store import Store
+from kvql_server.engines.hashtable import HashTableEngine, checkpoint_file
 from kvql_server.system.clock import ManualClock
 from kvql_server.tools.examine import Examination, NoStore, examine
 from kvql_server.tools.findings import Effect
 
-from tests.hash_tables import RECORDS, abandon, commit, ends, log_of, state_of, step
+from tests.folders import Opener, add_layer, with_checkpoints
+from tests.hash_tables import RECORDS, abandon, commit, ends, log_of, saved_file, state_of, step
+from tests.openers import ALL, both_formats, seeds
 from tests.server.engines.fake_disk import Disk
 from tests.server.engines.hashtable.test_crash import lives
 
 FOLDER = "/store"
 
 
-def start_on(disk: Disk) -> Effect | None:
-    """Start the store, and return whether that refuses it, cuts it off or does neither."""
-    path = os.path.join(FOLDER, manifest.NAME)
+def start_on(open_folder: Opener, disk: Disk) -> Effect | None:
+    """Open a copy of the store. Return whether that refuses it, cuts it off or does neither."""
     try:
-        file = disk.open(path)
-        found = manifest.decode(file.read_at(file.size(), 0), path)
-        state = recovery.load(disk, FOLDER, found, Store())
-    except (base.EngineError, OSError):
+        engine = open_folder(FOLDER, files=disk.photo(), clock=ManualClock())
+    except base.EngineError:
         return Effect.REFUSED
-    return Effect.CUT if any(scan.damaged for scan in state.scans) else None
+    abandon(engine)
+    return Effect.CUT if engine.warnings else None
 
 
 def agrees(done: Examination, started: Effect | None) -> bool:
@@ -45,7 +44,7 @@ def agrees(done: Examination, started: Effect | None) -> bool:
     return Effect.REFUSED not in found and (started is Effect.CUT) == (Effect.CUT in found)
 
 
-def small_store() -> tuple[Disk, dict[int, dict[str, Any]]]:
+def small_store(open_folder: Opener) -> tuple[Disk, dict[int, dict[str, Any]]]:
     """Open a store six times, in all modes, with kills and an unfinished checkpoint.
 
     Returns the disk and the state at each revision.
@@ -53,14 +52,14 @@ def small_store() -> tuple[Disk, dict[int, dict[str, Any]]]:
     disk, clock = Disk(), ManualClock()
     history: dict[int, dict[str, Any]] = {0: {}}
     for opening, mode in enumerate(("always", "interval", "always", "checkpoint", "always", "always")):
-        engine = HashTableEngine.open(FOLDER, files=disk, clock=clock, sync=mode)
+        engine = open_folder(FOLDER, files=disk, clock=clock, sync=mode)
         if opening == 5:
-            engine.checkpoint()
+            add_layer(engine)
         for n in range(6):
             revision = commit(engine, Put("a", f"k{n}", opening * 10 + n), Put("b", f"o{opening}", "x" * 40))
             history[revision] = state_of(engine)
         if opening == 2:
-            engine.checkpoint()
+            add_layer(engine)
             revision = commit(engine, Delete("a", "k1"), Put("a", "ttl", 1, clock.now() + 10**9))
             history[revision] = state_of(engine)
         if opening == 5:
@@ -82,7 +81,7 @@ def fail_the_checkpoint(disk: Disk, engine: HashTableEngine) -> None:
     """MANIFEST names a segment, but its file does not exist."""
 
     def fail(name: str, path: str) -> None:
-        if name == "create" and path.endswith(".kvc.tmp"):
+        if name == "create" and path.endswith((".kvt", ".kvc.tmp")):
             raise OSError(28, "no space left on device")
 
     disk.on_call = fail
@@ -94,25 +93,24 @@ def fail_the_checkpoint(disk: Disk, engine: HashTableEngine) -> None:
 # ── undamaged stores ──────────────────────────────────────────────────────────────────────────────────────────────
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("seed", range(120))
+@seeds(120, quick=2, openers=ALL)
 @pytest.mark.sampled(3)
-def test_after_a_crash_a_store_is_sound_or_torn(seed: int) -> None:
-    for disk, states, confirmed in lives(seed, 5):
+def test_after_a_crash_a_store_is_sound_or_torn(open_folder: Opener, seed: int) -> None:
+    for disk, states, confirmed in lives(open_folder, seed, 5):
         if "MANIFEST" not in disk.names(FOLDER):
             continue  # the power failed before the store was created
         done = examine(disk, FOLDER)
-        assert done.effect is start_on(disk), [str(finding) for finding in done.findings]
+        assert done.effect is start_on(open_folder, disk), [str(finding) for finding in done.findings]
         assert done.revision in states and done.revision >= confirmed
 
 
+@seeds(12, quick=2)
 @pytest.mark.parametrize("mode", ["always", "interval", "checkpoint"])
-@pytest.mark.parametrize("seed", range(12))
-def test_skipped_revisions_are_not_damage(mode: Any, seed: int) -> None:
+def test_skipped_revisions_are_not_damage(open_folder: Opener, mode: Any, seed: int) -> None:
     rng = random.Random(seed)
     disk, clock = Disk(), ManualClock()
     for _ in range(7):
-        engine = HashTableEngine.open(FOLDER, files=disk, clock=clock, sync=mode if rng.random() < 0.7 else "always")
+        engine = open_folder(FOLDER, files=disk, clock=clock, sync=mode if rng.random() < 0.7 else "always")
         for n in range(rng.choice([0, 0, 1, 20])):
             step(engine.commit_many([Transaction((), [Put("a", f"k{n}", n, clock.now() + rng.randrange(10**7))])]))
             clock.advance(rng.random())
@@ -125,15 +123,17 @@ def test_skipped_revisions_are_not_damage(mode: Any, seed: int) -> None:
             abandon(engine)
             disk = disk.crashed(rng) if rng.random() < 0.7 else disk.killed()
         done = examine(disk, FOLDER)
-        assert done.effect is start_on(disk), [str(finding) for finding in done.findings]
+        assert done.effect is start_on(open_folder, disk), [str(finding) for finding in done.findings]
 
 
-def test_the_printed_lines(store: Path) -> None:
+@both_formats
+def test_the_printed_lines(open_folder: Opener, store: Path) -> None:
     done = examine(OsReader(), str(store))
     assert done.effect is None and done.revision == RECORDS + 1
-    assert [(line.file, line.what.split(", ", 1)[-1]) for line in done.lines()[1:]] == [
-        ("checkpoint-0000000000000001.kvc", "1 pair, revision 1"),
-        ("log-00000002.kvl", "16 changes, revisions 2 to 9"),
+    saved = "2 blocks, 1 pair" if open_folder is with_checkpoints else "1 key"
+    assert [(line.file, line.what) for line in done.lines()[1:]] == [
+        (saved_file(store).name, f"{saved}, revision 1"),
+        ("log-00000002.kvl", "8 records, 16 changes, revisions 2 to 9"),
     ]
 
 
@@ -168,10 +168,10 @@ def mutated(disk: Disk, rng: random.Random) -> tuple[Disk, str]:
     return disk, f"{what} {os.path.basename(path)} at {at}"
 
 
-@pytest.mark.parametrize("seed", range(10))
-def test_verify_predicts_what_a_start_does(seed: int) -> None:
+@seeds(10, quick=1, openers=ALL)
+def test_verify_predicts_what_a_start_does(open_folder: Opener, seed: int) -> None:
     rng = random.Random(seed)
-    whole, _ = small_store()
+    whole, _ = small_store(open_folder)
     assert examine(whole, FOLDER).effect is None
     outcomes = set()
     for _ in range(200):
@@ -179,13 +179,14 @@ def test_verify_predicts_what_a_start_does(seed: int) -> None:
         if rng.random() < 0.3:
             disk, again = mutated(disk, rng)
             how += f", {again}"
-        started = start_on(disk)
+        started = start_on(open_folder, disk)
         done = examine(disk, FOLDER)
         assert agrees(done, started), f"{how}: {started}, but {[str(finding) for finding in done.findings]}"
         outcomes.add(started)
     assert outcomes == {None, Effect.CUT, Effect.REFUSED}
 
 
+@pytest.mark.long
 def test_every_byte_of_the_last_records_cut(store: Path) -> None:
     log = log_of(store)
     data = log.read_bytes()
@@ -204,21 +205,26 @@ def test_every_byte_of_the_last_records_cut(store: Path) -> None:
         log.write_bytes(data)
 
 
-def test_damage_names_file_offset_and_reason(store: Path) -> None:
+@both_formats
+def test_damage_names_file_offset_and_reason(open_folder: Opener, store: Path) -> None:
     log = log_of(store)
     data = bytearray(log.read_bytes())
     bounds = ends(bytes(data))
     data[bounds[2] + 60] ^= 1  # the payload of the fourth record
     data[bounds[5] + 20] ^= 1  # the header of the seventh
     log.write_bytes(data)
-    point = next(store.glob("checkpoint-*"))
+    point = saved_file(store)
     changed = bytearray(point.read_bytes())
     changed[70] ^= 1
     point.write_bytes(changed)
     done = examine(OsReader(), str(store))
     assert done.effect is Effect.REFUSED and done.revision == 4
+    reason = "offset 32: a checksum does not match; the keys of 'a' from 'base' to 'base' cannot be read; "
+    reason += Effect.READ.value
+    if open_folder is with_checkpoints:
+        reason = "offset 44: a block's checksum does not match; the server will not start"
     assert [str(finding) for finding in done.findings] == [
-        f"{point.name}, offset 44: a block's checksum does not match; the server will not start",
+        f"{point.name}, {reason}",
         f"{log.name}, offset {bounds[2]}: the checksum of a record does not match, and the record at offset "
         f"{bounds[3]} after it is valid; the server will not start",
         f"{log.name}, offset {bounds[5]}: the checksum of a record's header does not match; the server will not start",
@@ -259,6 +265,8 @@ def rewritten(data: bytes, change: Any) -> bytes:
          Effect.REFUSED),
         ({"payload": record.encode_transactions([Transaction((), [Put("a", "k", 2**63)])])[0]}, "64 bits",
          Effect.UNSEEN),
+        ({"payload": record.encode_transactions([Transaction((), [Put("a", "k", 1, 2**63)])])[0]}, "64 bits",
+         Effect.UNSEEN),
     ],
 )  # fmt: skip
 def test_invalid_records_with_valid_checksums(store: Path, fields: dict[str, Any], reason: str, effect: Effect) -> None:
@@ -266,6 +274,17 @@ def test_invalid_records_with_valid_checksums(store: Path, fields: dict[str, Any
     log.write_bytes(rewritten(log.read_bytes(), lambda n, read: read._replace(**fields) if n == 4 else read))
     done = examine(OsReader(), str(store))
     assert any(reason in finding.reason and finding.effect is effect for finding in done.findings)
+
+
+@both_formats
+def test_an_invalid_time_of_expiry_in_a_block(open_folder: Opener) -> None:
+    disk = Disk()
+    engine = open_folder(FOLDER, files=disk)
+    commit(engine, Put("a", "k", 1, 2**63))
+    engine.checkpoint()
+    engine.close_now()
+    (finding,) = examine(disk, FOLDER).findings
+    assert "more than 64 bits" in finding.reason
 
 
 def test_invalid_blocks_with_valid_checksums(tmp_path: Path) -> None:

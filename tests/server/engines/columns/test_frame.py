@@ -108,7 +108,7 @@ class Random:
                 pass
 
 
-@pytest.mark.parametrize("seeds", range(10))
+@pytest.mark.parametrize("seeds", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 10))])
 def test_rows_are_the_pairs_of_a_snapshot(seeds: int) -> None:
     compared = 0
     with columns.forced({frame: {"CHANGES": 5, "STEP": 9, "CHUNK_ROWS": 8}}):

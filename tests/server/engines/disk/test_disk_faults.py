@@ -20,7 +20,6 @@ from typing import Any
 import pytest
 from kvql_server.catalog.tokens import Tokens
 from kvql_server.engines.base import Put, Transaction
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.executor import Executor
 from kvql_server.frontends.grpc import Service, calls
 from kvql_server.system import exits
@@ -28,6 +27,8 @@ from kvql_server.system import exits
 import kvql
 from kvql.transport import repeats
 from kvql.v1 import kvql_pb2 as pb
+from tests.folders import as_server
+from tests.hash_tables import on_a_layer
 from tests.server.engines.fake_disk import Disk
 from tests.server.engines.steps import HAS_STRACE, NO_STRACE, STRACE
 from tests.server.frontends.redis.wire import until
@@ -124,7 +125,7 @@ def test_a_log_that_fails_in_the_background_stops_the_server(mode: Any) -> None:
 
     async def main() -> str:
         disk = Disk()
-        engine = HashTableEngine.open("/store", files=disk, sync=mode)
+        engine = on_a_layer(as_server("/store", files=disk, sync=mode))
         executor = Executor(engine)
         service = Service(engine, executor, Tokens(engine, executor.catalog, 900, 3600), executor.settings)
 
@@ -143,7 +144,7 @@ def test_a_log_that_fails_in_the_background_stops_the_server(mode: Any) -> None:
             service.close()
             await engine.close()
 
-    assert "writing the log /store/log-00000001.kvl failed (Input/output error)" in asyncio.run(main())
+    assert "writing the log /store/log-00000002.kvl failed (Input/output error)" in asyncio.run(main())
 
 
 @pytest.mark.long
@@ -392,6 +393,8 @@ def test_an_unreadable_file_refuses_the_start_and_is_kept(folder: Path, which: s
 @pytest.mark.long
 @needs_strace
 def test_no_space_at_the_start(folder: Path) -> None:
+    with kvql.connect(folder / "data", autocommit=True) as connection:
+        connection.execute("VACUUM")
     done = subprocess.run(
         [
             *failing("fallocate", "error=ENOSPC")[:-4],

@@ -4,28 +4,30 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import time
 from typing import Any
 
 import pytest
 from kvql_server.engines import base
 from kvql_server.engines.base import Put, Transaction
 from kvql_server.engines.disk import manifest, record
-from kvql_server.engines.hashtable import HashTableEngine, recovery
+from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.system.clock import ManualClock
 
-from tests.hash_tables import abandon, commit, state_of, step
+from tests.folders import Opener, as_program, as_server, with_checkpoints
+from tests.hash_tables import abandon, close_unsaved, commit, on_a_layer, state_of, step
+from tests.openers import all_ways, both_formats, both_ways
 from tests.server.engines import crash_states
 from tests.server.engines.fake_disk import Disk
+from tests.servers import wait_until
 
 
 def test_a_failed_sync_stops_the_store() -> None:
     disk = Disk()
-    engine = HashTableEngine.open("/store", files=disk)
+    engine = on_a_layer(as_server("/store", files=disk))
     (revision,) = step(engine.commit_many([Transaction((), [Put("a", "k", 1)])]))
     disk.fail("sync", OSError(errno.EIO, "input/output error"))
-    with pytest.raises(base.OutcomeUnknown, match=r"log-00000001\.kvl failed"):
+    with pytest.raises(base.OutcomeUnknown, match=r"log-00000002\.kvl failed"):
         engine.sync(revision)
     disk.heal()
     assert engine.failed is not None
@@ -37,7 +39,7 @@ def test_a_failed_sync_stops_the_store() -> None:
     assert state_of(engine) == {"k": 1}, "reads go on until the server ends"
     engine.tick()
     engine.close_now()
-    again = HashTableEngine.open("/store", files=disk.killed())
+    again = as_server("/store", files=disk.killed())
     assert state_of(again) in ({"k": 1}, {})
     again.close_now()
 
@@ -46,7 +48,7 @@ def test_a_failed_sync_stops_the_store() -> None:
 def test_any_other_error_of_a_write_stops_the_store(error: BaseException) -> None:
     """The failed write has lost its commits. Later writes would leave a gap in the log."""
     disk = Disk()
-    engine = HashTableEngine.open("/store", files=disk)
+    engine = on_a_layer(as_server("/store", files=disk))
     (first,) = step(engine.commit_many([Transaction((), [Put("a", "k", 1)])]))
     disk.fail("write", error)
     with pytest.raises((base.OutcomeUnknown, KeyboardInterrupt)):
@@ -56,7 +58,7 @@ def test_any_other_error_of_a_write_stops_the_store(error: BaseException) -> Non
         engine.sync(step(engine.commit_many([Transaction((), [Put("a", "k", 2)])]))[0])
     assert engine.failed is not None
     engine.close_now()
-    again = HashTableEngine.open("/store", files=disk.killed())
+    again = as_server("/store", files=disk.killed())
     assert state_of(again) == {}
     again.close_now()
 
@@ -65,7 +67,7 @@ def test_any_other_error_of_a_write_stops_the_store(error: BaseException) -> Non
 def test_a_partly_applied_commit_stops_the_store(what: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The log does not contain the commit, but later commits would depend on it."""
     disk, clock = Disk(), ManualClock()
-    engine = HashTableEngine.open("/store", files=disk, clock=clock)
+    engine = on_a_layer(as_server("/store", files=disk, clock=clock))
     (revision,) = step(engine.commit_many([Transaction((), [Put("a", "k", 1, clock.now() + 1_000_000)])]))
     engine.sync(revision)
     clock.advance(2 if what == "an expiry" else 0)
@@ -89,7 +91,7 @@ def test_a_partly_applied_commit_stops_the_store(what: str, monkeypatch: pytest.
 
 
 async def test_waiting_for_a_commit_fails_if_the_log_is_failing(monkeypatch: pytest.MonkeyPatch) -> None:
-    engine = HashTableEngine.open("/store", files=Disk())
+    engine = as_server("/store", files=Disk())
     (revision,) = await engine.commit_many([Transaction((), [Put("a", "k", 1)])])
     log, lock = engine._log, engine._log._queue_lock
 
@@ -113,12 +115,15 @@ async def test_waiting_for_a_commit_fails_if_the_log_is_failing(monkeypatch: pyt
     engine.close_now()
 
 
+@both_ways
 @pytest.mark.parametrize("mode", ["always", "interval", "checkpoint"])
 @pytest.mark.parametrize("before", [0, 3])
-def test_data_that_a_failed_sync_left_in_the_cache_is_written_again(mode: Any, before: int) -> None:
+def test_data_that_a_failed_sync_left_in_the_cache_is_written_again(
+    open_folder: Opener, mode: Any, before: int
+) -> None:
     """The next process reads the data from the system's cache, where it counts as synced. It must write it again."""
     disk = Disk()
-    engine = HashTableEngine.open("/store", files=disk, sync=mode)
+    engine = on_a_layer(open_folder("/store", files=disk, sync=mode))
     for n in range(before):
         step(engine.commit_many([Transaction((), [Put("a", f"before{n}", n)])]))
         engine._log.flush()
@@ -127,11 +132,11 @@ def test_data_that_a_failed_sync_left_in_the_cache_is_written_again(mode: Any, b
     with pytest.raises(base.OutcomeUnknown):
         engine._log.flush()
     abandon(engine)
-    again = HashTableEngine.open("/store", files=disk.killed())
+    again = open_folder("/store", files=disk.killed())
     read = state_of(again)
     assert len(read) == before + 9
     abandon(again)
-    last = HashTableEngine.open("/store", files=crash_states.worst(disk))
+    last = open_folder("/store", files=crash_states.worst(disk))
     assert state_of(last) == read
     last.close_now()
 
@@ -140,44 +145,48 @@ def test_durable_records_are_not_written_again() -> None:
     """An opening writes again only the data of the last sync, or only the closing record. The log's length is
     irrelevant."""
     disk = Disk()
-    engine = HashTableEngine.open("/store", files=disk)
+    engine = as_server("/store", files=disk)
     sizes = []
     for closed in (False, True):
         for n in range(200):
             step(engine.commit_many([Transaction((), [Put("a", f"k{n}", "x" * 300)]) for _ in range(4)]))
             engine._log.flush()
         if closed:
-            engine.close_now()
+            close_unsaved(engine)
         abandon(engine)
         found = manifest.decode(bytes(disk.names_now["/store/MANIFEST"].data), "MANIFEST")
         scans = recovery.load(disk, "/store", found, Store()).scans
         sizes.append(next(scan.end - scan.sure for scan in reversed(scans) if scan.commits))
-        engine = HashTableEngine.open("/store", files=disk.killed())
+        engine = as_server("/store", files=disk.killed())
     engine.close_now()
     assert 4 * 300 < sizes[0] < 9 * 400 and sizes[1] == record.RECORD_EXTRA_BYTES
 
 
+@all_ways
 @pytest.mark.parametrize("mode", ["always", "interval"])
-def test_checkpoints_on_a_full_disk_leave_no_files(mode: Any) -> None:
+def test_checkpoints_on_a_full_disk_leave_no_files(open_folder: Opener, mode: Any) -> None:
     """Failed checkpoints are repeated. They must delete their files, and the log must still contain all pairs."""
     disk = Disk()
-    engine = HashTableEngine.open("/store", files=disk, sync=mode)
+    engine = open_folder("/store", files=disk, sync=mode)
     commit(engine, Put("a", "k", "x" * 600))
     writes = 0
 
     def full(name: str, path: str) -> int | None:
         nonlocal writes
-        if name != "write" or not path.endswith(".kvc.tmp"):
+        if name != "write" or not path.endswith((".kvt", ".kvc.tmp")):
             return None
         writes += 1
-        if writes % 3 == 0:
+        if writes % 2 == 0:
             raise OSError(errno.ENOSPC, "No space left on device")
-        return 10 if writes % 3 == 2 else None
+        return 10
 
     disk.on_call = full
     names = set()
+    why = "no space left for a checkpoint in /store"
+    if open_folder is as_program:
+        why = "cannot rewrite the files in /store: No space left"
     for _ in range(5):
-        with pytest.raises(base.EngineError, match="no space left for a checkpoint in /store"):
+        with pytest.raises(base.EngineError, match=why):
             engine.checkpoint()
         names.add(tuple(disk.names("/store")))
     assert len(names) == 1 and engine.status()["segments"] == 2
@@ -188,27 +197,27 @@ def test_checkpoints_on_a_full_disk_leave_no_files(mode: Any) -> None:
     commit(engine, Put("a", "after", 3))
     engine._log.flush()
     abandon(engine)
-    again = HashTableEngine.open("/store", files=disk.killed())
+    again = open_folder("/store", files=disk.killed())
     assert state_of(again) == {"k": 2, "after": 3}
     again.close_now()
 
 
-def test_a_checkpoint_removes_a_commit_from_a_segment_that_was_empty() -> None:
+@both_formats
+async def test_a_checkpoint_removes_a_commit_from_a_segment_that_was_empty(open_folder: Opener) -> None:
     """After the next checkpoint, the log must no longer contain the old value."""
     disk, clock = Disk(), ManualClock()
-    engine = HashTableEngine.open("/store", files=disk, clock=clock, checkpoint_interval_s=5)
+    engine = open_folder("/store", files=disk, clock=clock, checkpoint_interval_s=5)
     commit(engine, Put("a", "k", 1))
-    disk.on_call = lambda name, path: 0 if name == "write" and path.endswith(".kvc.tmp") else None
+    disk.on_call = lambda name, path: 0 if name == "write" and path.endswith((".kvt", ".kvc.tmp")) else None
     with pytest.raises(base.EngineError):
         engine.checkpoint()
     disk.heal()
     clock.advance(5)
     engine.tick()
     threads = engine._store.threads
-    for serves in (True, False):  # the worker removes expired pairs, finds the log file empty, and waits
-        while not threads._calls:
-            assert threads.is_busy
-            time.sleep(0.001)
+    # the worker finds the log file empty, and waits; before a checkpoint, it also removes expired pairs
+    for serves in (True, False) if open_folder is with_checkpoints else (False,):
+        wait_until(lambda: threads._calls)
         if serves:
             threads.serve()
     commit(engine, Put("a", "k", "SECRET"))

@@ -17,6 +17,8 @@ from kvql_server.engines.disk.os_files import OsFiles
 from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.system.clock import ManualClock
 
+from tests.folders import Opener, as_program
+from tests.openers import both_ways
 from tests.server.engines.conformance import Conformance
 
 F_FULLFSYNC = 51
@@ -30,9 +32,12 @@ def _macos(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fcntl, "F_FULLFSYNC", F_FULLFSYNC, raising=False)
 
 
+@pytest.mark.long
 class TestHashTables(Conformance):
+    many = 5000
+
     async def make(self, clock: ManualClock, tmp_path: Any) -> HashTableEngine:
-        return HashTableEngine.open(tmp_path, clock=clock)
+        return as_program(tmp_path, clock=clock)
 
 
 async def put(engine: HashTableEngine, key: str, value: object) -> None:
@@ -68,9 +73,10 @@ def full_after(free: int) -> Callable[[int, bytes, int], int]:
     return pwrite
 
 
-async def test_a_full_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@both_ways
+async def test_a_full_disk(open_folder: Opener, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A write without space fails and changes nothing. Once there is space, writes work again."""
-    engine = HashTableEngine.open(tmp_path)
+    engine = open_folder(tmp_path)
     log = Path(engine._log.segment.path)
     await put(engine, "first", 1)
     reserved = log.stat().st_size
@@ -84,21 +90,22 @@ async def test_a_full_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
         assert await keys(engine) == ["first", "small"]
     await put(engine, "large", "x" * 2 * ALLOCATE_MIN)
     await engine.close()
-    engine = HashTableEngine.open(tmp_path)
+    engine = open_folder(tmp_path)
     assert await keys(engine) == ["first", "large", "small"]
     await engine.close()
 
 
-async def test_a_store_that_was_not_closed(tmp_path: Path) -> None:
+@both_ways
+async def test_a_store_that_was_not_closed(open_folder: Opener, tmp_path: Path) -> None:
     """The zeros after the last record are reserved space, not damage."""
-    engine = HashTableEngine.open(tmp_path / "store")
+    engine = open_folder(tmp_path / "store")
     await put(engine, "a", 1)
     copied = tmp_path / "copy"
     copied.mkdir()
     for file in (tmp_path / "store").iterdir():
         (copied / file.name).write_bytes(file.read_bytes())
     await engine.close()
-    engine = HashTableEngine.open(copied)
+    engine = open_folder(copied)
     assert await keys(engine) == ["a"] and not engine.warnings
     await engine.close()
 

@@ -246,6 +246,7 @@ def test_a_standby_keeps_as_much_history_as_the_leader(monkeypatch: pytest.Monke
     new.close_now()
 
 
+@pytest.mark.long
 async def test_taking_over_needs_few_calls_however_long_the_log_is() -> None:
     etcd = FakeEtcd()
     calls = []
@@ -333,19 +334,20 @@ async def test_a_full_etcd_refuses_writes_and_the_store_opens_again() -> None:
     etcd = FakeEtcd()
     etcd.quota = 24 << 20
     engine = opened(etcd, lease_s=1)
+    value = random.Random(0).randbytes(250_000).hex()  # it takes gigabytes of equal bytes to fill a compressed log
     written = 0
     with pytest.raises(base.StoreFull):
         while True:
-            await write(engine, f"k{written}", "x" * 500_000)
+            await write(engine, f"k{written}", value)
             written += 1
             if written % 8 == 0:
                 assert isinstance(engine.lock, leadership.Leadership)
                 engine.lock._on_renewed()  # as the next renewal of the lease does
     assert written > 5
-    assert await read(engine, "k0") == "x" * 500_000
+    assert await read(engine, "k0") == value
     await engine.close()
     again = opened(etcd)
-    assert await read(again, f"k{written - 1}") == "x" * 500_000
+    assert await read(again, f"k{written - 1}") == value
     again.checkpoint()
     await again.close()
 

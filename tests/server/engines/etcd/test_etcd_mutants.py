@@ -12,7 +12,7 @@ from kvql_server.engines.etcd.leadership import Leadership
 
 from tests.server.engines.etcd import test_etcd
 from tests.server.engines.mutants import Mutant, planted
-from tests.server.statements.write.test_repeated_runs import test_a_killed_server_neither_loses_nor_repeats_a_write
+from tests.server.statements.write import test_repeated_runs
 from tests.server.support import UPSERT
 
 
@@ -53,7 +53,10 @@ FAULTS: Final = (
     Fault(
         "a server may die between a run and its outcome", ".statements.write.run_parts", "_write_part",
         ", call.engine.together", "",
-        partial(test_a_killed_server_neither_loses_nor_repeats_a_write, UPSERT, False, pytest.MonkeyPatch()),
+        partial(
+            test_repeated_runs.test_a_killed_server_neither_loses_nor_repeats_a_write, UPSERT, False,
+            pytest.MonkeyPatch(),
+        ),
     ),
 )  # fmt: skip
 

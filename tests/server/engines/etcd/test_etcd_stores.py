@@ -26,6 +26,7 @@ from kvql_server.system.clock import ManualClock
 
 from bench.columns import document
 from kvql.values import Json
+from tests.folders import with_checkpoints
 from tests.hash_tables import abandon, commit, state_of
 from tests.server.engines.etcd.test_etcd import files, forget_leader, opened
 from tests.server.engines.fake_etcd import FakeEtcd, Faults
@@ -72,8 +73,9 @@ def test_an_old_store_opens_and_can_be_written(made: Path, etcd: FakeEtcd) -> No
     assert follower.store.tables["a"].entries["again"].value == 2
 
 
+@pytest.mark.checkpoints
 def test_a_checkpoint_in_etcd_is_compressed(etcd: FakeEtcd, tmp_path: Path) -> None:
-    engine, near = opened(etcd), HashTableEngine.open(tmp_path / "near")
+    engine, near = opened(etcd), with_checkpoints(tmp_path / "near")
     for each in (engine, near):
         commit(each, *documents(2_000))
         each.checkpoint()
@@ -114,6 +116,7 @@ def test_large_commits_are_compressed_in_the_log(etcd: FakeEtcd) -> None:
     again.close_now()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
 def test_a_file_in_etcd_has_the_bytes_that_were_written(seed: int) -> None:
     """Write, change, truncate and read at random, in extents with and without compression."""
@@ -192,6 +195,7 @@ def damage(etcd: FakeEtcd, name: str, choose: random.Random) -> None:
     kv.value = kv.value[:at] + bytes([kv.value[at] ^ 1 << choose.randrange(8)]) + kv.value[at + 1 :]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["checkpoint-", "log-"])
 @pytest.mark.parametrize("seed", range(5))
 def test_a_changed_bit_is_reported(etcd: FakeEtcd, name: str, seed: int) -> None:

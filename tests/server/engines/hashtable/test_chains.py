@@ -17,11 +17,11 @@ _CHAIN = """
 import sys, threading
 from kvql_server.system.clock import ManualClock
 from kvql_server.engines.base import Clear, Delete, Put, Transaction
-from kvql_server.engines.hashtable import HashTableEngine
+from tests.folders import as_server
 from tests.hash_tables import step
 WRITES = 10_000
 folder, end = sys.argv[1:]
-engine = HashTableEngine.open(folder, clock=ManualClock(), sync="checkpoint")
+engine = as_server(folder, clock=ManualClock(), sync="checkpoint")
 engine.keep_history("a", 0, 0)
 def commit(write):
     step(engine.commit_many([Transaction((), [write])]))
@@ -60,6 +60,7 @@ thread.join()
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["trimmed", "deleted", "crumbled", "replaced"])
 def test_a_long_chain_of_states_is_freed_without_recursion(end: str, tmp_path: Path) -> None:
     done = subprocess.run([sys.executable, "-c", _CHAIN, str(tmp_path), end], capture_output=True, text=True)

@@ -17,7 +17,9 @@ from kvql_server.engines.disk import record
 from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.system.clock import ManualClock
 
-from tests.hash_tables import abandon, ends, state_of, step
+from tests.folders import Opener, add_layer
+from tests.hash_tables import abandon, commit, ends, on_a_layer, state_of, step
+from tests.openers import ALL, both_ways, only_checkpoints, seeds
 from tests.server.engines.fake_disk import Disk, PowerLoss
 
 State = dict[str, int]
@@ -27,7 +29,10 @@ KEYS = [f"k{n}" for n in range(12)]
 class Run:
     """Makes random commits on a disk that can fail at any call, and remembers the state at each revision."""
 
-    def __init__(self, disk: Disk, rng: random.Random, clock: ManualClock, states: dict[int, State]) -> None:
+    def __init__(
+        self, open_folder: Opener, disk: Disk, rng: random.Random, clock: ManualClock, states: dict[int, State]
+    ) -> None:
+        self.open_folder = open_folder
         self.disk = disk
         self.rng = rng
         self.clock = clock
@@ -36,7 +41,7 @@ class Run:
         self.engine: HashTableEngine | None = None
 
     def go(self, steps: int) -> None:
-        engine = self.engine = HashTableEngine.open("/store", clock=self.clock, files=self.disk)
+        engine = self.engine = self.open_folder("/store", clock=self.clock, files=self.disk)
         revision = engine.status()["revision"]
         assert revision in self.states, f"revision {revision} was never made"
         assert state_of(engine) == self.states[revision], f"revision {revision} is not as it was"
@@ -52,8 +57,12 @@ class Run:
 
     def one(self, engine: HashTableEngine, state: State) -> None:
         what = self.rng.random()
-        if what < 0.08:
+        if what < 0.02:
             engine.checkpoint()
+            return
+        if what < 0.1:
+            with contextlib.suppress(OSError):  # as in upkeep
+                add_layer(engine)
             return
         transactions = [self.transaction(state) for _ in range(self.rng.choice([1, 1, 1, 5]))]
         base_revision = engine.status()["revision"]
@@ -91,7 +100,7 @@ class Run:
         return Transaction((), writes, "ann")
 
 
-def lives(seed: int, count: int) -> Iterator[tuple[Disk, dict[int, State], int]]:
+def lives(open_folder: Opener, seed: int, count: int) -> Iterator[tuple[Disk, dict[int, State], int]]:
     """Open, use and crash a store ``count`` times.
 
     Yields the disk, the states by revision, and the last confirmed revision each time.
@@ -100,7 +109,7 @@ def lives(seed: int, count: int) -> Iterator[tuple[Disk, dict[int, State], int]]
     disk, confirmed = Disk(), 0
     states: dict[int, State] = {0: {}}
     for _ in range(count):
-        run = Run(disk, rng, ManualClock(), states)
+        run = Run(open_folder, disk, rng, ManualClock(), states)
         run.confirmed = confirmed
         disk.die_at(disk.calls + rng.randrange(400))
         with contextlib.suppress(PowerLoss):
@@ -112,15 +121,14 @@ def lives(seed: int, count: int) -> Iterator[tuple[Disk, dict[int, State], int]]
         yield disk, states, confirmed
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("seed", range(150))
+@seeds(150, quick=3, openers=ALL)
 @pytest.mark.sampled(3)
-def test_power_loss(seed: int) -> None:
-    assert len(list(lives(seed, 6))) == 6
+def test_power_loss(open_folder: Opener, seed: int) -> None:
+    assert len(list(lives(open_folder, seed, 6))) == 6
 
 
-@pytest.mark.parametrize("seed", range(40))
-def test_any_call_may_fail(seed: int) -> None:
+@seeds(40, quick=3, openers=ALL)
+def test_any_call_may_fail(open_folder: Opener, seed: int) -> None:
     """Let one call fail with EIO, ENOSPC or a short write.
 
     The commit must be refused, or its outcome unknown. The next opening must have everything that was confirmed.
@@ -128,7 +136,7 @@ def test_any_call_may_fail(seed: int) -> None:
     rng = random.Random(1000 + seed)
     disk, states, confirmed = Disk(), {0: {}}, 0
     for _ in range(6):
-        run = Run(disk, rng, ManualClock(), states)
+        run = Run(open_folder, disk, rng, ManualClock(), states)
         run.confirmed = confirmed
         fails_at = disk.calls + rng.randrange(250)
         code = rng.choice([errno.EIO, errno.ENOSPC])
@@ -149,9 +157,10 @@ def test_any_call_may_fail(seed: int) -> None:
         disk = disk.crashed(rng) if rng.random() < 0.5 else disk.killed()
 
 
-def test_commits_fail_while_the_disk_is_full_and_work_again_afterwards() -> None:
+@both_ways
+def test_commits_fail_while_the_disk_is_full_and_work_again_afterwards(open_folder: Opener) -> None:
     disk = Disk()
-    engine = HashTableEngine.open("/store", files=disk)
+    engine = open_folder("/store", files=disk)
     (revision,) = step(engine.commit_many([Transaction((), [Put("a", "k", 1)])]))
     engine.sync(revision)
     full = True
@@ -170,15 +179,16 @@ def test_commits_fail_while_the_disk_is_full_and_work_again_afterwards() -> None
     outcomes = step(engine.commit_many([big]))
     engine.sync(outcomes[0])
     engine.close_now()
-    again = HashTableEngine.open("/store", files=disk.killed())
+    again = open_folder("/store", files=disk.killed())
     assert set(state_of(again)) == {"k", "big"} and not again.warnings
     again.close_now()
 
 
+@both_ways
 @pytest.mark.parametrize("mode", ["always", "interval", "checkpoint"])
-def test_a_commit_fails_if_the_disk_cannot_reserve_space(mode: Any) -> None:
+def test_a_commit_fails_if_the_disk_cannot_reserve_space(open_folder: Opener, mode: Any) -> None:
     disk = Disk()
-    engine = HashTableEngine.open("/store", files=disk, sync=mode)
+    engine = open_folder("/store", files=disk, sync=mode)
     engine._log.segment.allocated = engine._log.segment.end
     disk.fail("allocate", OSError(errno.EIO, "input/output error"))
     with pytest.raises(base.StoreFull, match="no space could be reserved for the log: input/output error"):
@@ -188,13 +198,13 @@ def test_a_commit_fails_if_the_disk_cannot_reserve_space(mode: Any) -> None:
     engine.close_now()
 
 
+@seeds(10, quick=4)
 @pytest.mark.parametrize("mode", ["interval", "checkpoint"])
-@pytest.mark.parametrize("seed", range(10))
-def test_a_revision_is_never_used_twice(mode: Any, seed: int) -> None:
+def test_a_revision_is_never_used_twice(open_folder: Opener, mode: Any, seed: int) -> None:
     rng = random.Random(seed)
     disk, seen = Disk(), set[int]()
     for _ in range(5):
-        engine = HashTableEngine.open("/store", files=disk, sync=mode)
+        engine = open_folder("/store", files=disk, sync=mode)
         for n in range(rng.randrange(20)):
             (revision,) = step(engine.commit_many([Transaction((), [Put("a", f"k{n}", n)])]))
             assert revision not in seen
@@ -208,10 +218,11 @@ def test_a_revision_is_never_used_twice(mode: Any, seed: int) -> None:
         disk = disk.crashed(rng)
 
 
-def test_an_opening_without_commits_reuses_no_revision() -> None:
+@both_ways
+def test_an_opening_without_commits_reuses_no_revision(open_folder: Opener) -> None:
     """A crash makes an opening skip revisions. If that opening commits nothing, only its closing records the skip."""
     disk = Disk()
-    engine = HashTableEngine.open("/store", files=disk, sync="interval")
+    engine = open_folder("/store", files=disk, sync="interval")
     for n in range(10):
         (given_out,) = step(engine.commit_many([Transaction((), [Put("a", f"k{n}", n)])]))
         if n == 4:
@@ -219,35 +230,36 @@ def test_an_opening_without_commits_reuses_no_revision() -> None:
     abandon(engine)
     disk = disk.killed()
     for _ in range(3):
-        engine = HashTableEngine.open("/store", files=disk)
+        engine = open_folder("/store", files=disk)
         assert len(state_of(engine)) == 5 and engine.snapshot().revision > given_out
         engine.close_now()
         disk = disk.killed()
 
 
-@pytest.mark.parametrize("seed", range(20))
-def test_pairs_read_after_a_kill_survive_a_power_loss(seed: int) -> None:
+@seeds(20, quick=4)
+def test_pairs_read_after_a_kill_survive_a_power_loss(open_folder: Opener, seed: int) -> None:
     """The process dies between write and sync. The next one must sync what it reads before it serves it."""
     disk = Disk()
-    engine = HashTableEngine.open("/store", files=disk)
+    engine = open_folder("/store", files=disk)
     (revision,) = step(engine.commit_many([Transaction((), [Put("a", "k", 1)])]))
     disk.fail("sync", PowerLoss())
     with pytest.raises(PowerLoss):
         engine.sync(revision)
     abandon(engine)
     disk = disk.killed()
-    engine = HashTableEngine.open("/store", files=disk)
+    engine = open_folder("/store", files=disk)
     assert state_of(engine) == {"k": 1}
     abandon(engine)
-    engine = HashTableEngine.open("/store", files=disk.crashed(random.Random(seed)))
+    engine = open_folder("/store", files=disk.crashed(random.Random(seed)))
     assert state_of(engine) == {"k": 1}
     abandon(engine)
 
 
-def test_the_first_sector_of_a_write_may_be_lost() -> None:
+@both_ways
+def test_the_first_sector_of_a_write_may_be_lost(open_folder: Opener) -> None:
     """If a write begins near the end of a sector, a lost sector leaves fewer zeros than a record's header has bytes."""
     disk = Disk()
-    engine = HashTableEngine.open("/store", files=disk)
+    engine = open_folder("/store", files=disk)
     segment = engine._log.segment
     size = 0
     while segment.end % 512 < 512 - 20:
@@ -262,31 +274,33 @@ def test_the_first_sector_of_a_write_may_be_lost() -> None:
     boundary = start - start % 512 + 512
     assert 0 < boundary - start <= 20
     inode.data[start:boundary] = bytes(boundary - start)
-    again = HashTableEngine.open("/store", files=disk.killed())
+    again = open_folder("/store", files=disk.killed())
     assert state_of(again) == confirmed and again.warnings
     again.close_now()
 
 
-def test_a_value_that_looks_like_a_record_in_a_torn_write() -> None:
+@both_ways
+def test_a_value_that_looks_like_a_record_in_a_torn_write(open_folder: Opener) -> None:
     """The fake record claims that everything before it was durable. Users must not be able to block a start like
     that."""
     disk = Disk()
-    engine = HashTableEngine.open("/store", files=disk)
+    engine = on_a_layer(open_folder("/store", files=disk))
     forged, _ = record.frame(record.COMMIT, 1, 0, 2**62, 2**62 - 1, 0, b"")
     step(engine.commit_many([Transaction((), [Put("a", "k", b"x" * 1000 + forged)])]))
     engine._log.flush(sync=False)
     abandon(engine)
     disk.names_now[engine._log.segment.path].data[512:1024] = bytes(512)
-    again = HashTableEngine.open("/store", files=disk.killed())
+    again = open_folder("/store", files=disk.killed())
     assert state_of(again) == {} and again.warnings
     again.close_now()
 
 
+@both_ways
 @pytest.mark.parametrize("value", [bytes(n) for n in (255, 256, 257, 512, 5000)] + [
     bytes(256) + b"\xff", bytes(255) + b"\xff", b"KVQ", b"KVQr", b"KVQ\xffr", b"KVQr" + bytes(300) + b"\xffKVQ\xff",
     "KVQr",
 ])  # fmt: skip
-def test_values_that_look_like_records_or_lost_sectors_are_kept(value: bytes | str) -> None:
+def test_values_that_look_like_records_or_lost_sectors_are_kept(open_folder: Opener, value: bytes | str) -> None:
     writes = [Put("a", "k", value), Put("a", "l", b"")]
 
     async def pages() -> AsyncIterator[list[Put]]:
@@ -295,7 +309,7 @@ def test_values_that_look_like_records_or_lost_sectors_are_kept(value: bytes | s
 
     for how in ("run", "large", "small"):
         disk = Disk()
-        engine = HashTableEngine.open("/store", files=disk)
+        engine = open_folder("/store", files=disk)
         if how == "run":
             step(engine.commit_puts(base.PutRun("a", ["k", "l"], [value, b""])))
         elif how == "large":
@@ -305,16 +319,17 @@ def test_values_that_look_like_records_or_lost_sectors_are_kept(value: bytes | s
         engine._log.flush()
         assert bytes(512) not in bytes(disk.names_now[engine._log.segment.path].data[: engine._log.segment.end])
         engine.close_now()
-        again = HashTableEngine.open("/store", files=disk.killed())
+        again = open_folder("/store", files=disk.killed())
         assert state_of(again) == {"k": value, "l": b""}
         again.close_now()
 
 
+@both_ways
 @pytest.mark.parametrize("mode", ["interval", "checkpoint"])
-def test_a_power_loss_while_the_store_is_closed(mode: Any) -> None:
+def test_a_power_loss_while_the_store_is_closed(open_folder: Opener, mode: Any) -> None:
     """The closing record must not call commits durable that are synced together with it."""
     disk = Disk()
-    engine = HashTableEngine.open("/store", files=disk, sync=mode)
+    engine = open_folder("/store", files=disk, sync=mode)
     for n in range(10):
         step(engine.commit_many([Transaction((), [Put("a", f"k{n}", "x" * 300)])]))
     disk.fail("sync", PowerLoss())
@@ -322,20 +337,21 @@ def test_a_power_loss_while_the_store_is_closed(mode: Any) -> None:
         engine.close_now()
     (inode,) = (inode for path, inode in disk.names_now.items() if path == engine._log.segment.path)
     inode.data[1024:1536] = bytes(512)
-    again = HashTableEngine.open("/store", files=disk.killed())
+    again = open_folder("/store", files=disk.killed())
     assert 0 < len(state_of(again)) < 10
     again.close_now()
 
 
+@both_ways
 @pytest.mark.parametrize("then", ["always", "interval"])
-def test_a_torn_write_after_skipped_revisions(then: Any) -> None:
+def test_a_torn_write_after_skipped_revisions(open_folder: Opener, then: Any) -> None:
     """The first records after skipped revisions call revisions durable that no record has."""
     disk = Disk()
-    engine = HashTableEngine.open("/store", files=disk, sync="interval")
+    engine = open_folder("/store", files=disk, sync="interval")
     step(engine.commit_many([Transaction((), [Put("a", "k", 1)])]))
     engine._log.flush()
     abandon(engine)
-    engine = HashTableEngine.open("/store", files=disk.killed(), sync=then)
+    engine = open_folder("/store", files=disk.killed(), sync=then)
     step(engine.commit_many([Transaction((), [Put("a", f"k{n}", "x" * 300)]) for n in range(10)]))
     engine._log.flush(sync=False)
     abandon(engine)
@@ -343,15 +359,16 @@ def test_a_torn_write_after_skipped_revisions(then: Any) -> None:
     # restore the first sector; where space was reserved, it was synced with that
     start = record.SEGMENT_HEADER_BYTES if then == "always" else ends(bytes(inode.data))[0]
     inode.data[start:512] = bytes(512 - start)
-    again = HashTableEngine.open("/store", files=disk.killed(), sync=then)
+    again = open_folder("/store", files=disk.killed(), sync=then)
     assert state_of(again) == {"k": 1}
     again.close_now()
 
 
-def test_a_checkpoint_is_read_back() -> None:
+@only_checkpoints
+def test_a_checkpoint_is_read_back(open_folder: Opener) -> None:
     """The disk stores other bytes than it was given. The old checkpoint and the log must stay."""
     disk = Disk()
-    engine = HashTableEngine.open("/store", files=disk)
+    engine = open_folder("/store", files=disk)
     (revision,) = step(engine.commit_many([Transaction((), [Put("a", "k", 1)])]))
     engine.sync(revision)
 
@@ -363,14 +380,42 @@ def test_a_checkpoint_is_read_back() -> None:
     with pytest.raises(base.EngineError, match=r"the checkpoint failed: .*\.kvc\.tmp is damaged at offset"):
         engine.checkpoint()
     abandon(engine)
-    again = HashTableEngine.open("/store", files=disk.killed())
+    again = open_folder("/store", files=disk.killed())
     assert state_of(again) == {"k": 1}
     again.close_now()
 
 
-def test_the_copy_of_a_damaged_end_is_durable() -> None:
+@both_ways
+@pytest.mark.parametrize("job", ["save", "merge"])
+def test_a_layer_is_read_back(open_folder: Opener, job: str) -> None:
+    """The disk stores other bytes than it was given. The old layers and the log must stay."""
     disk = Disk()
-    engine = HashTableEngine.open("/store", files=disk)
+    engine = open_folder("/store", files=disk)
+    for number in range(4):
+        commit(engine, Put("a", f"k{number}", number))
+        engine.save()
+    commit(engine, Put("a", "k4", 4))
+    before = set(disk.names_now)
+
+    def lie(name: str, path: str) -> None:
+        if name == "sync" and path.endswith(".kvt"):
+            disk.names_now[path].data[50] ^= 1
+
+    disk.on_call = lie
+    with pytest.raises(base.Corrupted, match=r"\.kvt is damaged at offset 0: it does not contain what was written"):
+        getattr(engine, job)()
+    assert before <= set(disk.names_now)
+    assert sum(path.endswith(".kvt") for path in disk.names_now) == 4
+    abandon(engine)
+    again = open_folder("/store", files=disk.killed())
+    assert state_of(again) == {f"k{number}": number for number in range(5)}
+    again.close_now()
+
+
+@both_ways
+def test_the_copy_of_a_damaged_end_is_durable(open_folder: Opener) -> None:
+    disk = Disk()
+    engine = open_folder("/store", files=disk)
     for n in range(2):
         (revision,) = step(engine.commit_many([Transaction((), [Put("a", "k", n)])]))
         engine.sync(revision)
@@ -385,5 +430,5 @@ def test_the_copy_of_a_damaged_end_is_durable() -> None:
 
     disk.killed().on_call = die
     with pytest.raises(PowerLoss):
-        HashTableEngine.open("/store", files=disk)
+        open_folder("/store", files=disk)
     assert disk.names_durable[path + ".broken"].durable == torn

@@ -17,6 +17,7 @@ from kvql_server.engines.hashtable.follower import Follower
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.system.clock import ManualClock
 
+from tests.folders import with_checkpoints
 from tests.server.engines.fake_etcd import FakeEtcd, Faults
 
 STEPS = 60
@@ -41,7 +42,7 @@ class Writer:
         self.engine = self.open()
 
     def open(self) -> HashTableEngine:
-        return HashTableEngine.open(self.folder, files=self.files(), clock=self.clock)
+        return with_checkpoints(self.folder, files=self.files(), clock=self.clock)
 
     async def step(self) -> None:
         choice = self.random.random()
@@ -63,6 +64,8 @@ class Writer:
             self.engine = self.open()
 
 
+@pytest.mark.long
+@pytest.mark.checkpoints  # only a standby of etcd follows
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("kind", ["folder", "etcd"])
 async def test_a_follower_has_every_pair(kind: str, seed: int, tmp_path: Path) -> None:
@@ -83,12 +86,12 @@ async def test_a_follower_has_every_pair(kind: str, seed: int, tmp_path: Path) -
     expected = pairs(writer.engine._store)
     await writer.engine.close()
     loaded = follower.store
-    engine = HashTableEngine.open(str(tmp_path), follower=follower, clock=writer.clock)
+    engine = with_checkpoints(str(tmp_path), follower=follower, clock=writer.clock)
     assert pairs(engine._store) == expected
     assert engine._store is loaded or not follower.revision
     (revision,) = await engine.commit_many([Transaction((), [Put("a", "last", 1)])])
     assert isinstance(revision, int)
     await engine.close()
-    again = HashTableEngine.open(str(tmp_path), files=files(), clock=writer.clock)
+    again = with_checkpoints(str(tmp_path), files=files(), clock=writer.clock)
     assert pairs(again._store) == expected | {("a", "last"): pairs(again._store)["a", "last"]}
     await again.close()

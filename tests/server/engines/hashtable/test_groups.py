@@ -13,8 +13,11 @@ from kvql_server.engines.disk import record
 from kvql_server.engines.disk.os_files import OsFiles
 from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.tools.examine import examine
+from kvql_server.tools.findings import Effect
 
+from tests.folders import Opener, as_server
 from tests.hash_tables import abandon, commit, log_of, refused, state_of, step
+from tests.openers import both_ways
 
 
 def grouped(engine: HashTableEngine) -> None:
@@ -27,7 +30,7 @@ def grouped(engine: HashTableEngine) -> None:
 @pytest.mark.long
 def test_a_crash_keeps_all_of_a_group_or_nothing(tmp_path: Path) -> None:
     store = tmp_path / "store"
-    engine = HashTableEngine.open(store)
+    engine = as_server(store)
     commit(engine, Put("a", "before", 0))
     start = engine._log.segment.end
     grouped(engine)
@@ -42,14 +45,15 @@ def test_a_crash_keeps_all_of_a_group_or_nothing(tmp_path: Path) -> None:
         shutil.rmtree(tmp_path / "copy", ignore_errors=True)
         shutil.copytree(store, tmp_path / "copy")
         log_of(tmp_path / "copy").write_bytes(data[:cut])
-        again = HashTableEngine.open(tmp_path / "copy")
+        again = as_server(tmp_path / "copy")
         assert state_of(again) == (whole if cut == end else {"before": 0})
         abandon(again)
         again.lock.release()
 
 
-def test_a_group_after_a_checkpoint(tmp_path: Path) -> None:
-    engine = HashTableEngine.open(tmp_path)
+@both_ways
+def test_a_group_after_a_checkpoint(open_folder: Opener, tmp_path: Path) -> None:
+    engine = open_folder(tmp_path)
     grouped(engine)
     engine.checkpoint()
     grouped_again = {"k0": 5, "k9": 9}
@@ -61,13 +65,14 @@ def test_a_group_after_a_checkpoint(tmp_path: Path) -> None:
     whole = state_of(engine)
     engine.close_now()
     assert not examine(OsFiles(), str(tmp_path)).findings
-    again = HashTableEngine.open(tmp_path)
+    again = open_folder(tmp_path)
     assert state_of(again) == whole and whole.items() >= grouped_again.items()
     again.close_now()
 
 
-def test_a_failure_in_a_group_does_not_damage_the_store(tmp_path: Path) -> None:
-    engine = HashTableEngine.open(tmp_path)
+@both_ways
+def test_a_failure_in_a_group_does_not_damage_the_store(open_folder: Opener, tmp_path: Path) -> None:
+    engine = open_folder(tmp_path)
     commit(engine, Put("a", "before", 0))
     unhashable: Any = []
     failing = [Transaction((), (Put("a", key, 1),)) for key in ("k1", unhashable)]
@@ -76,7 +81,7 @@ def test_a_failure_in_a_group_does_not_damage_the_store(tmp_path: Path) -> None:
         step(engine.commit_many(failing))
     assert engine.failed is not None
     engine.close_now()
-    again = HashTableEngine.open(tmp_path)
+    again = open_folder(tmp_path)
     assert state_of(again) == {"before": 0}
     again.close_now()
 
@@ -89,4 +94,16 @@ def test_damaged_groups_are_refused(tmp_path: Path) -> None:
             ("a group of 2 commits contains 0", b"", 2),
         )
     ):
-        assert refused(HashTableEngine.open(tmp_path / str(number)), record.GROUP, payload, size, why)
+        assert refused(as_server(tmp_path / str(number)), record.GROUP, payload, size, why)
+
+
+def test_verify_says_that_a_start_refuses_damage_after_the_first_member(tmp_path: Path) -> None:
+    engine = as_server(tmp_path)
+    engine._log.begin_group()
+    for key in ("k0", "k1"):
+        commit(engine, Put("a", key, 1), sync=False)
+    payload = record.encode_group(engine._log.end_group())
+    abandon(engine)
+    engine.lock.release()
+    assert refused(as_server(tmp_path), record.GROUP, payload[:-1], 2, "a record in a group is damaged")
+    assert examine(OsFiles(), str(tmp_path)).effect is Effect.REFUSED

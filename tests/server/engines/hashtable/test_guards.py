@@ -11,6 +11,7 @@ from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.engines.hashtable.table import Table
 from kvql_server.engines.journal import Journal
 
+from tests.folders import as_server
 from tests.hash_tables import commit, step
 from tests.server.engines.fake_disk import Disk
 
@@ -22,7 +23,7 @@ def store(rng: random.Random, *, journaled: bool) -> tuple[HashTableEngine, int,
 
     With ``journaled``, its journal contains these changes.
     """
-    engine = HashTableEngine.open("/store", files=Disk())
+    engine = as_server("/store", files=Disk())
     if not journaled:
         engine.keep_history("a", 0, 0)
     commit(engine, *[Put("a", key, 0) for key in KEYS[::2]])
@@ -34,7 +35,7 @@ def store(rng: random.Random, *, journaled: bool) -> tuple[HashTableEngine, int,
         if not there and rng.random() < 0.3:
             commit(engine, Delete("a", key))
     if not journaled:
-        engine.checkpoint()
+        engine._store.forget_unkept(engine._store.revision)
     assert engine._store.guards._is_known(engine._store.journals["a"], snapshot.revision) is journaled
     return engine, snapshot.revision, changed
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import os
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
@@ -14,19 +13,22 @@ from kvql_server.engines import base
 from kvql_server.engines.base import Clear, Delete, Put, PutRun, Transaction
 from kvql_server.engines.disk.os_files import OsFiles
 from kvql_server.engines.hashtable import HashTableEngine, checkpoint_file
+from kvql_server.engines.hashtable.layers import writer
 from kvql_server.engines.hashtable.store import SWEEP_PAIRS
 from kvql_server.system.clock import ManualClock
-from kvql_server.tools.check_checkpoint import CheckpointCheck
+from kvql_server.tools.examine import examine
 
 from kvql.values import Json
+from tests.folders import Opener, add_layer
+from tests.openers import ALL, all_ways, both_formats, only_checkpoints, seeds
 from tests.server.engines.fake_disk import Disk
 from tests.server.engines.history_conformance import SECOND, RandomStore, history_of, state_at
 from tests.servers import WAIT_S, wait_until
 
 
-def reopen(engine: HashTableEngine, clock: ManualClock, folder: Path) -> HashTableEngine:
+def reopen(open_folder: Opener, engine: HashTableEngine, clock: ManualClock, folder: Path) -> HashTableEngine:
     engine.close_now()
-    return HashTableEngine.open(folder, clock=clock)
+    return open_folder(folder, clock=clock)
 
 
 def contains(folder: Path, marker: bytes) -> bool:
@@ -39,40 +41,40 @@ async def commit(engine: HashTableEngine, *writes: Any, user: str = "") -> int:
     return revision
 
 
-def opened(folder: Path, seed: int) -> tuple[ManualClock, HashTableEngine, RandomStore]:
+def opened(open_folder: Opener, folder: Path, seed: int) -> tuple[ManualClock, HashTableEngine, RandomStore]:
     """Create a store with a :class:`RandomStore`, which remembers every state."""
     clock = ManualClock()
-    engine = HashTableEngine.open(folder, clock=clock)
+    engine = open_folder(folder, clock=clock)
     return clock, engine, RandomStore(engine, clock, seed)
 
 
-@pytest.mark.parametrize("seed", range(4))
-async def test_every_revision_can_be_read_after_openings(tmp_path: Path, seed: int) -> None:
-    clock, engine, store = opened(tmp_path, seed)
+@seeds(4, quick=1, openers=ALL)
+async def test_every_revision_can_be_read_after_openings(open_folder: Opener, tmp_path: Path, seed: int) -> None:
+    clock, engine, store = opened(open_folder, tmp_path, seed)
     for part in range(5):
         for _ in range(15):
             await store.step()
         if part % 2:
-            engine.checkpoint()
-        engine = store.engine = reopen(engine, clock, tmp_path)
+            add_layer(engine)
+        engine = store.engine = reopen(open_folder, engine, clock, tmp_path)
         await store.check()
     before = await history_of(engine)
     engine.checkpoint()
-    engine = reopen(engine, clock, tmp_path)
+    engine = reopen(open_folder, engine, clock, tmp_path)
     assert await history_of(engine) == before
     engine.close_now()
 
 
-@pytest.mark.parametrize("seed", range(3))
-async def test_a_watch_resumes_after_a_restart(tmp_path: Path, seed: int) -> None:
+@seeds(3, quick=2, openers=ALL)
+async def test_a_watch_resumes_after_a_restart(open_folder: Opener, tmp_path: Path, seed: int) -> None:
     """Watch from every revision. The files do not contain first puts; they are found in the tables."""
-    clock, engine, store = opened(tmp_path, seed)
+    clock, engine, store = opened(open_folder, tmp_path, seed)
     for _ in range(30):
         await store.step()
     engine.checkpoint()
     for _ in range(10):
         await store.step()
-    engine = store.engine = reopen(engine, clock, tmp_path)
+    engine = store.engine = reopen(open_folder, engine, clock, tmp_path)
     newest = engine.snapshot().revision
     for start in list(store.states):
         folded = dict(store.states[start])
@@ -90,10 +92,10 @@ async def test_a_watch_resumes_after_a_restart(tmp_path: Path, seed: int) -> Non
     engine.close_now()
 
 
-@pytest.mark.parametrize("seed", range(4))
-async def test_every_time_can_be_read_after_openings(tmp_path: Path, seed: int) -> None:
+@seeds(4, quick=1, openers=ALL)
+async def test_every_time_can_be_read_after_openings(open_folder: Opener, tmp_path: Path, seed: int) -> None:
     """The files do not contain first puts, but one may be the last change before a given time."""
-    clock, engine, store = opened(tmp_path, seed)
+    clock, engine, store = opened(open_folder, tmp_path, seed)
     for part in range(4):
         for number in range(8):
             await store.step()
@@ -101,8 +103,8 @@ async def test_every_time_can_be_read_after_openings(tmp_path: Path, seed: int) 
             await commit(engine, Put("a", f"new{part}.{number}", number))
             await store.note()
         if part % 2:
-            engine.checkpoint()
-        engine = store.engine = reopen(engine, clock, tmp_path)
+            add_layer(engine)
+        engine = store.engine = reopen(open_folder, engine, clock, tmp_path)
         last = {time: revision for revision, time in sorted(store.times.items())}
         for time, revision in last.items():
             found = await engine.find_revision("a", time)
@@ -111,9 +113,10 @@ async def test_every_time_can_be_read_after_openings(tmp_path: Path, seed: int) 
     engine.close_now()
 
 
-async def test_an_empty_namespace_has_history_too(tmp_path: Path) -> None:
+@all_ways
+async def test_an_empty_namespace_has_history_too(open_folder: Opener, tmp_path: Path) -> None:
     clock = ManualClock()
-    engine = HashTableEngine.open(tmp_path, clock=clock)
+    engine = open_folder(tmp_path, clock=clock)
     begun = clock.now()
     for number in range(3):
         engine.keep_history("a", 3600 * SECOND, 1 << 20)
@@ -121,7 +124,7 @@ async def test_an_empty_namespace_has_history_too(tmp_path: Path) -> None:
         revision = await commit(engine, Put("b", "k", number))
         if number == 1:
             engine.checkpoint()
-        engine = reopen(engine, clock, tmp_path)
+        engine = reopen(open_folder, engine, clock, tmp_path)
     engine.keep_history("a", 3600 * SECOND, 1 << 20)
     await commit(engine, Put("a", "k", 1))
     for earlier in range(1, revision + 1):
@@ -130,14 +133,16 @@ async def test_an_empty_namespace_has_history_too(tmp_path: Path) -> None:
     engine.close_now()
 
 
-async def test_a_watcher_of_a_table_that_was_truncated_whole(tmp_path: Path) -> None:
+@pytest.mark.long
+@all_ways
+async def test_a_watcher_of_a_table_that_was_truncated_whole(open_folder: Opener, tmp_path: Path) -> None:
     """Watch from before puts whose table was deleted since."""
     clock = ManualClock()
-    engine = HashTableEngine.open(tmp_path, clock=clock)
+    engine = open_folder(tmp_path, clock=clock)
     engine.keep_history("a", 3600 * SECOND, 1 << 30)
     assert await engine.commit_puts(PutRun("a", [f"k{n}" for n in range(70_000)], list(range(70_000)))) == 1
     engine.checkpoint()
-    engine = reopen(engine, clock, tmp_path)
+    engine = reopen(open_folder, engine, clock, tmp_path)
     engine.keep_history("a", 3600 * SECOND, 1 << 30)
     cleared = await commit(engine, Clear("a"))
     await engine.synced(cleared)
@@ -150,10 +155,11 @@ async def test_a_watcher_of_a_table_that_was_truncated_whole(tmp_path: Path) -> 
     engine.close_now()
 
 
-async def test_an_opening_deletes_no_history_before_the_settings_are_known(tmp_path: Path) -> None:
+@all_ways
+async def test_an_opening_deletes_no_history_before_the_settings_are_known(open_folder: Opener, tmp_path: Path) -> None:
     """Settings that keep more than the default are known only at the first tick. Nothing may be deleted before."""
     clock = ManualClock()
-    engine = HashTableEngine.open(tmp_path, clock=clock)
+    engine = open_folder(tmp_path, clock=clock)
     engine.keep_history("a", 2 * 3600 * SECOND, 1 << 30)
     first = await commit(engine, Put("a", "k", 1))
     second = await commit(engine, Put("a", "k", 2))
@@ -161,25 +167,26 @@ async def test_an_opening_deletes_no_history_before_the_settings_are_known(tmp_p
     await commit(engine, Put("a", "k", 3))
     engine.tick()
     for _ in range(2):
-        engine = reopen(engine, clock, tmp_path)
+        engine = reopen(open_folder, engine, clock, tmp_path)
         engine.keep_history("a", 2 * 3600 * SECOND, 1 << 30)
         engine.tick()
         assert (await state_at(engine, first))["k"][0] == 1
         engine.checkpoint()
-    engine = reopen(engine, clock, tmp_path)
+    engine = reopen(open_folder, engine, clock, tmp_path)
     engine.tick()
     assert (await engine.find_oldest("a"))[0] == second, "nobody said anything, and the default is an hour"
     engine.close_now()
 
 
-async def test_every_type_of_value_is_kept(tmp_path: Path) -> None:
+@all_ways
+async def test_every_type_of_value_is_kept(open_folder: Opener, tmp_path: Path) -> None:
     values = [1, Decimal("3.50"), None, Json('{"a": 1}'), b"\0\xff", 2.5, True, "å"]
     clock = ManualClock()
-    engine = HashTableEngine.open(tmp_path, clock=clock)
+    engine = open_folder(tmp_path, clock=clock)
     revision = await commit(engine, *[Put("a", f"k{n}", value) for n, value in enumerate(values)], user="ann")
     await commit(engine, Clear("a"), user="bob")
     engine.checkpoint()
-    engine = reopen(engine, clock, tmp_path)
+    engine = reopen(open_folder, engine, clock, tmp_path)
     snapshot = engine.snapshot(revision)
     found = await snapshot.get_many("a", [f"k{n}" for n in range(len(values))])
     assert [(type(e.value), e.value, e.updated_by) for e in found if e] == [(type(v), v, "ann") for v in values]
@@ -189,9 +196,11 @@ async def test_every_type_of_value_is_kept(tmp_path: Path) -> None:
     engine.close_now()
 
 
-async def test_a_table_that_was_truncated_whole(tmp_path: Path) -> None:
+@pytest.mark.long
+@all_ways
+async def test_a_table_that_was_truncated_whole(open_folder: Opener, tmp_path: Path) -> None:
     clock = ManualClock()
-    engine = HashTableEngine.open(tmp_path, clock=clock)
+    engine = open_folder(tmp_path, clock=clock)
     engine.keep_history("a", 3600 * SECOND, 1 << 30)
     keys = [f"k{n}" for n in range(70_000)]
     assert await engine.commit_puts(PutRun("a", keys, list(range(70_000)))) == 1
@@ -199,15 +208,16 @@ async def test_a_table_that_was_truncated_whole(tmp_path: Path) -> None:
     empty = await commit(engine, Clear("a"))
     engine.checkpoint()
     engine.close_now()
-    engine = HashTableEngine.open(tmp_path, clock=clock)
+    engine = open_folder(tmp_path, clock=clock)
     engine.keep_history("a", 3600 * SECOND, 1 << 30)
     assert len(await state_at(engine, full)) == 70_000 and not await state_at(engine, empty)
     engine.close_now()
 
 
-async def test_old_values_leave_the_disk_when_their_history_ends(tmp_path: Path) -> None:
+@both_formats
+async def test_old_values_leave_the_disk_when_their_history_ends(open_folder: Opener, tmp_path: Path) -> None:
     clock = ManualClock()
-    engine = HashTableEngine.open(tmp_path, clock=clock, checkpoint_interval_s=10)
+    engine = open_folder(tmp_path, clock=clock, checkpoint_interval_s=10)
     engine.keep_history("a", 60 * SECOND, 1 << 20)
     await commit(engine, Put("a", "replaced", "OLDMARK"), Put("a", "deleted", "OLDMARK"))
     await commit(engine, Put("a", "expired", "OLDMARK", clock.now() + SECOND))
@@ -227,9 +237,10 @@ async def test_old_values_leave_the_disk_when_their_history_ends(tmp_path: Path)
     assert not contains(tmp_path, b"OLDMARK")
 
 
-async def test_without_history_the_next_checkpoint_drops_it(tmp_path: Path) -> None:
+@all_ways
+async def test_without_history_the_next_checkpoint_drops_it(open_folder: Opener, tmp_path: Path) -> None:
     clock = ManualClock()
-    engine = HashTableEngine.open(tmp_path, clock=clock)
+    engine = open_folder(tmp_path, clock=clock)
     engine.keep_history("a", 0, 0)
     await commit(engine, Put("a", "k", "OLDMARK"))
     await engine.synced(await commit(engine, Put("a", "k", 1)))
@@ -244,19 +255,22 @@ async def test_without_history_the_next_checkpoint_drops_it(tmp_path: Path) -> N
     engine.close_now()
 
 
-async def test_a_checkpoint_of_the_release_before(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@only_checkpoints
+async def test_a_checkpoint_of_the_release_before(
+    open_folder: Opener, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Format 1 has neither history nor journals. Such a checkpoint is read, and history begins with it."""
     clock = ManualClock()
     begun = clock.now()
     clock.advance(1)
-    engine = HashTableEngine.open(tmp_path, clock=clock)
+    engine = open_folder(tmp_path, clock=clock)
     await commit(engine, Put("a", "k", 1))
     revision = await commit(engine, Put("a", "k", 2))
     with monkeypatch.context() as older:
         older.setattr(checkpoint_file, "_PLAIN", 1)
         older.setattr("kvql_server.engines.hashtable.checkpoint_job.Job._write_history", lambda self, writer: None)
         engine.checkpoint()
-    engine = reopen(engine, clock, tmp_path)
+    engine = reopen(open_folder, engine, clock, tmp_path)
     assert (await engine.find_oldest("a"))[0] == (await engine.find_oldest("unknown"))[0] == revision
     await commit(engine, Put("a", "k", 3))
     await commit(engine, Put("unknown", "k", 3))
@@ -267,26 +281,27 @@ async def test_a_checkpoint_of_the_release_before(tmp_path: Path, monkeypatch: p
     engine.close_now()
 
 
-async def test_verify_reads_history_too(tmp_path: Path) -> None:
+@all_ways
+async def test_verify_reads_history_too(open_folder: Opener, tmp_path: Path) -> None:
     clock = ManualClock()
-    engine = HashTableEngine.open(tmp_path, clock=clock)
+    engine = open_folder(tmp_path, clock=clock)
     for n in range(50):
         await commit(engine, Put("a", f"k{n % 5}", n))
     engine.checkpoint()
     engine.close_now()
-    (name,) = [name for name in os.listdir(tmp_path) if name.endswith(".kvc")]
-    check = CheckpointCheck(OsFiles(), str(tmp_path), name)
-    assert check.finding is None and check.steps == 45 and "45 steps of history" in check.line().what
+    done = examine(OsFiles(), str(tmp_path))
+    assert not done.findings and ", 45 steps of history" in done.lines()[1].what
 
 
+@only_checkpoints
 @pytest.mark.parametrize("call", ["write", "sync", "read", "rename", "sync_folder"])
-async def test_a_checkpoint_that_only_drops_history_and_fails(call: str) -> None:
+async def test_a_checkpoint_that_only_drops_history_and_fails(open_folder: Opener, call: str) -> None:
     """The new checkpoint has the same revision, and thus the same name, as the one in MANIFEST.
 
     If writing it fails, the old one must stay.
     """
     clock, disk = ManualClock(), Disk()
-    engine = HashTableEngine.open("/d", clock=clock, files=disk)
+    engine = open_folder("/d", clock=clock, files=disk)
     engine.keep_history("a", 60 * SECOND, 1 << 20)
     await commit(engine, Put("a", "k", 1))
     await commit(engine, Put("a", "k", 2))
@@ -304,14 +319,15 @@ async def test_a_checkpoint_that_only_drops_history_and_fails(call: str) -> None
     disk.on_call = fail
     with pytest.raises(base.EngineError, match="no space left"):
         engine.checkpoint()
-    engine = HashTableEngine.open("/d", clock=clock, files=disk.killed())
+    engine = open_folder("/d", clock=clock, files=disk.killed())
     assert (await state_at(engine, 2))["k"][0] == 2
     engine.close_now()
 
 
-async def test_a_checkpoint_that_only_drops_history_is_tried_again() -> None:
+@all_ways
+async def test_a_checkpoint_that_only_drops_history_is_tried_again(open_folder: Opener) -> None:
     clock, disk = ManualClock(), Disk()
-    engine = HashTableEngine.open("/d", clock=clock, files=disk)
+    engine = open_folder("/d", clock=clock, files=disk)
     engine.keep_history("a", 60 * SECOND, 1 << 20)
     await commit(engine, Put("a", "k", "OLDMARK"))
     await commit(engine, Put("a", "k", 2))
@@ -320,7 +336,7 @@ async def test_a_checkpoint_that_only_drops_history_is_tried_again() -> None:
     engine.tick()
 
     def fail(name: str, path: str) -> None:
-        if name == "write" and ".kvc" in path:
+        if name == "write" and path.endswith((".kvt", ".kvc.tmp")):
             raise OSError(errno.ENOSPC, "no space left on device", path)
 
     disk.on_call = fail
@@ -331,10 +347,15 @@ async def test_a_checkpoint_that_only_drops_history_is_tried_again() -> None:
     assert not any(b"OLDMARK" in inode.data for inode in disk.names_now.values())
 
 
-async def test_a_truncated_table_is_written_while_its_snapshots_close() -> None:
+@pytest.mark.long
+@all_ways
+async def test_a_truncated_table_is_written_while_its_snapshots_close(
+    open_folder: Opener, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The deleted table contains its own history. It must not change while a checkpoint writes it."""
+    monkeypatch.setattr(writer, "_BUFFER_BYTES", 1)  # write each piece of a layer at once
     clock, disk, pairs = ManualClock(), Disk(), 20 * SWEEP_PAIRS
-    engine = HashTableEngine.open("/store", clock=clock, files=disk)
+    engine = open_folder("/store", clock=clock, files=disk)
     await commit(engine, *[Put("a", f"k{n:06}", n) for n in range(pairs)])
     reader = engine.snapshot()
     deleted = await commit(engine, *[Delete("a", f"k{n:06}") for n in range(50)])
@@ -343,7 +364,7 @@ async def test_a_truncated_table_is_written_while_its_snapshots_close() -> None:
 
     def leave(name: str, path: str) -> None:
         nonlocal writes
-        writes += name == "write" and path.endswith(".kvc.tmp")
+        writes += name == "write" and path.endswith((".kvt", ".kvc.tmp"))
         if writes == 4:
             reader.close()
 
@@ -351,18 +372,19 @@ async def test_a_truncated_table_is_written_while_its_snapshots_close() -> None:
     engine.checkpoint()
     assert writes > 4
     engine.close_now()
-    engine = HashTableEngine.open("/store", clock=clock, files=disk)
+    engine = open_folder("/store", clock=clock, files=disk)
     assert len(await state_at(engine, deleted)) == pairs - 50
     engine.close_now()
 
 
-async def test_an_unexpected_error_fails_a_checkpoint() -> None:
+@both_formats
+async def test_an_unexpected_error_fails_a_checkpoint(open_folder: Opener) -> None:
     disk = Disk()
-    engine = HashTableEngine.open("/store", files=disk, checkpoint_interval_s=0.001)
+    engine = open_folder("/store", files=disk, checkpoint_interval_s=0.001)
     await commit(engine, Put("a", "k", 1))
 
     def fail(name: str, path: str) -> None:
-        if name == "create" and path.endswith(".kvc.tmp"):
+        if name == "create" and path.endswith((".kvt", ".kvc.tmp")):
             raise RuntimeError("who would have thought")
 
     disk.on_call = fail

@@ -23,12 +23,13 @@ from kvql_server.engines.base import (
     Transaction,
     Unchanged,
 )
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.engines.hashtable import engine as hash_tables
 from kvql_server.engines.hashtable import store as tables
 from kvql_server.engines.index_entries import Definition, Search, entries_of
 from kvql_server.system.clock import ManualClock
 
+from tests.folders import Opener, as_server
+from tests.openers import seeds
 from tests.server.engines.fake_disk import Disk
 from tests.server.engines.oracle import Oracle
 from tests.servers import WAIT_S
@@ -64,11 +65,11 @@ def some_writes(rng: random.Random, now: int, count: int) -> list[base.Write]:
 class Both:
     """Runs every operation on both engines, and compares the results."""
 
-    def __init__(self, rng: random.Random) -> None:
+    def __init__(self, open_folder: Opener, rng: random.Random) -> None:
         self.rng = rng
         self.clock = ManualClock()
         self.disk = Disk()
-        self.engine = HashTableEngine.open("/store", files=self.disk, clock=self.clock)
+        self.engine = open_folder("/store", files=self.disk, clock=self.clock)
         self.model = Oracle(self.clock)
         self.snapshots: list[tuple[Any, Any]] = []
         self.seen: tuple[list[Any], list[Any]] = ([], [])
@@ -213,7 +214,7 @@ def small(key: str, value: Any) -> str | None:
     return str(value) if value < 8 else None
 
 
-def disagree(seed: int, *, unique: bool = False) -> None:
+def disagree(open_folder: Opener, seed: int, *, unique: bool = False) -> None:
     """Take a few hundred random steps. Raise an error where the engines disagree."""
 
     async def run(both: Both) -> None:
@@ -224,7 +225,7 @@ def disagree(seed: int, *, unique: bool = False) -> None:
         assert both.met > 100
         assert both.refused > 0 or not unique
         await both.engine.close()
-        again = HashTableEngine.open("/store", files=both.disk, clock=both.clock)
+        again = open_folder("/store", files=both.disk, clock=both.clock)
         assert again._store.revision == both.model.revision
         for namespace in NAMESPACES:
             mine, theirs = again.snapshot(), both.model.snapshot()
@@ -233,24 +234,24 @@ def disagree(seed: int, *, unique: bool = False) -> None:
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(hash_tables, "PAGE_WRITES", 2)
-        if seed % 2:
+        if seed % 4 in (1, 2):
             patch.setattr(tables, "SWEEP_PAIRS", 5)
-        asyncio.run(run(Both(random.Random(seed))))
+        asyncio.run(run(Both(open_folder, random.Random(seed))))
 
 
-@pytest.mark.parametrize("seed", range(12))
-def test_others_never_see_a_part_of_it(seed: int) -> None:
-    disagree(seed)
+@seeds(12, quick=1)
+def test_others_never_see_a_part_of_it(open_folder: Opener, seed: int) -> None:
+    disagree(open_folder, seed)
 
 
-@pytest.mark.parametrize("seed", range(6))
-def test_a_unique_index_meanwhile(seed: int) -> None:
-    disagree(seed, unique=True)
+@seeds(6, quick=0)
+def test_a_unique_index_meanwhile(open_folder: Opener, seed: int) -> None:
+    disagree(open_folder, seed, unique=True)
 
 
 async def test_cancelling_never_leaves_a_part(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(hash_tables, "PAGE_WRITES", 2)
-    engine = HashTableEngine.open("/store", files=Disk())
+    engine = as_server("/store", files=Disk())
     writes = [Put("a", key, 1) for key in KEYS]
     commit = asyncio.ensure_future(engine.commit_large(Transaction((), ()), in_pages(writes, 7), others))
     while engine._store.backlog is None:
@@ -263,7 +264,7 @@ async def test_cancelling_never_leaves_a_part(monkeypatch: pytest.MonkeyPatch) -
 
 
 async def test_a_change_before_the_commit_breaks_its_guards() -> None:
-    engine = HashTableEngine.open("/store", files=Disk())
+    engine = as_server("/store", files=Disk())
     (revision,) = await engine.commit_many([Transaction((), [Put("a", key, 1) for key in KEYS])])
     for guard in (Unchanged("a", KEYS[3], revision), RangeUnchanged("a", KEYS[2], KEYS[5], revision)):
 
@@ -283,7 +284,7 @@ async def test_a_change_before_the_commit_breaks_its_guards() -> None:
 async def test_an_expired_pair_breaks_no_guard() -> None:
     """The pair had expired before the transaction began, but no commit has deleted it yet."""
     clock = ManualClock()
-    engine = HashTableEngine.open("/store", files=Disk(), clock=clock)
+    engine = as_server("/store", files=Disk(), clock=clock)
     await engine.commit_many([Transaction((), [Put("a", "lock", 1, clock.now() + 1_000_000)])])
     clock.advance(2)
     outcome = await engine.commit_large(
@@ -296,7 +297,7 @@ async def test_an_expired_pair_breaks_no_guard() -> None:
 async def test_a_later_change_breaks_guards_while_a_large_commit_is_applied() -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(hash_tables, "PAGE_WRITES", 2)
-        engine = HashTableEngine.open("/store", files=Disk())
+        engine = as_server("/store", files=Disk())
         writes = [Put("a", key, 1) for key in KEYS]
         large = asyncio.ensure_future(engine.commit_large(Transaction((), ()), in_pages(writes, 7), others))
         while engine._store.backlog is None:
@@ -313,7 +314,7 @@ async def test_an_index_has_the_changes_that_were_made_while_a_large_commit_was_
     """A snapshot of the large commit must find a pair as it was before a later commit changed it."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(hash_tables, "PAGE_WRITES", 2)
-        engine = HashTableEngine.open("/store", files=Disk())
+        engine = as_server("/store", files=Disk())
         engine.indexes.declare("a", [Definition("small", False, small, "small", str)])
         await engine.commit_many([Transaction((), [Put("a", "other", 1)])])
         assert len(list(engine.indexes.complete("a", "small"))) == 1

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import inspect
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
@@ -18,6 +19,7 @@ DURABLE = {"sync", "sync_folder", "rename"}
 
 
 @pytest.mark.long
+@pytest.mark.checkpoints
 @pytest.mark.parametrize("mutant", [m for m in MUTANTS if not m.equivalent], ids=lambda mutant: mutant.what)
 @pytest.mark.sampled(3)
 def test_the_fault_is_caught(mutant: Mutant) -> None:
@@ -26,10 +28,24 @@ def test_the_fault_is_caught(mutant: Mutant) -> None:
     print(seen)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.what)
 def test_the_fault_still_fits_the_source(mutant: Mutant) -> None:
     """Only ``make mutants`` checks that no test finds the equivalent ones."""
     assert mutants.mutated(mutant) != mutants.function_of(mutant).__code__
+
+
+def test_a_layer_that_is_not_read_back_is_caught() -> None:
+    (mutant,) = [each for each in MUTANTS if each.what == "a layer is not read back"]
+    assert "DID NOT RAISE" in str(mutants.caught(mutant, seeds=0))
+
+
+def test_each_judge_gets_its_arguments() -> None:
+    """Otherwise its TypeError would count as a caught fault."""
+    for suite in mutants.judges(1).values():
+        for judge in suite:
+            parameters = inspect.signature(judge).parameters.values()
+            assert all(each.default is not each.empty for each in parameters), judge
 
 
 def calls() -> Iterator[tuple[str, str, str]]:
@@ -56,6 +72,7 @@ def _calls(module: str, node: ast.AST, inside: str) -> Iterator[tuple[str, str, 
         yield from _calls(module, child, name)
 
 
+@pytest.mark.long
 def test_every_call_that_makes_something_durable_has_a_fault() -> None:
     there = Counter(calls())
     assert len(there) >= 10

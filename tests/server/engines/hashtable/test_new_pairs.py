@@ -40,6 +40,7 @@ def answers(folder: Path, seed: int) -> list[Any]:
     return found
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_columns_and_single_pairs_give_the_same(seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(store, "MANY_WRITES", 2)

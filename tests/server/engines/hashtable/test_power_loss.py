@@ -1,57 +1,49 @@
 """Power loss anywhere in a workload, and again anywhere in the recovery.
 
-``make soak ONLY=states`` runs many more. ``KVQL_CRASH_SEEDS=20`` has 20 seeds for each mode here.
+``make soak ONLY=states`` runs many more.
 """
 
 from __future__ import annotations
 
-import os
 import random
 
 import pytest
 from kvql_server.engines.disk.log import SyncMode
 
+from tests.folders import Opener, as_program, as_server
+from tests.openers import both_formats
 from tests.server.engines import crash_states
 from tests.server.engines.fake_disk import Change, Disk, Inode
-from tests.server.engines.powerloss import explore
+from tests.server.engines.powerloss import Counts, explore
 
-SEEDS = range(int(os.environ.get("KVQL_CRASH_SEEDS", "2")))
+WORKLOADS = [(as_program, 0, "always"), (as_server, 1, "interval"), (as_program, 2, "checkpoint")]
+STEPS = 16
 STATES_MIN = 1_700
 """The fewest disk states that each workload must give."""
-SYNC_MODES: tuple[SyncMode, ...] = ("always", "interval", "checkpoint")
-WORKLOADS = [(seed, SYNC_MODES[(seed + number) % 3]) for seed in SEEDS for number in range(3)]
-"""Each seed with each mode."""
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("seed", "mode"), WORKLOADS)
-def test_every_state_that_a_crash_can_leave(seed: int, mode: SyncMode) -> None:
-    judged(seed, mode)
+@pytest.mark.parametrize(("open_folder", "seed", "mode"), WORKLOADS)
+def test_every_state_that_a_crash_can_leave(open_folder: Opener, seed: int, mode: SyncMode) -> None:
+    check_reach(explore(open_folder, seed, mode, STEPS), has_layers=True)
 
 
 @pytest.mark.long
-def test_every_state_with_another_mode_at_each_opening() -> None:
-    judged(SEEDS[-1], None)
-
-
-@pytest.mark.long
-def test_every_state_with_layers_and_merges() -> None:
-    counts = explore(SEEDS[-1], None, 21, whole=False, layers=True)
-    print(counts)
-    assert counts.all_states >= STATES_MIN and counts.kills > 100
+@both_formats
+def test_every_state_with_another_mode_at_each_opening(open_folder: Opener) -> None:
+    check_reach(explore(open_folder, 3, None, STEPS), has_layers=open_folder is as_server)
 
 
 @pytest.mark.long
 def test_every_state_while_a_server_saves_beside_commits() -> None:
-    counts = explore(SEEDS[-1], None, 21, whole=False, layers=True, served=True)
+    check_reach(explore(as_server, 1, "always", 21, busy=True), has_layers=True)
+
+
+def check_reach(counts: Counts, *, has_layers: bool) -> None:
     print(counts)
-    assert counts.all_states >= STATES_MIN and counts.kills > 100
-
-
-def judged(seed: int, mode: SyncMode | None) -> None:
-    counts = explore(seed, mode, 40, whole=False)
-    print(f"seed {seed}, sync {mode or 'of all kinds'}: {counts}")
     assert counts.all_states >= STATES_MIN and counts.kills > 100 and len(counts.shapes) > 20
+    if has_layers:
+        assert counts.layered > counts.openings // 2 and counts.merging > 0
 
 
 def test_possible_outcomes_of_a_write() -> None:

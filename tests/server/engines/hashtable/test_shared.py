@@ -25,6 +25,7 @@ from kvql_server.system.clock import ManualClock
 from kvql_server.system.temporary import Quota, TemporaryFile
 
 from kvql.values import Json
+from tests.folders import as_server
 from tests.hash_tables import step
 from tests.server.engines.fake_disk import MUTATING, Disk, PowerLoss
 from tests.server.engines.layers import tiny_layers
@@ -169,14 +170,14 @@ class Programs:
     def check(self, times: int = 1) -> None:
         """Open the store as a server would after a power loss now."""
         for _ in range(times):
-            engine = HashTableEngine.open(self.folder, files=self.disk.crashed(self.rng), clock=ManualClock())
+            engine = as_server(self.folder, files=self.disk.crashed(self.rng), clock=ManualClock())
             found = keys(engine)
             assert self.shown <= found, "a commit was lost"
             counts = Counter(key.partition("-")[0] for key in found if key[0] == "b")
             assert set(counts.values()) <= {BULK_KEYS}, "a bulk commit is there in part"
 
 
-@pytest.mark.parametrize("seed", [*range(3), *(pytest.param(n, marks=pytest.mark.long) for n in range(3, 30))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 30))])
 @pytest.mark.sampled(2)
 def test_kills_failures_and_power_losses(seed: int, tmp_path: Path) -> None:
     programs = Programs(tmp_path / "store", seed)
@@ -231,7 +232,7 @@ AFTERWARDS = (take_over, read_alone, read_beside, leave, make_room)
 
 
 @pytest.mark.parametrize(
-    "afterwards", [*AFTERWARDS[:3], *(pytest.param(each, marks=pytest.mark.long) for each in AFTERWARDS[3:])]
+    "afterwards", [pytest.param(each, marks=() if each is read_alone else pytest.mark.long) for each in AFTERWARDS]
 )
 @pytest.mark.parametrize("is_bulk", [False, pytest.param(True, marks=pytest.mark.long)], ids=["checkpoint", "bulk"])
 def test_a_writer_is_killed_at_each_change_of_the_disk(afterwards: Any, is_bulk: bool) -> None:

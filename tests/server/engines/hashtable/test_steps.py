@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 import re
 import subprocess
@@ -14,23 +13,25 @@ from pathlib import Path
 
 import pytest
 
+from tests.folders import Opener
+from tests.openers import both_ways, seeds
 from tests.server.engines.steps import HAS_STRACE, NO_STRACE, ROOT, STRACE, Steps, calls, sample
 
 pytestmark = [pytest.mark.long, pytest.mark.skipif(not HAS_STRACE, reason=NO_STRACE)]
 
 
-def test_kills_at_random_system_calls() -> None:
-    seed = int(os.environ.get("KVQL_STEPS_SEED", random.SystemRandom().randrange(2**32)))
-    print(f"seed {seed}; KVQL_STEPS_SEED={seed} repeats it")
+@seeds(2, quick=0)
+def test_kills_at_random_system_calls(open_folder: Opener, seed: int) -> None:
     rng = random.Random(seed)
-    steps = Steps(1, 24)
-    chosen = sample(steps.kills, 20, rng)
+    steps = Steps(open_folder, 1, 24)
+    chosen = sample(steps.kills, 10, rng)
     assert len(steps.kills) > 100 and {kill.call for kill in chosen} >= {"pwrite64", "fdatasync", "fsync"}
     reached = [steps.kill(kill) for kill in chosen]
     print(f"{len(chosen)} of {len(steps.kills)} system calls, recovered at revisions {sorted(set(reached))}")
 
 
-def test_the_order_of_the_system_calls(tmp_path: Path) -> None:
+@both_ways
+def test_the_order_of_the_system_calls(open_folder: Opener, tmp_path: Path) -> None:
     """Data must be synced before it is confirmed, and a name before anything depends on it."""
     store = tmp_path / "store"
     trace = tmp_path / "trace"
@@ -45,6 +46,7 @@ def test_the_order_of_the_system_calls(tmp_path: Path) -> None:
             sys.executable,
             "-m",
             "tests.server.engines.step_writer",
+            open_folder.__name__,
             str(store),
             "1",
             "24",
@@ -61,7 +63,7 @@ def test_the_order_of_the_system_calls(tmp_path: Path) -> None:
         if found is None:
             continue
         call, descriptor, path = found.groups()
-        if call == "pwrite64" and not path.endswith("LOCK"):
+        if call == "pwrite64" and not path.endswith(("LOCK", "SHARED")):
             written.add(path)
         elif call in ("fdatasync", "fsync"):
             written.discard(path)

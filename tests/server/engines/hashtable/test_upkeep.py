@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 from kvql_server.engines.base import Clear, Delete, Put, PutRun, Transaction
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.engines.hashtable.layers import engine as layered
 from kvql_server.engines.hashtable.layers import writer
 from kvql_server.engines.hashtable.store import EXPIRE_STEP, FEW_STEPS, FORGET_STEP, FREE_STEP, UPKEEP_STEPS
@@ -18,6 +17,7 @@ from kvql_server.engines.journal_records import Puts
 from kvql_server.system.clock import ManualClock
 
 import kvql
+from tests.folders import as_server
 from tests.server.engines.fake_disk import Disk
 
 PAIRS = 10_000
@@ -29,7 +29,7 @@ class Untidy:
 
     def __init__(self) -> None:
         self.clock = ManualClock()
-        self.engine = HashTableEngine.open("/store", files=Disk(), clock=self.clock)
+        self.engine = as_server("/store", files=Disk(), clock=self.clock)
         self.store = self.engine._store
 
     async def fill(self) -> None:

@@ -106,6 +106,7 @@ def die_before_publishing(connection: kvql.Connection, statement: str) -> None:
 def test_what_a_read_shows_after_a_death_is_final(program: Program, read_only: bool, is_new: bool) -> None:
     writer = program()
     writer.execute("PUT n 0")
+    writer.execute("VACUUM")
     reader = program(read_only=read_only)
     for n in (1, 2):
         die_before_publishing(writer, "UPDATE n (value + 1)")
@@ -157,6 +158,7 @@ def test_a_program_goes_on_after_a_failed_commit(
 ) -> None:
     writer, other = program(), program()
     writer.execute("PUT n 0")
+    writer.execute("VACUUM")
     with monkeypatch.context() as patch, pytest.raises((TimeLimit, kvql.Error)):
         patch.setattr(kind, name, time_limit)
         writer.execute("UPDATE n 1")

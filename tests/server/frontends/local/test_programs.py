@@ -20,13 +20,14 @@ import pytest
 from click.testing import CliRunner
 from kvql_server.engines import base
 from kvql_server.engines.disk import program_lock
-from kvql_server.engines.hashtable import HashTableEngine, shared
+from kvql_server.engines.hashtable import shared
 from kvql_server.frontends import local
 from kvql_server.tools.commands import verify
 
 import kvql
 from tests.checkout import ROOT
-from tests.hash_tables import commit
+from tests.folders import as_server
+from tests.hash_tables import commit, on_a_layer
 from tests.isolation.append_clients import Client, History, IndexedClient, in_turns
 from tests.isolation.appends import check
 from tests.kvql.client.forking import in_child
@@ -79,6 +80,7 @@ def test_programs_see_the_pairs_and_the_catalog_of_each_other(program: Program) 
     assert other.get("a") is None
     one.execute("PUT a ?", [{"email": "x"}])
     one.execute("CREATE UNIQUE INDEX ON main (email)")
+    one.execute("VACUUM")
     assert refusal(other.execute, "PUT b ?", [{"email": "x"}]).sqlstate == "23505"
     one.execute("ALTER NAMESPACE main SET (max_keys = 1)")
     assert refusal(other.execute, "PUT b ?", [{"email": "y"}]).sqlstate == "53400"
@@ -196,6 +198,7 @@ def test_a_stopped_writer_blocks_only_writers(program: Program, folder: Path, mo
     monkeypatch.setattr(shared, "WAIT_S", 0.05)
     one = program()
     one.execute("PUT a 'old'")
+    one.execute("VACUUM")
     if not (child := os.fork()):
         setattr(shared.SharedEngine, "_publish", lambda _: os.kill(os.getpid(), signal.SIGSTOP))  # noqa: B010 - a method
         try:
@@ -283,8 +286,8 @@ def test_an_idle_program_follows_the_log_that_layers_have_replaced(program: Prog
 
 def test_servers_and_programs_refuse_each_other(program: Program, folder: Path) -> None:
     with program(), pytest.raises(base.Locked, match=f"in use by process {os.getpid()}"):
-        HashTableEngine.open(folder)
-    server = HashTableEngine.open(folder)
+        as_server(folder)
+    server = on_a_layer(as_server(folder))
     assert refusal(program).sqlstate == refusal(lambda: program(read_only=True)).sqlstate == "08001"
     server.close_now()
 
@@ -371,7 +374,7 @@ def test_reading_changes_no_file(program: Program, folder: Path, old: str) -> No
 
 
 def test_a_reader_follows_programs_that_come_and_go(program: Program, folder: Path) -> None:
-    HashTableEngine.open(folder).close_now()
+    as_server(folder).close_now()
     reader = program(read_only=True)
     for n in range(4):
         with program() as writer:

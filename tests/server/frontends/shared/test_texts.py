@@ -74,6 +74,8 @@ def test_a_lost_answer_after_a_restart(tmp_path: Path) -> None:
     try:
         wire = Wire(server)
         wire.execute(put([("a", 1)]))
+        with server.connect() as connection:
+            connection.execute("VACUUM")
         first = wire.execute(repeated(ADD, 1))
         wire.close()
         server.kill()

@@ -7,9 +7,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.executor import Work
 
+from tests.folders import as_server
 from tests.server.busy import BusyStore
 from tests.server.timed import ENGINES, TimedStore
 
@@ -112,7 +112,7 @@ def test_reading_history_conflicts_with_new_commits(store: TimedStore, where: st
 @pytest.mark.parametrize("source", ["t AS OF REVISION ?", "HISTORY OF t"])
 def test_counting_history_yields_to_others(source: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Counting reads the whole history. It must yield to other requests, and must be cancellable."""
-    engine = HashTableEngine.open(tmp_path)
+    engine = as_server(tmp_path)
     busy = BusyStore(engine=engine)
     busy.run("PUT k 0")
     seen = engine.status()["revision"]

@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.engines.index_entries import END, PART
 from kvql_server.sql.expressions import index_terms
 from kvql_server.sql.expressions.library.ordering import group_key, order_key
@@ -21,6 +20,7 @@ import kvql
 import kvql.aio
 from kvql import errors
 from kvql.values import Json
+from tests.folders import as_server
 from tests.golden import harness
 from tests.server.busy import BusyStore
 from tests.server.with_indexes import forced
@@ -295,7 +295,7 @@ def test_a_unique_index_holds_under_many_writers_and_after_a_kill(
 
 @pytest.mark.long
 def test_creating_an_index_lets_others_run(tmp_path: Path) -> None:
-    engine = HashTableEngine.open(tmp_path)
+    engine = as_server(tmp_path)
     busy = BusyStore(engine=engine)
     for at in range(0, 30_000, 5_000):
         rows = ", ".join([f"('k{n:05}', {{\"n\": {n}}})" for n in range(at, at + 5_000)])

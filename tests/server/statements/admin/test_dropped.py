@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from kvql_server.catalog.records import STORAGE
 from kvql_server.engines.base import SYSTEM_NAMESPACE
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.executor import step
 
 import kvql
+from tests.folders import as_server
 from tests.hash_tables import abandon, back_up
 from tests.server.sql.history.test_as_of import add_user
 from tests.server.timed import ENGINES, TimedStore
@@ -189,7 +189,7 @@ def crash(store: TimedStore) -> None:
 def test_it_comes_back_after_a_start(tmp_path: Path, sync: str, end: str) -> None:
     store = TimedStore("hashtable", tmp_path)
     store.close()
-    store.engine = HashTableEngine.open(tmp_path / "store", clock=store.clock, sync=sync)  # type: ignore[arg-type]  # a mode
+    store.engine = as_server(tmp_path / "store", clock=store.clock, sync=sync)  # type: ignore[arg-type]  # a mode
     store.executor.engine = store.engine
     store("CREATE TABLE t (n INTEGER) WITH (history = '2h'); INSERT INTO t (n) VALUES (1), (2)")
     store("DROP NAMESPACE t; CREATE NAMESPACE t; INSERT INTO t VALUES ('k', 5)")

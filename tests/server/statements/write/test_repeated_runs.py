@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, Transaction
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.executor import Executor, Lane, step
 from kvql_server.statements.write import runs
 from kvql_server.system.clock import ManualClock
@@ -19,6 +18,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
+from tests.folders import as_server
 from tests.hash_tables import abandon, commit, state_of
 from tests.server.engines.fake_disk import Disk
 from tests.server.support import PUT, UPDATE, UPSERT, command, request, write
@@ -32,7 +32,7 @@ class Store:
 
     def __init__(self, disk: Disk) -> None:
         self.disk = disk
-        self.engine = HashTableEngine.open("/store", files=disk, clock=ManualClock())
+        self.engine = as_server("/store", files=disk, clock=ManualClock())
         self.executor = Executor(self.engine, self.engine._clock)
 
     def run(self, sent: pb.Request) -> Result:

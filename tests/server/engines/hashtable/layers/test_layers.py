@@ -12,13 +12,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from click.testing import CliRunner
 from kvql_server.engines import base
 from kvql_server.engines.base import Clear, Delete, Put, PutRun, Transaction
 from kvql_server.engines.disk import log, manifest
 from kvql_server.engines.disk.os_files import OsFiles, OsReader
-from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.engines.hashtable.layers import writer
 from kvql_server.engines.hashtable.layers.engine import LayeredEngine
 from kvql_server.engines.hashtable.layers.file import Layer
@@ -28,14 +28,17 @@ from kvql_server.system.clock import ManualClock
 from kvql_server.tools import backup
 from kvql_server.tools.commands import verify
 from kvql_server.tools.examine import examine
+from kvql_server.tools.findings import Effect
 from kvql_server.tools.stored_pairs import contents
 from kvql_server.tools.targets import FolderTarget
 
 import kvql
+from tests.folders import Opener, add_layer, as_program, as_server, with_checkpoints
 from tests.hash_tables import back_up, commit, step
+from tests.openers import BOTH, both_ways, case, seeds
 from tests.server.engines import crash_states
 from tests.server.engines.fake_disk import MUTATING, Disk
-from tests.server.engines.layers import Stepping, tiny_layers
+from tests.server.engines.layers import tiny_layers
 from tests.server.engines.workload import pair_of
 from tests.stores.make import content
 from tests.stores.test_stores import STORES
@@ -51,8 +54,8 @@ def with_tiny_layers(test: Callable[[], None]) -> None:
         test()
 
 
-def opened(disk: Disk, clock: ManualClock | None = None) -> Stepping:
-    return Stepping.open("/store", files=disk, clock=clock or ManualClock())
+def opened(disk: Disk, clock: ManualClock | None = None) -> LayeredEngine:
+    return as_program("/store", files=disk, clock=clock or ManualClock())
 
 
 async def read(snapshot: Any, namespace: str = "a", *where: Any) -> list[Any]:
@@ -87,10 +90,10 @@ async def answers(engine: Any, snapshot: Any, seed: float) -> list[Any]:
     return found
 
 
-def compare_with_memory(seed: int = 0, steps: int = 250) -> None:
+def compare_with_memory(open_folder: Opener = as_program, seed: int = 0, steps: int = 250) -> None:
     """Make random commits. Between them, write and merge layers, load and unload tables, and open the store again."""
     rng, disk, clock = random.Random(seed), Disk(), ManualClock()
-    engines: list[Any] = [MemoryEngine(clock), opened(disk, clock)]
+    engines: list[Any] = [MemoryEngine(clock), open_folder("/store", files=disk, clock=clock)]
     old: list[Any] = []
     for number in range(steps):
         roll, namespace = rng.random(), rng.choice("ab")
@@ -115,14 +118,14 @@ def compare_with_memory(seed: int = 0, steps: int = 250) -> None:
                         engine._expire_page([delete], clock.now())
         elif roll < 0.85:
             engines[1]._resident.budget = rng.choice([0, 0, 10**9])
-            engines[1].rest()
+            add_layer(engines[1])
         elif roll < 0.92 or old:
             for snapshot in old:
                 snapshot.close()
             old = [] if old else [engine.snapshot() for engine in engines]
         else:
             engines[1].close_now()
-            engines[1] = opened(disk, clock)
+            engines[1] = open_folder("/store", files=disk, clock=clock)
         new = [engine.snapshot() for engine in engines]
         for snapshots in filter(None, (new, old)):
             assert step(answers(engines[0], snapshots[0], roll)) == step(answers(engines[1], snapshots[1], roll)), (
@@ -132,7 +135,7 @@ def compare_with_memory(seed: int = 0, steps: int = 250) -> None:
             snapshot.close()
     engines[1].close_now()
     assert examine(disk, "/store").findings == []
-    assert pairs(HashTableEngine.open("/store", files=disk, clock=clock)) == pairs(engines[0])
+    assert pairs(as_server("/store", files=disk, clock=clock)) == pairs(engines[0])
 
 
 def rest_due(engine: Any, clock: ManualClock) -> list[Delete]:
@@ -142,12 +145,12 @@ def rest_due(engine: Any, clock: ManualClock) -> list[Delete]:
     return due
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 8))])
-def test_the_answers_are_those_of_a_store_in_memory(seed: int) -> None:
-    with_tiny_layers(lambda: compare_with_memory(seed))
+@seeds(8, quick=0)
+def test_the_answers_are_those_of_a_store_in_memory(open_folder: Opener, seed: int) -> None:
+    with_tiny_layers(lambda: compare_with_memory(open_folder, seed))
 
 
-def filled(disk: Disk) -> Stepping:
+def filled(disk: Disk) -> LayeredEngine:
     """Return a store with a large layer and four small ones, which change and remove its pairs."""
     engine = opened(disk)
     commit(engine, *(Put("a", key, "old" * 40) for key in KEYS), Put("b", "large", "x" * 40_000))
@@ -174,11 +177,11 @@ def lose_power_during_merges() -> None:
             opened(Disk.holding({path: inode.durable for path, inode in names.items()}))
     for photo in photos:
         for crashed in (crash_states.worst(photo), photo.crashed(rng), photo.crashed(rng)):
-            heir = opened(crashed)
+            heir = rng.choice(BOTH)("/store", files=crashed, clock=ManualClock())
             while heir.merge():
                 pass
             assert pairs(heir) == expected and len(heir._stack.layers) == 2
-    LayeredEngine.checkpoint(engine)
+    engine.checkpoint()
     assert sum(name.startswith("layer-") for name in crash_states.worst(disk).names("/store")) == 1
 
 
@@ -187,7 +190,74 @@ def test_a_merge_goes_on_after_a_power_loss_at_any_call() -> None:
     with_tiny_layers(lose_power_during_merges)
 
 
-def damage_bytes(count: int = 120) -> None:
+@both_ways
+def test_a_merge_of_new_layers_keeps_a_truncation(open_folder: Opener) -> None:
+    disk = Disk()
+    engine = open_folder("/store", files=disk)
+    commit(engine, Put("a", "old", 0), Put("b", "large", "x" * 40_000))
+    add_layer(engine)
+    for write in (Put("a", "early", 1), Clear("a"), Put("a", "late", 2), Put("a", "last", 3)):
+        commit(engine, write)
+        add_layer(engine)
+    assert len(engine._stack.layers) == 2
+    engine.close_now()
+    assert [key for key, _ in pairs(open_folder("/store", files=disk))] == ["last", "late"]
+
+
+def test_a_merge_cuts_off_what_an_interrupted_step_has_left() -> None:
+    """The step may be shorter when it is repeated, because history has ended meanwhile."""
+    disk = Disk()
+    with pytest.MonkeyPatch.context() as patch:
+        tiny_layers(patch, pairs=4)
+        engine = filled(disk)
+        expected = pairs(engine)
+        assert engine.merge()
+    (merge,) = manifest.read(disk, "/store").merges
+    disk.open(f"/store/{merge.file}").write_at(b"x" * 50_000, merge.length)
+    heir = opened(disk.photo())
+    assert not heir.merge()
+    assert len(heir._stack.layers) == 2 and pairs(heir) == expected
+
+
+@both_ways
+def test_a_layer_of_another_store_is_refused(open_folder: Opener) -> None:
+    """The layers of a backup can have the same names."""
+    disk = Disk()
+    engine = filled(disk)
+    engine.close_now()
+    layer = engine._stack.layers[0]
+    disk.open(layer.path).write_at(layer.header._replace(store=bytes(8)).encode(), 0)
+    with pytest.raises(base.Corrupted, match="is not the layer that MANIFEST names: it belongs to store 0000"):
+        open_folder("/store", files=disk)
+
+
+@both_ways
+def test_a_layer_with_an_impossible_time_is_refused(open_folder: Opener) -> None:
+    disk = Disk()
+    engine = filled(disk)
+    engine.close_now()
+    layer = engine._stack.layers[-1]
+    again = writer.Writer(disk.open(layer.path), layer.path, layer.header.salt, layer.size)
+    again.finish(msgspec.structs.replace(layer.directory, time=2**63))
+    assert examine(disk, "/store").effect is Effect.REFUSED
+    with pytest.raises(base.Corrupted, match=f"{layer.name} is damaged at offset {layer.size}"):
+        open_folder("/store", files=disk)
+
+
+def test_a_server_that_refuses_a_damaged_catalog_changes_no_file() -> None:
+    disk = Disk()
+    engine = as_server("/store", files=disk)
+    commit(engine, Put(base.SYSTEM_NAMESPACE, "user", "ann"))
+    engine.save()
+    engine.close_now()
+    disk.names_now[engine._stack.layers[0].path].data[50] ^= 1
+    before = {path: bytes(inode.data) for path, inode in disk.names_now.items()}
+    with pytest.raises(base.Corrupted, match=r"\.kvt is damaged at offset 32"):
+        as_server("/store", files=disk)
+    assert {path: bytes(inode.data) for path, inode in disk.names_now.items()} == before
+
+
+def damage_bytes(open_folder: Opener = as_program, count: int = 120) -> None:
     rng, disk, errors = random.Random(0), Disk(), 0
     engine = filled(disk)
     engine.merge()
@@ -200,7 +270,7 @@ def damage_bytes(count: int = 120) -> None:
         files[path] = files[path][:at] + bytes([files[path][at] ^ 1 << rng.randrange(8)]) + files[path][at + 1 :]
         assert os.path.basename(path) in [finding.file for finding in examine(Disk.holding(files), "/store").findings]
         with suppress(base.Corrupted):
-            snapshot = opened(Disk.holding(files)).snapshot()
+            snapshot = open_folder("/store", files=Disk.holding(files)).snapshot()
             for key in KEYS:
                 try:
                     entry = step(snapshot.get("a", key))
@@ -211,8 +281,9 @@ def damage_bytes(count: int = 120) -> None:
     assert errors > count // 4
 
 
-def test_damage_is_reported_and_never_answered_from_an_older_layer() -> None:
-    with_tiny_layers(damage_bytes)
+@pytest.mark.parametrize(("open_folder", "count"), [case(as_server, 20), case(as_program, 120, is_long=True)])
+def test_damage_is_reported_and_never_answered_from_an_older_layer(open_folder: Opener, count: int) -> None:
+    with_tiny_layers(lambda: damage_bytes(open_folder, count))
 
 
 def test_keys_with_one_hash_do_not_inflate_the_table() -> None:
@@ -244,6 +315,7 @@ def harm(folder: Path, where: str) -> None:
     path.write_bytes(data)
 
 
+@pytest.mark.long
 def test_opening_reads_no_pairs(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with kvql.connect(folder, autocommit=True) as con:
         con.execute("CREATE UNIQUE INDEX ON main (value)")
@@ -255,6 +327,7 @@ def test_opening_reads_no_pairs(folder: Path, monkeypatch: pytest.MonkeyPatch) -
             con.execute("PUT other 7")
 
 
+@pytest.mark.long
 def test_a_lost_block_is_reported_with_its_keys(folder: Path) -> None:
     harm(folder, "offset")
     with kvql.connect(folder, autocommit=True) as con:
@@ -268,6 +341,7 @@ def test_a_lost_block_is_reported_with_its_keys(folder: Path) -> None:
     assert done.exit_code and "from 'k0000' to before 'k0016' cannot be read" in done.output
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("where", ["buckets_at", "list_at", "MANIFEST"])
 def test_repair_rebuilds_what_the_blocks_contain(folder: Path, where: str) -> None:
     (folder / where).unlink() if where == "MANIFEST" else harm(folder, where)
@@ -276,6 +350,8 @@ def test_repair_rebuilds_what_the_blocks_contain(folder: Path, where: str) -> No
     assert (done.exit_code, total(folder)) == (0, (1000, 500_500)), done.output
 
 
+@pytest.mark.long
+@pytest.mark.checkpoints
 def test_copies_have_the_same_content(folder: Path, tmp_path: Path) -> None:
     reader = OsReader()
 
@@ -288,7 +364,7 @@ def test_copies_have_the_same_content(folder: Path, tmp_path: Path) -> None:
     backup.copy_store(reader, str(folder), FolderTarget(reader, files, str(tmp_path / "etcd")))
     assert list((tmp_path / "etcd").glob("checkpoint-*")) and not list((tmp_path / "etcd").glob("layer-*"))
     assert hashed(folder) == hashed(tmp_path / "copy") == hashed(tmp_path / "etcd")
-    server = HashTableEngine.open(folder)
+    server = with_checkpoints(folder)
     commit(server, Put("main", "k0000", 2))
     server.checkpoint()
     server.close_now()
@@ -301,7 +377,7 @@ def test_copies_have_the_same_content(folder: Path, tmp_path: Path) -> None:
 def test_an_interrupted_conversion_loses_nothing(made: Path, tmp_path: Path) -> None:
     disk = Disk.holding({f"/store/{path.name}": path.read_bytes() for path in (made / "store").iterdir()})
     rng, photos = random.Random(0), []
-    engine = LayeredEngine.open("/store", files=disk)
+    engine = as_program("/store", files=disk)
     disk.on_call = lambda name, _: photos.append(disk.photo()) if name in MUTATING else None
     engine.close_now()
     assert manifest.read(disk, "/store").layers
@@ -314,6 +390,7 @@ def test_an_interrupted_conversion_loses_nothing(made: Path, tmp_path: Path) -> 
         shutil.rmtree(place)
 
 
+@pytest.mark.long
 def test_memory_stays_within_the_budget(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(BUDGET_VARIABLE, str(1 << 20))
     with kvql.connect(tmp_path, autocommit=True) as con:

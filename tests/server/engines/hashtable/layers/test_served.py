@@ -70,6 +70,7 @@ async def answers(engine: Any, snapshot: Any, seed: float) -> list[Any]:
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 4))])
+@pytest.mark.sampled(2)
 async def test_answers_are_right_beside_saves_merges_and_loads(seed: int) -> None:
     rng, disk, clock = random.Random(seed), Disk(), ManualClock()
     model, engine = MemoryEngine(clock), opened(disk, clock)
@@ -243,7 +244,7 @@ async def test_only_bulk_writes_wait_for_a_save_that_is_behind(stored: tuple[Any
     engine.tick()
     bulk = asyncio.create_task(engine.fetch_run("new", KEYS, KEYS))
     await engine.fetch([Put("new", "k", 1)])
-    await asyncio.sleep(0.03)
+    await asyncio.sleep(0)  # a task that need not wait ends at its first step
     assert not bulk.done()
     rest(engine)
     await bulk

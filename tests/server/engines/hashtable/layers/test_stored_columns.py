@@ -59,6 +59,7 @@ def test_a_first_query_reads_columns_and_keeps_none(tmp_path, blocks):
         assert ("value", "n") in table.frame.columns.columns
 
 
+@pytest.mark.long
 def test_columns_are_not_kept_beyond_the_budget(tmp_path):
     with kvql.connect(fill(tmp_path), autocommit=True, limits={"memory_bytes": 100_000}) as con:
         for _ in range(3):
@@ -66,6 +67,7 @@ def test_columns_are_not_kept_beyond_the_budget(tmp_path):
         assert not table_of(tmp_path).frame.columns.columns
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("text", ["SELECT n FROM t WHERE g = 1 LIMIT 1", "SELECT EXISTS (SELECT 1 FROM t)::integer"])
 def test_a_query_that_stops_early_reads_few_pairs(tmp_path, blocks, text):
     with kvql.connect(fill(tmp_path), autocommit=True) as con:
@@ -73,6 +75,7 @@ def test_a_query_that_stops_early_reads_few_pairs(tmp_path, blocks, text):
         assert table_of(tmp_path).in_layers is not None and len(blocks) < 10
 
 
+@pytest.mark.long
 def test_layers_without_columns_give_the_same_answers(tmp_path, monkeypatch):
     monkeypatch.setattr(writer, "COLUMN_PAIRS", 10**9)
     with kvql.connect(fill(tmp_path), autocommit=True) as con:
@@ -80,6 +83,7 @@ def test_layers_without_columns_give_the_same_answers(tmp_path, monkeypatch):
         assert table_of(tmp_path).in_layers is not None
 
 
+@pytest.mark.long
 def test_a_damaged_column_costs_no_answer_and_is_reported(tmp_path, caplog):
     [path] = fill(tmp_path).glob("*.kvt")
     with path.open("r+b") as file:
@@ -105,6 +109,7 @@ def _without_one(values, complete):
     return (column for column in packed.columns_of(values, complete) if column[0] != ("g",))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("fault", "reason"),
     [
@@ -118,6 +123,7 @@ def test_verify_compares_columns_with_pairs(tmp_path, monkeypatch, fault, reason
     assert {one.reason for one in examine(OsReader(), str(fill(tmp_path))).findings} == {reason}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "script", ["DROP NAMESPACE t PURGE", "ALTER NAMESPACE t SET (history = '0s'); UPDATE t SET secret = 'none'; VACUUM"]
 )

@@ -23,6 +23,7 @@ from kvql_server.tools.commands import verify
 from kvql_server.tools.examine import examine
 
 import kvql
+from tests.folders import add_layer
 from tests.hash_tables import step
 from tests.server.engines.fake_disk import Disk
 from tests.server.engines.hashtable.layers.test_layers import KEYS, opened, with_tiny_layers
@@ -67,7 +68,7 @@ def compare_with_memory(seed: int = 0, steps: int = 300) -> None:
             refused += type(first) is Duplicate
         elif roll < 0.85:
             engines[1]._resident.budget = rng.choice([0, 0, 0, 10**9])
-            engines[1].rest()
+            add_layer(engines[1])
         elif roll < 0.88:
             declared = [UNIQUE, PLAIN][: 3 - len(declared)]
         elif roll < 0.92 or old is not None:
@@ -76,7 +77,7 @@ def compare_with_memory(seed: int = 0, steps: int = 300) -> None:
             if rng.random() < 0.2:  # a tool writes a layer, and does not know the indexes
                 engines[1].close_now()
                 engines[1] = opened(disk, clock)
-                engines[1].rest()
+                add_layer(engines[1])
             engines[1].close_now()
             engines[1] = opened(disk, clock)
         if rng.random() < 0.7:
@@ -89,7 +90,7 @@ def compare_with_memory(seed: int = 0, steps: int = 300) -> None:
     assert stored > steps // 3 and refused > 5
 
 
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(n, marks=pytest.mark.long) for n in range(2, 6))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 6))])
 def test_the_answers_are_those_of_indexes_in_memory(seed: int) -> None:
     with_tiny_layers(lambda: compare_with_memory(seed))
 
@@ -141,6 +142,7 @@ def test_a_new_program_uses_the_indexes_without_reading_all_pairs(folder: Path, 
         assert len(blocks) < 20  # the pairs fill more than 50
 
 
+@pytest.mark.long
 def test_indexes_stay_within_the_budget(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(BUDGET_VARIABLE, str(1 << 18))
     with kvql.connect(folder, autocommit=True) as con:
@@ -153,6 +155,7 @@ def test_indexes_stay_within_the_budget(folder: Path, monkeypatch: pytest.Monkey
         assert sum(index.bytes for index in indexes) < 1 << 18
 
 
+@pytest.mark.long
 def test_old_values_and_dropped_indexes_leave_the_disk(folder: Path) -> None:
     with kvql.connect(folder, autocommit=True) as con:
         con.execute("ALTER NAMESPACE main SET (history = '0s')")
@@ -167,6 +170,7 @@ def test_old_values_and_dropped_indexes_leave_the_disk(folder: Path) -> None:
             con.execute("CREATE UNIQUE INDEX by_email ON main (email)")
 
 
+@pytest.mark.long
 def test_a_damaged_index_is_reported_and_repaired(folder: Path) -> None:
     stack = stack_of(folder)
     for name in stack.indexes["main"]:
@@ -186,6 +190,7 @@ def test_a_damaged_index_is_reported_and_repaired(folder: Path) -> None:
     assert len(stack_of(folder).indexes["main"]) >= 1
 
 
+@pytest.mark.long
 def test_an_index_whose_condition_has_a_new_meaning_is_rebuilt(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(index_terms, "definition", index_terms.definition.__wrapped__)
     monkeypatch.setenv(BUDGET_VARIABLE, "0")
@@ -207,6 +212,7 @@ def test_an_index_whose_condition_has_a_new_meaning_is_rebuilt(tmp_path: Path, m
         assert con.execute(query).fetchall() == [("k7",)]
 
 
+@pytest.mark.long
 def test_entries_of_another_version_are_not_used(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(index_terms, "definition", index_terms.definition.__wrapped__)
     monkeypatch.setattr(index_terms, "VERSION", index_terms.VERSION + 1)
