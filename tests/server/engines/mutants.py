@@ -478,6 +478,8 @@ def function_of(mutant: Mutant) -> FunctionType:
     found: Any = importlib.import_module(f".{mutant.module}", PACKAGE)
     for name in mutant.function.split("."):
         found = inspect.unwrap(getattr(found, name))
+    if inspect.ismethod(found):
+        found = found.__func__
     assert isinstance(found, FunctionType)
     return found
 
