@@ -87,6 +87,9 @@ class Rewriting(Protocol):
     async def vacuum(self, pause: Pause) -> None:
         """Rewrite the files while other requests run, so that values whose history has ended leave the disk."""
 
+    def check_purge(self) -> None:
+        """Raise :class:`StoreFull` if upkeep has no room to erase the namespaces that were just purged."""
+
 
 def rewriting(engine: Engine) -> Rewriting | None:
     """Return the engine unless another database has its files."""

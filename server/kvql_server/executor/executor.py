@@ -492,9 +492,11 @@ class Executor:
             if not isinstance(outcome, Conflict):
                 if key is not None:
                     key.committed()
-                if retention.follow(call, transaction.writes.of(SYSTEM_NAMESPACE).values()):
-                    await self.tick()
                 call.work.saw(outcome)
+                if retention.follow(call, transaction.writes.of(SYSTEM_NAMESPACE).values()):
+                    from kvql_server.statements.admin import dropped
+
+                    await dropped.finish_purge(call)
                 result.revision = outcome
                 return result
             tried += 1

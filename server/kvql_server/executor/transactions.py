@@ -145,11 +145,11 @@ async def _commit(call: Call) -> Result:
         call.work.saw(current.revision)
         current.close()
         raise conflict_error(outcome, transaction)
+    call.work.saw(outcome)
     if retention.follow(call, catalog):
         from kvql_server.statements.admin import dropped
 
-        await dropped.remove_due(call.engine, call.access.catalog)
-    call.work.saw(outcome)
+        await dropped.finish_purge(call)
     return Result(revision=outcome)
 
 

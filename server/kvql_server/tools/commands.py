@@ -377,6 +377,8 @@ def _status_lines(found: dict[str, Any]) -> Iterator[tuple[str, str]]:
         f"{counted(found['segments'], 'segment')}, {counted(found['records'], 'record')}, {found['log_bytes']:,} bytes "
         f"({found['log_bytes_allocated']:,} on the disk)",
     )
+    if found["erasure_waits"]:
+        yield "erasure", "waits for room: removed values are still in the files; free some disk space"
     if found["checkpoint"] is None:
         yield "checkpoint", "none"
         return

@@ -100,7 +100,7 @@ def plan(files: Reader, done: Examination) -> Plan:
         _cut(made, chosen)
     if layers and chosen is done:
         made.layers, made.rewrite = layers, True
-        made.aside += [*layers, *(merge.file for merge in made.manifest.merges)]
+        made.aside += [*layers, *(merge.file for merge in made.manifest.merges if merge.file in done.names)]
     _tidy(made, done, chosen)
     return made
 

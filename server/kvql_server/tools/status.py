@@ -12,6 +12,7 @@ from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.files import Reader, missing
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.hashtable import checkpoint_file
+from kvql_server.engines.hashtable.layers.room import ERASURE_WAITS
 from kvql_server.engines.hashtable.layers.stack import Stack
 from kvql_server.tools.examine import NoStore
 
@@ -30,6 +31,7 @@ def figures(reader: Reader, folder: str, now: float) -> dict[str, Any]:
         try:
             shown = {**_store(folder, found), **_log(reader, folder, found), **_checkpoint(reader, folder, found, now)}
             shown["time"] = max(shown["time"], shown.get("checkpoint_time", 0))
+            shown["erasure_waits"] = ERASURE_WAITS in reader.names(folder)
             return {**shown, "ahead_s": max(0, round(shown["time"] / 1_000_000 - now))}
         except FileNotFoundError as e:
             # the server may have replaced this file by a newer one, so read MANIFEST, the list of files, again

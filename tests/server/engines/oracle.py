@@ -423,6 +423,9 @@ class Oracle:
         """Always None, because this engine writes no files that could fail."""
         return None
 
+    def check_purge(self) -> None:
+        """Do nothing, because there are no files."""
+
     async def vacuum(self, pause: base.Pause) -> None:
         """There are no files."""
 

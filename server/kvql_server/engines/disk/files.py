@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import errno
 import math
-from typing import Final, Protocol
+from abc import ABC, abstractmethod
+from typing import Final, NamedTuple, Protocol
 
 from kvql_server.engines import base
 
@@ -94,6 +95,21 @@ class Files(Reader, Protocol):
     def remove(self, path: str) -> None: ...
 
     def sync_folder(self, folder: str) -> None: ...
+
+
+class Space(NamedTuple):
+    """The free bytes of a disk, and how many of them should stay free."""
+
+    free: int
+    spare: int
+
+
+class MeasuredFiles(ABC):
+    """Files on a disk that reports its free space."""
+
+    @abstractmethod
+    def space(self, folder: str) -> Space | None:
+        """Return the space of the folder's disk, or None if it is unknown."""
 
 
 class SparingFiles:

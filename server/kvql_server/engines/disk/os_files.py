@@ -16,12 +16,12 @@ from typing import Any, Final, NamedTuple, TypeVar
 from weakref import WeakSet
 
 from kvql_server.engines import base
-from kvql_server.engines.disk.files import Lock, SparingFiles
+from kvql_server.engines.disk.files import Lock, MeasuredFiles, Space, SparingFiles
 
 T = TypeVar("T")
 
 SPARE_BYTES = 64 << 20
-"""The space that programs leave on a disk. On a small one, they leave an eighth of it."""
+"""The space that programs, and the upkeep of a server, leave on a disk. On a small one, they leave an eighth."""
 _ZEROS_MAX: Final = 1 << 20
 _NO_FULL_SYNC: Final = (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY)
 
@@ -305,7 +305,15 @@ def is_alive(process: int) -> bool:
     return True
 
 
-class OsFiles:
+def _space(fd: int) -> Space | None:
+    disk = os.fstatvfs(fd)
+    if not disk.f_blocks:
+        return None
+    free = (disk.f_bavail if os.geteuid() else disk.f_bfree) * disk.f_frsize
+    return Space(free, min(SPARE_BYTES, disk.f_blocks * disk.f_frsize // 8))
+
+
+class OsFiles(MeasuredFiles):
     """The operations on real files and folders. Tests use other classes, which simulate a disk."""
 
     compresses = False
@@ -318,6 +326,15 @@ class OsFiles:
 
     def names(self, folder: str) -> list[str]:
         return sorted(os.listdir(folder))
+
+    def space(self, folder: str) -> Space | None:
+        with suppress(OSError):
+            fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+            try:
+                return _space(fd)
+            finally:
+                os.close(fd)
+        return None
 
     def lock(self, folder: str) -> OsLock:
         return OsLock(folder)
@@ -373,11 +390,8 @@ class _SparingFile(OsFile):
 
     def _check_room(self, end: int) -> None:
         growth = 0 if self._files.uses_spare else end - self.size()
-        if growth > 0:
-            disk = os.fstatvfs(self._fd)
-            free = (disk.f_bavail if os.geteuid() else disk.f_bfree) * disk.f_frsize
-            if disk.f_blocks and free - growth < min(SPARE_BYTES, disk.f_blocks * disk.f_frsize // 8):
-                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), self._path)
+        if growth > 0 and (space := _space(self._fd)) is not None and space.free - growth < space.spare:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), self._path)
 
 
 class OsReader:

@@ -581,6 +581,9 @@ class HashTableEngine:
         """Whether a namespace was removed permanently since the last call of :meth:`shorten_log`."""
         return self._store.purged
 
+    def check_purge(self) -> None:
+        """Do nothing: only a server on a folder can predict whether the files can be rewritten."""
+
     def shorten_log(self) -> None:
         """Write a checkpoint now. If this fails, the reason is logged, and the log still contains all commits."""
         self._store.purged = False

@@ -447,6 +447,12 @@ def why_unknown(files: Reader, path: str, found: Manifest, revision: int) -> str
     return None
 
 
+def unlisted(files: Reader, folder: str, found: Manifest) -> list[str]:
+    """Return the names of the store's files that MANIFEST does not have."""
+    listed = found.files
+    return [name for name in files.names(folder) if name not in listed and OURS.fullmatch(name)]
+
+
 def remove_leftovers(files: Files, paths: list[str]) -> None:
     for path in paths:
         if "logging" in sys.modules:  # otherwise no handler shows it; most programs remove an empty log

@@ -37,7 +37,7 @@ from kvql_server.catalog.records import (
     decode,
     encode,
 )
-from kvql_server.engines import base
+from kvql_server.engines import base, management
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.model import rules
@@ -193,6 +193,19 @@ async def listed(transaction: Transaction, call: Call) -> list[Notice]:
     more = ", …" if len(names) > _LISTED_MAX else ""
     message = f"dropped namespaces that can be restored: {', '.join(shown)}{more}"
     return [Notice(message, restoring(first, "" if is_free else _another(first)))]
+
+
+async def finish_purge(call: Call) -> None:
+    """Remove the namespaces that a commit has purged. Raise 53100 if their values must stay in the files for now."""
+    catalog = call.access.catalog
+    while await remove_due(call.engine, catalog) and catalog.ends and catalog.ends[0][0] == 0:
+        await call.work.pause()
+    try:
+        if (files := management.rewriting(call.engine)) is not None:
+            files.check_purge()
+    except base.StoreFull as e:
+        message = f"the namespace was dropped, but its values are still in the files: {e}"
+        raise errors.error(errors.DISK_FULL, message, hint="free some space; the server then removes them") from e
 
 
 async def remove_due(engine: ManagedEngine, catalog: Catalog) -> bool:

@@ -9,5 +9,6 @@ layer, and asks the layers for all other keys, the newest one first.
 - ``stored_index`` reads and writes the entries of indexes.
 - ``resident`` decides what stays in memory, and moves the tables onto newer layers.
 - ``saving`` writes the changes of a store as a layer. ``merging`` makes one layer of several.
+- ``room`` keeps both out of the disk space that writes need.
 - ``engine`` decides when these things happen, and changes MANIFEST. ``served`` does the same in a server.
 """

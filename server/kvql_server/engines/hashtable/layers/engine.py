@@ -8,19 +8,20 @@ from __future__ import annotations
 import os
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
-from typing import Final
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
+from typing import Any, Final, Self
 
 import msgspec
 
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest, record
-from kvql_server.engines.disk.files import SparingFiles
+from kvql_server.engines.disk.files import Lock, SparingFiles
 from kvql_server.engines.disk.folder import Folder
-from kvql_server.engines.disk.log import FULL, Log
+from kvql_server.engines.disk.log import FULL, Log, SyncMode
 from kvql_server.engines.hashtable import recovery
 from kvql_server.engines.hashtable.engine import RETRY_US, HashTableEngine
-from kvql_server.engines.hashtable.layers import merging, saving, stored_index
+from kvql_server.engines.hashtable.follower import Follower
+from kvql_server.engines.hashtable.layers import merging, room, saving, stored_index
 from kvql_server.engines.hashtable.layers.file import Damaged, Layer, Pieces
 from kvql_server.engines.hashtable.layers.resident import default_budget
 from kvql_server.engines.hashtable.layers.stack import LOOK_UP_PAIRS, Stack
@@ -76,6 +77,18 @@ class LayeredEngine(HashTableEngine):
         self._looked_at = clock.steady() - _LOOK_US
         self._damaged: set[str] = set()
         """The paths of layers that cannot be merged."""
+        self._room = room.Room(folder, clock, self._interval_us)
+
+    @classmethod
+    def _recover(cls, source: Follower, lock: Lock, clock: Clock, sync: SyncMode, interval_s: float) -> Self:
+        try:
+            return super()._recover(source, lock, clock, sync, interval_s)
+        except (OSError, base.StoreFull) as e:
+            # recovery writes only after it has found that the unlisted files have no newer commits
+            can_remove = room.is_full(e) and manifest.NAME in source.files.names(source.folder)
+            if not (can_remove and room.remove_unneeded(source.files, source.folder)):
+                raise
+        return super()._recover(source, lock, clock, sync, interval_s)
 
     @staticmethod
     def new_store() -> Store:
@@ -135,9 +148,18 @@ class LayeredEngine(HashTableEngine):
             files.uses_spare = log.is_tight = False
 
     def _reserve(self, size: int, revisions: int) -> None:
-        super()._reserve(size, revisions)
+        try:
+            super()._reserve(size, revisions)
+        except base.StoreFull:
+            with suppress(OSError):
+                self._give_way()
+            super()._reserve(size, revisions)
         self._has_written = True
         self._note_growth(size)
+
+    def _give_way(self) -> None:
+        """Free the disk space that upkeep has taken, because a write needs it."""
+        room.remove_merges(self._folder.files, self._folder.path)
 
     def _note_growth(self, size: int) -> None:
         if self._log.segment.end + size - self._tended[1] >= RUNNING[1] and self.on_growth is not None:
@@ -178,7 +200,7 @@ class LayeredEngine(HashTableEngine):
                 self._looked_at = self._clock.steady()
                 self._look()
             if self._clock.steady() >= self._retry_at and store.backlog is None:
-                if is_time and (self._owes_erasure or not self._folder.manifest.merges) and self._is_overdue():
+                if is_time and (self._owes_erasure or not self._folder.manifest.merges) and self._may_erase():
                     self._erase(steps=_ALL if self._owes_erasure else 1)
                 elif (has_written and self._is_log_long(*limits)) or self._has_new_index():
                     if is_loading and store.revision - self._saved < RUNNING[0]:
@@ -195,9 +217,11 @@ class LayeredEngine(HashTableEngine):
         """Write a layer if the next opening would take long without it, and erase values whose time has come."""
         with self._optional():
             self._look()
-            if self.has_purged:
+            with self._using_spare():
+                erases = (self.has_purged or self._is_overdue()) and self._erasure_lack() is None
+            if erases and self.has_purged:
                 self.shorten_log()
-            elif self._is_overdue():
+            elif erases:
                 self._erase()
             elif self._stack.indexes and not self.indexes.are_declared:
                 pass  # the layer would lack the entries of the indexes
@@ -254,6 +278,28 @@ class LayeredEngine(HashTableEngine):
                 return True
         return False
 
+    def _may_erase(self) -> bool:
+        """Return whether erasure is overdue, and has room. Otherwise the other upkeep must go on without it."""
+        return self._is_overdue() and self._erasure_lack() is None
+
+    def _erasure_bytes(self) -> int:
+        saved = room.merged_bytes(self._stack, self._store, self._history_time())
+        return saved + room.unsaved_bytes(self._stack, self._store)
+
+    def _erasure_lack(self) -> OSError | None:
+        """Return an error if there is no room to merge all layers, and then report that erasure waits."""
+        lack = self._room.lack(self._erasure_bytes(), self._unfinished_bytes)
+        if lack is not None:
+            self._room.delay_erasure(lack)
+        return lack
+
+    @property
+    def _unfinished_bytes(self) -> int:
+        return sum(merge.length for merge in self._folder.manifest.merges)
+
+    def status(self) -> dict[str, Any]:
+        return super().status() | {"erasure_waits": self._room.erasure_waits}
+
     def _is_erasing(self) -> bool:
         return bool(self._folder.manifest.merges) and self._is_overdue()
 
@@ -263,13 +309,15 @@ class LayeredEngine(HashTableEngine):
         """Merge the log and all layers into one layer now. Raises :class:`base.EngineError` if this fails."""
         self._check()
         self._finish_job()
+        self._room.forget_failure()
         try:
             try:
                 self._erase(waits=True)
             except OSError as e:
                 if e.errno not in FULL or self._sparing is None:
                     raise
-                self._make_room()
+                with self._changing(saves=False, waits=True):
+                    self._make_room()
                 self._erase(waits=True)
         except OSError as e:
             kind = base.StoreFull if e.errno in FULL else base.DiskFailed
@@ -278,12 +326,25 @@ class LayeredEngine(HashTableEngine):
 
     def _make_room(self) -> None:
         """Remove the files that the store does not need: spare log files, and unfinished merges."""
-        with self._changing(saves=False, waits=True):
-            folder = self._folder
-            folder.files.sync_folder(folder.path)  # otherwise a power loss can bring back an older MANIFEST
-            self._remove_unlisted(keeps_log=False)
-            if folder.manifest.merges:
-                self._publish_files(msgspec.structs.replace(folder.manifest, merges=()))
+        folder = self._folder
+        if manifest.read(folder.files, folder.path) != folder.manifest:
+            return  # a change of MANIFEST has failed half-way, so the files of both must stay
+        room.remove_unneeded(folder.files, folder.path)
+        if folder.manifest.merges:
+            self._publish_files(msgspec.structs.replace(folder.manifest, merges=()))
+
+    @contextmanager
+    def _returning_space(self, *, erases: bool) -> Iterator[None]:
+        """If the work inside runs out of space, free all that upkeep has taken."""
+        try:
+            yield
+        except OSError as e:
+            if e.errno in FULL:
+                with suppress(OSError):
+                    self._make_room()
+                if erases:
+                    self._room.delay_erasure(e)
+            raise
 
     async def vacuum(self, pause: base.Pause) -> None:
         self.checkpoint()
@@ -337,6 +398,13 @@ class LayeredEngine(HashTableEngine):
 
     def _save(self, *, erases: bool) -> None:
         """Write a layer, and remove the log before it. If it ``erases``, also drop the unfinished merges."""
+        is_first = not self._stack.layers
+        with self._returning_space(erases=erases):
+            self._save_changes(erases=erases)
+        if is_first:
+            self._room.end_delay()
+
+    def _save_changes(self, *, erases: bool) -> None:
         while True:
             self._check_whole()
             changes = self._changes()
@@ -370,9 +438,12 @@ class LayeredEngine(HashTableEngine):
         folder = self._folder
         if written is not None:
             written.file.truncate(length)
-            yield Writer(written.file, written.path, written.header.salt, length)
+            writer = Writer(written.file, written.path, written.header.salt, length)
+            writer.allowed = self._room.allowed
+            yield writer
             return
         writer = Writer.create(folder.files, folder.path, folder.manifest.epoch, folder.manifest.store, revision)
+        writer.allowed = self._room.allowed
         try:
             yield writer
             folder.files.sync_folder(folder.path)
@@ -393,8 +464,7 @@ class LayeredEngine(HashTableEngine):
         self._remove_unlisted(keeps_log=keeps_log)
 
     def _unlisted(self) -> list[str]:
-        names, listed = self._folder.files.names(self._folder.path), self._folder.manifest.files
-        return [name for name in names if name not in listed and recovery.OURS.fullmatch(name)]
+        return recovery.unlisted(self._folder.files, self._folder.path, self._folder.manifest)
 
     def _remove_unlisted(self, *, keeps_log: bool) -> None:
         folder, names = self._folder, self._unlisted()
@@ -419,9 +489,14 @@ class LayeredEngine(HashTableEngine):
         free = max(
             (at + 1 for at, one in enumerate(layers) if one.name in busy or one.path in self._damaged), default=0
         )
-        if chosen := merging.similar(layers[free:]):
-            return chosen, None
+        chosen = merging.similar(layers[free:])
+        for start in range(len(chosen) - merging.FAN + 1)[: merging.FAN]:  # it may fit without the oldest ones
+            if self._room.lack(self._merged_bytes(chosen[start:])) is None:
+                return chosen[start:], None
         return ([layer for layer in layers if layer.name in merges[-1].inputs], merges[-1]) if merges else None
+
+    def _merged_bytes(self, inputs: Sequence[Layer]) -> int:
+        return room.merged_bytes(Stack(inputs), self._store, self._history_time())
 
     def merge(self) -> bool:
         """Make a step of merging. Return whether there is more to do."""
@@ -436,6 +511,25 @@ class LayeredEngine(HashTableEngine):
             self._step(*chosen)
 
     def _step(self, inputs: Sequence[Layer], begun: manifest.Merge | None) -> None:
+        """Make a step of a merge. Without room for all of it, drop the merge and raise OSError."""
+        try:
+            with self._returning_space(erases=self._erases(inputs)):
+                if lack := self._room.lack(self._merged_bytes(inputs), 0 if begun is None else begun.length):
+                    raise lack
+                self._publish_step(inputs, begun)
+        except OSError as e:
+            if e.errno in FULL and not isinstance(e, room.NoRoom):
+                self._room.note_failure(self._merged_bytes(inputs))
+            raise
+
+    def _erases(self, inputs: Sequence[Layer]) -> bool:
+        """Return whether a merge of these layers removes values whose history has ended."""
+        if inputs[0].directory.after:
+            return False
+        old, now = Stack(inputs), self._history_time()
+        return any(old.has_ended(journal, now) for journal in list(self._store.journals.values()))
+
+    def _publish_step(self, inputs: Sequence[Layer], begun: manifest.Merge | None) -> None:
         found, revision = self._folder.manifest, inputs[-1].directory.revision
         others = tuple(merge for merge in found.merges if merge != begun)
         self._check_whole()
@@ -446,6 +540,8 @@ class LayeredEngine(HashTableEngine):
                 self._damaged.add(e.path)
             if begun is not None:
                 self._publish_files(msgspec.structs.replace(found, merges=others))
+            if begun is not None and isinstance(e, FileNotFoundError):
+                raise room.NoRoom("writes needed the disk space of a merge") from None
             raise
         names = tuple(layer.name for layer in inputs)
         if note_at:
@@ -454,19 +550,22 @@ class LayeredEngine(HashTableEngine):
             return
         at = [layer.file for layer in found.layers].index(names[0])
         layers = (*found.layers[:at], manifest.Layer(name, revision), *found.layers[at + len(names) :])
-        old, now = Stack(inputs), self._history_time()
-        has_erased = at == 0 and any(old.has_ended(journal, now) for journal in list(self._store.journals.values()))
+        has_erased = self._erases(inputs)
         self._publish_files(msgspec.structs.replace(found, layers=layers, merges=others), keeps_log=not has_erased)
+        if at == 0:
+            self._room.end_delay()
 
     def _write_step(self, inputs: Sequence[Layer], begun: manifest.Merge | None) -> tuple[str, int, int]:
         """Return the name of the new layer, the offset of its last note or 0 if it is complete, and its length."""
         written, note_at, length = None, 0, 0
-        if begun is not None:
-            path, note_at, length = os.path.join(self._folder.path, begun.file), begun.note, begun.length
-            written = Pieces(self._folder.files.open(path), path)
-            if written.size < length:
-                raise Damaged(path, written.size, "it is cut short")
-        with self._writer(written, inputs[-1].directory.revision, length) as writer:
+        with ExitStack() as stack:
+            if begun is not None:
+                path, note_at, length = os.path.join(self._folder.path, begun.file), begun.note, begun.length
+                written = Pieces(self._folder.files.open(path), path)
+                stack.callback(written.close)  # an open file would keep its space after it was removed
+                if written.size < length:
+                    raise Damaged(path, written.size, "it is cut short")
+            writer = stack.enter_context(self._writer(written, inputs[-1].directory.revision, length))
             note_at = merging.Merge(Stack(inputs), self._store, self._history_time()).step(writer, written, note_at)
         return writer.name, note_at, writer.offset
 

@@ -9,6 +9,8 @@ import os
 import struct
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
+from functools import cached_property
+from itertools import pairwise
 from operator import attrgetter
 from typing import Annotated, Any, Final, NamedTuple, TypeAlias, TypeVar
 from zlib import crc32
@@ -272,6 +274,15 @@ class Layer(Pieces):
     @classmethod
     def open(cls, files: Reader, path: str) -> Layer:
         return cls(files.open(path), path)
+
+    @cached_property
+    def lengths(self) -> dict[int, int]:
+        """The number of bytes of each part and each block of history, by its offset."""
+        offsets = [self.directory_at]
+        for section in self.directory.sections:
+            offsets += [part.offset for part in section.parts]
+            offsets += [block.offset for block in section.history]
+        return {start: end - start for start, end in pairwise(sorted(offsets))}
 
     def block(self, offset: int) -> tuple[list[str], list[Entry]]:
         return self.decoded(offset, decode_pairs)

@@ -72,7 +72,7 @@ class _TableChanges:
             store.indexes.load(indexes[name])
             self._new[name] = indexes[name].entries.page("", None, 2**62)
         journal.trim(changes.now)
-        self._section = Section(table.name, _totals(table), is_whole, bool(after) and is_stale(table, after))
+        self._section = Section(table.name, totals_of(table), is_whole, bool(after) and is_stale(table, after))
         self._section.floor, self._section.floor_time = changes.revision, changes.now
         self._records: list[Record] = []
         if journal.keep_us:
@@ -130,6 +130,8 @@ def is_stale(table: Table, after: int) -> bool:
     return table.outdated > after and is_unkept and table.name != base.SYSTEM_NAMESPACE
 
 
-def _totals(table: Table) -> Totals:
-    size = table.bytes - sum(index.bytes for index in table.indexes.values())
-    return Totals(table.live, size, table.expiring, tuple(sorted(kind.__name__ for kind in table.kinds)), table.longest)
+def totals_of(table: Table) -> Totals:
+    size = table.bytes - sum(index.bytes for index in list(table.indexes.values()))
+    return Totals(
+        table.live, size, table.expiring, tuple(sorted(kind.__name__ for kind in list(table.kinds))), table.longest
+    )

@@ -6,6 +6,7 @@ Once the store is open, only the worker changes MANIFEST. It runs one job at a t
 from __future__ import annotations
 
 import asyncio
+import threading
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
@@ -16,9 +17,11 @@ from typing import Any, Final
 import msgspec
 
 from kvql_server.engines import base
+from kvql_server.engines.disk import manifest
 from kvql_server.engines.hashtable.engine import HashTableEngine
 from kvql_server.engines.hashtable.layers import saving
 from kvql_server.engines.hashtable.layers.engine import CLOSING, RUNNING, LayeredEngine
+from kvql_server.engines.hashtable.layers.file import Layer
 from kvql_server.engines.hashtable.layers.resident import default_budget
 from kvql_server.engines.hashtable.layers.stored_index import StoredEntries
 from kvql_server.engines.hashtable.store import Store
@@ -33,6 +36,8 @@ REST: Final = 3
 """The worker sleeps so many times as long as it computes, unless it is behind or VACUUM waits for it."""
 MERGE_S: Final = 0.5
 """The time after which a job begins no further step of a merge."""
+STEP_WAIT_S: Final = 2.0
+"""How long a write without space waits for a step of a merge, in order to take the space of the merge."""
 RECORDS_BYTES: Final = 1 << 30
 """Old records of the server alone cause a merge of all layers after one interval for so many of their bytes."""
 _ALL: Final = 2**62
@@ -56,6 +61,8 @@ class ServedEngine(LayeredEngine):
         self._erased: str | None = None
         """While all layers are being merged, the name of the oldest one."""
         self._is_overrun = False
+        self._stepping = threading.Lock()
+        """The worker holds it during each step of a merge."""
         self._waited = 0, 0
         """The number of reads that requests had waited for at the last commit, and the time when it last grew."""
 
@@ -112,6 +119,21 @@ class ServedEngine(LayeredEngine):
 
         return await super().commit_large(transaction, fetched(), pause)
 
+    def _give_way(self) -> None:
+        if not (self._stepping.locked() or self._folder.manifest.merges):
+            return
+        self._store.threads.rest = 0
+        if self._stepping.acquire(timeout=STEP_WAIT_S):  # this blocks all requests, but once for a merge
+            try:
+                super()._give_way()
+            finally:
+                self._stepping.release()
+
+    def check_purge(self) -> None:
+        has_purged, self._store.purged = self._store.purged, False
+        if has_purged and (lack := self._erasure_lack()) is not None:
+            raise base.StoreFull(lack.strerror)
+
     # ── choosing the next job ─────────────────────────────────────────────────────────────────────────────────
 
     def upkeep(self) -> Iterator[None]:
@@ -138,6 +160,7 @@ class ServedEngine(LayeredEngine):
         if self._erased is not None and self._stack.layers[0].name != self._erased:
             self._end_erasure()
         if self._requested > self._begun:
+            self._room.forget_failure()
             return self._begin_erasure()
         steady = self._clock.steady()
         if steady >= self._retry_at:
@@ -169,7 +192,7 @@ class ServedEngine(LayeredEngine):
         # each attempt merges all that comes before a damaged piece, so make them seldom
         self._looked_at = steady + (self._interval_us if self._damaged else 0)
         layers, merges = self._stack.layers, self._folder.manifest.merges
-        return not any(merge.inputs[0] == layers[0].name for merge in merges) and self._is_overdue()
+        return not any(merge.inputs[0] == layers[0].name for merge in merges) and self._may_erase()
 
     def _is_overdue(self) -> bool:
         """Also count the system namespace, which has old signing keys and the stored results of requests."""
@@ -213,6 +236,10 @@ class ServedEngine(LayeredEngine):
         while self._next_merge() is not None and time.monotonic() < ends_s:
             self._merge(1)
 
+    def _step(self, inputs: Sequence[Layer], begun: manifest.Merge | None) -> None:
+        with self._stepping:
+            super()._step(inputs, begun)
+
     def _changing(self, *, saves: bool, waits: bool = False) -> AbstractContextManager[bool]:
         return nullcontext(True)
 
@@ -226,7 +253,9 @@ class ServedEngine(LayeredEngine):
         damaged = next(
             (f"{layer.path} is damaged" for layer in self._stack.layers if layer.path in self._damaged), None
         )
-        return super().status() | {"checkpoint_error": self._error or damaged}
+        status = super().status()
+        waits = "erasure waits for room" if status["erasure_waits"] else None
+        return status | {"checkpoint_error": self._error or damaged or waits}
 
     def _prepare_close(self) -> None:
         """Write a layer if the next start would take long without it. Erasing can take long, so it waits for that."""

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from array import array
 from bisect import bisect_left
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import pairwise
 from typing import Any, Final, Self
 from zlib import crc32
@@ -59,6 +60,8 @@ class Writer:
         self.path, self.name = path, os.path.basename(path)
         self.offset = offset
         """The offset of the next piece."""
+        self.allowed: Callable[[int], int] | None = None
+        """A function that takes the present size of the file, and returns the size that it may reach."""
         self._salt = salt
         self._buffer: list[bytes] = []
         self._written = self._checked = offset
@@ -92,6 +95,8 @@ class Writer:
 
     def flush(self) -> None:
         """Let all pieces be read from the file."""
+        if self.allowed is not None and self.offset > self.allowed(self._written):
+            raise OSError(errno.ENOSPC, "a new layer would leave too little disk space", self.path)
         data, self._buffer = b"".join(self._buffer), []
         self._crc = crc32(data, self._crc)
         write_all(self.file, data, self._written)

@@ -1,0 +1,251 @@
+"""Upkeep never takes the disk space that writes need, and erasure that must wait is reported."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import nullcontext
+
+import msgspec
+import pytest
+from click.testing import CliRunner
+from kvql_server.engines import base, opening
+from kvql_server.engines.disk import manifest
+from kvql_server.engines.disk.os_files import OsReader
+from kvql_server.engines.hashtable.layers import room
+from kvql_server.frontends import local
+from kvql_server.system.clock import ManualClock
+from kvql_server.tools import commands
+
+import kvql
+from kvql.stepping import step
+from tests.server.engines.hashtable.layers import small_disk
+from tests.server.engines.hashtable.layers.small_disk import SmallDisk
+from tests.servers import Server, wait_until
+
+MIB = 1 << 20
+VALUE = bytes(MIB // 8)
+SECRET = "a value that must go"
+
+
+class HalfFull:
+    """A store that fills 55 % of its disk. The history of one replaced value has ended."""
+
+    def __init__(self, folder, kind, disk):
+        self.folder, self.kind, self.disk, self.clock = folder, kind, disk, ManualClock()
+        self.keys = []
+        self.open()
+        self.commit(base.Put("small", "a", SECRET))
+        self.commit(base.Put("small", "a", "new"))
+        self.add(88)
+        self.engine.checkpoint()
+        self.clock.advance(7200)
+        disk.size, disk.peak, disk.written = 20 * MIB, 0, 0
+
+    def open(self):
+        if self.kind == "server":
+            self.engine = opening.in_folder(str(self.folder), self.clock)
+        else:
+            self.engine = opening.beside_others(str(self.folder), self.clock, read_only=False, wait_s=1)
+
+    def commit(self, *writes):
+        with nullcontext() if self.kind == "server" else self.engine.writing():
+            step(self.engine.commit_many([base.Transaction((), writes)]))
+            self.engine.flush()
+
+    def add(self, count):
+        keys = [f"k{len(self.keys) + n}" for n in range(count)]
+        self.commit(*[base.Put("large", key, VALUE) for key in keys])
+        self.keys += keys
+
+    def tend(self, rounds=10):
+        for _ in range(rounds):
+            self.clock.advance(11)
+            self.engine.tick()
+            self.engine._store.threads.finish()
+
+    def begin_merge(self):
+        size, self.disk.size = self.disk.size, 100 * MIB
+        self.tend(1)
+        self.engine.merge()
+        assert self.manifest.merges[0].length > 4 * MIB
+        self.disk.size = size
+
+    @property
+    def manifest(self):
+        return manifest.read(OsReader(), str(self.folder))
+
+    @property
+    def has_only_layers(self):
+        return {path.name for path in self.folder.glob("*.kvt")} == {layer.file for layer in self.manifest.layers}
+
+
+def has_secret(folder):
+    data = b""
+    for path in folder.glob("*.kv?"):
+        try:
+            data += path.read_bytes()
+        except FileNotFoundError:
+            return True  # a server is just replacing files
+    return SECRET.encode() in data
+
+
+def says_it_waits(folder):
+    shown = CliRunner().invoke(commands.status, [str(folder)])
+    assert shown.exit_code == 0, shown.output
+    return "erasure:    waits for room" in shown.output
+
+
+@pytest.fixture(params=["program", "server"])
+def half(request, tmp_path, monkeypatch):
+    """Afterwards, the store must be sound and have all confirmed pairs."""
+    made = HalfFull(tmp_path, request.param, SmallDisk(tmp_path, 100 * MIB, monkeypatch.setattr))
+    yield made
+    made.engine.close_now()
+    assert CliRunner().invoke(commands.verify, [str(tmp_path)]).exit_code == 0
+    made.open()
+    assert made.engine.size("large")[0] == len(made.keys)
+    made.engine.close_now()
+
+
+def test_erasure_waits_for_room_and_writes_go_on(half, caplog):
+    saved = half.manifest.revision
+    for _ in range(12):
+        half.add(1)
+        half.tend(3)
+    assert half.disk.written < 6 * MIB and half.disk.peak < 17 * MIB
+    assert half.manifest.revision > saved, "the other upkeep has stopped"
+    assert has_secret(half.folder) and says_it_waits(half.folder) and half.engine.status()["erasure_waits"]
+    assert caplog.text.count("erasure waits for room") == 1
+    half.disk.size = 40 * MIB
+    half.tend()
+    assert not (has_secret(half.folder) or says_it_waits(half.folder) or half.engine.status()["erasure_waits"])
+
+
+def test_a_failed_merge_removes_its_file_and_is_not_repeated_at_once(half):
+    half.disk.is_quota = True
+    half.tend(20)
+    assert 5 * MIB < half.disk.written < 10 * MIB
+    assert half.has_only_layers and not half.manifest.merges and says_it_waits(half.folder)
+    half.disk.size = 40 * MIB
+    half.tend(30)
+    assert not (has_secret(half.folder) or says_it_waits(half.folder))
+
+
+def test_a_merge_with_too_low_an_estimate_leaves_space(half, monkeypatch):
+    monkeypatch.setattr(room, "merged_bytes", lambda *_: 1)
+    half.tend(6)
+    assert 15 * MIB < half.disk.peak <= 17.6 * MIB
+    assert half.has_only_layers and says_it_waits(half.folder)
+
+
+def test_an_unfinished_merge_gives_way_to_a_write(half):
+    half.begin_merge()
+    half.add(44)
+    assert half.has_only_layers
+    half.disk.size = 100 * MIB
+    half.tend(20)
+    assert not has_secret(half.folder) and not half.manifest.merges
+
+
+def test_a_merge_is_dropped_when_other_files_take_its_room(half):
+    half.begin_merge()
+    half.tend(2)
+    assert half.has_only_layers and says_it_waits(half.folder)
+
+
+@pytest.mark.parametrize("is_listed", [True, False])
+def test_a_store_that_a_merge_has_filled_opens(half, is_listed, monkeypatch):
+    half.begin_merge()
+    monkeypatch.setattr(half.engine, "_prepare_close", lambda: None)
+    half.engine.close_now()
+    if not is_listed:
+        found = half.manifest
+        (half.folder / "MANIFEST").write_bytes(manifest.encode(msgspec.structs.replace(found, merges=())))
+    half.disk.size = half.disk.used
+    half.open()
+    half.add(1)
+    assert half.has_only_layers
+
+
+def test_erasure_needs_room_only_for_what_stays(half):
+    half.engine.keep_history("large", 0, 0)
+    half.commit(*[base.Delete("large", half.keys.pop()) for _ in range(70)])
+    half.tend()
+    assert not has_secret(half.folder) and half.disk.used < 5 * MIB
+
+
+@pytest.mark.parametrize(
+    "change",
+    ["SELECT 1", "UPDATE t SET n = n + 1", "DELETE FROM t WHERE id % 4 > 0", "UPDATE t SET note = ''", "TRUNCATE t"],
+)
+@pytest.mark.parametrize("history", ["0s", "1h"])
+def test_the_estimate_is_near_the_size_and_not_far_above(change, history, tmp_path):
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        con.execute("CREATE TABLE t (id int PRIMARY KEY, n int, note text)")
+        con.execute("CREATE INDEX ON t (n)")
+        con.execute(f"ALTER NAMESPACE t SET (history = '{history}')")
+        con.execute("INSERT INTO t SELECT i, i, repeat('x', i % 900) FROM generate_series(1, 1200) i")
+        con.execute("VACUUM")
+        con.execute(change)
+        engine = local._open[str(tmp_path.resolve())].engine
+        engine.save()
+        estimate = engine._erasure_bytes()
+        con.execute("VACUUM")
+    (size,) = [path.stat().st_size for path in tmp_path.glob("*.kvt")]
+    assert 0.6 * size - 2000 < estimate < 1.2 * size + 50_000
+
+
+def fill(folder):
+    with kvql.connect(folder, autocommit=True) as con:
+        for name in ("large", "one", "two"):
+            con.execute(f"CREATE NAMESPACE {name}")
+            con.execute(f"INSERT INTO {name} VALUES ('a', ?)", ["" if name == "large" else SECRET])
+        con.executemany("INSERT INTO large VALUES (?, ?)", [(f"k{n}", VALUE) for n in range(88)])
+        con.execute("VACUUM")
+
+
+def purge_without_room(con):
+    for script in ("DROP NAMESPACE one PURGE", "BEGIN; DROP NAMESPACE two PURGE; COMMIT", "VACUUM"):
+        with pytest.raises(kvql.Error, match="MiB more disk space") as refusal:
+            for statement in script.split(";"):
+                con.execute(statement)
+        assert refusal.value.sqlstate == "53100"
+    assert ("erasure_waits", None, None, 1) in con.execute("SHOW STATUS").fetchall()
+
+
+def test_programs_on_a_half_full_disk(tmp_path, monkeypatch):
+    fill(tmp_path)
+    disk = SmallDisk(tmp_path, 20 * MIB, monkeypatch.setattr)
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        purge_without_room(con)
+    for n in range(3):
+        with kvql.connect(tmp_path, autocommit=True) as con:
+            con.execute("INSERT INTO large VALUES (?, ?)", [f"new{n}", VALUE])
+    assert has_secret(tmp_path) and says_it_waits(tmp_path) and disk.written < 3 * MIB
+    disk.size = 40 * MIB
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        assert con.execute("COUNT FROM large").fetchall() == [(92,)]
+    assert not (has_secret(tmp_path) or says_it_waits(tmp_path))
+
+
+@pytest.mark.long
+def test_a_server_on_a_half_full_disk(tmp_path):
+    prefix = (sys.executable, "-m", small_disk.__name__, str(tmp_path / "data"), str(40 * MIB))
+    server = Server(tmp_path, prefix=prefix, arguments=("--checkpoint-interval", "0.2"))
+    fill(server.data)
+    (ballast := server.data / "ballast").write_bytes(bytes(18 * MIB))
+    try:
+        with server.start().connect() as con:
+            purge_without_room(con)
+        assert server.stop() == 0
+        with server.start().connect() as con:
+            wait_until(lambda: "erasure waits for room" in server.logs[1].read_text())
+            for n in range(24):
+                con.execute("INSERT INTO large VALUES (?, ?)", [f"new{n}", VALUE])
+            assert has_secret(server.data) and says_it_waits(server.data)
+            ballast.unlink()
+            wait_until(lambda: not (has_secret(server.data) or says_it_waits(server.data)))
+            assert con.execute("COUNT FROM large").fetchall() == [(113,)]
+            con.execute("DROP NAMESPACE large PURGE")
+    finally:
+        server.stop()
