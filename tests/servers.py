@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import signal
@@ -201,3 +202,20 @@ def wait_until(condition: Any, timeout_s: float = WAIT_S) -> None:
         if time.monotonic() > end:
             raise AssertionError("it did not come true in time")
         time.sleep(0.02)
+
+
+async def until(condition: Any) -> None:
+    """Wait until the condition holds."""
+    async with asyncio.timeout(WAIT_S):
+        while not condition():
+            await asyncio.sleep(0.001)
+
+
+async def until_steady(progress: Any) -> None:
+    """Wait until the result of ``progress`` has not changed for a hundred rounds of the event loop."""
+    last, rounds = progress(), 0
+    async with asyncio.timeout(WAIT_S):
+        while rounds < 100:
+            await asyncio.sleep(0.001)
+            rounds = rounds + 1 if progress() == last else 0
+            last = progress()

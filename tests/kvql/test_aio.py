@@ -84,7 +84,7 @@ async def test_a_block_in_a_transaction_is_a_savepoint(target: dict[str, Any]) -
             with pytest.raises(asyncio.TimeoutError):
                 async with tx.transaction(), asyncio.timeout(0):
                     await tx.execute("PUT e 1")
-                    await asyncio.sleep(1)
+                    await asyncio.Event().wait()
             await tx.execute("SAVEPOINT mine")
             await tx.execute("PUT f 1")
             await tx.execute("ROLLBACK TO mine")

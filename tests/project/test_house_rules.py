@@ -70,3 +70,22 @@ def test_a_test_that_measures_elapsed_time_is_found(tmp_path: Path) -> None:
     now = "monotonic()"
     path.write_text(f"assert time.{now} - start < 1\nends = time.{now} + 5\nspent = start - {now}\n")
     assert len(on_elapsed_time(path)) == 2
+
+
+_FIXED_SLEEP = re.compile(r"^ +.*\b(?:time|asyncio)\.sleep\((?:0\.[1-9]|[1-9])(?!.*# the pause itself is under test)")
+
+
+def fixed_sleeps(path: Path) -> list[str]:
+    """Return the lines of a test that sleep for 0.1 s or more. Shorter pauses belong to loops that poll."""
+    lines = path.read_text("utf-8").splitlines()
+    return [f"{path}:{number}: {line.strip()}" for number, line in enumerate(lines, 1) if _FIXED_SLEEP.search(line)]
+
+
+def test_no_test_sleeps_for_a_fixed_time() -> None:
+    assert [position for path in by_hand() if path.name.startswith("test_") for position in fixed_sleeps(path)] == []
+
+
+def test_a_fixed_sleep_is_found(tmp_path: Path) -> None:
+    path = tmp_path / "test_example.py"
+    path.write_text("".join(f"    time.sleep({seconds})\n" for seconds in (0.01, 0.3, 2)))
+    assert len(fixed_sleeps(path)) == 2

@@ -67,6 +67,10 @@ class Wire:
         """Run a request that must fail, and return its error."""
         return refused(lambda: self.execute(request))
 
+    def running(self) -> list[str]:
+        """Return the kinds of the long requests that other sessions are running."""
+        return [row[4] for row in self.rows(command("SHOW SESSIONS")) if row[4] is not None]
+
     def session(self) -> Session:
         return Session(self)
 

@@ -44,6 +44,7 @@ class Service(KvqlServicer):
         """Whether the service refuses all requests, like a server that waits for the end of the running ones."""
         self.hold: threading.Event | None = None
         """If set to an event, the service reads requests but answers nothing until it occurs."""
+        self.has_held = False
         self.token = "first"
         self.token_lifetime_s = 900
         self.logins = self.refreshes = self.batches = self.requests = self.chunks_sent = 0
@@ -136,6 +137,7 @@ class Service(KvqlServicer):
 
     async def _held(self) -> None:
         while self.hold is not None and not self.hold.is_set():
+            self.has_held = True
             await asyncio.sleep(0.01)
 
     def _answer(self, request: pb.Request, lane: LocalSession, stopped: set[int]) -> Any:

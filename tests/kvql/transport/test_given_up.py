@@ -21,7 +21,7 @@ from kvql.transport.target import parse_target
 from kvql.transport.wire import Access, WireTransport
 from kvql.v1 import kvql_pb2 as pb
 from tests.kvql.client.faulty import FaultyServer
-from tests.servers import PASSWORD, WAIT_S, Server
+from tests.servers import PASSWORD, WAIT_S, Server, until, until_steady
 
 ROWS = 50_000
 MANY = 60
@@ -158,12 +158,12 @@ async def test_messages_that_are_being_written(faulty: FaultyServer) -> None:
     await done(transport, "PUT a 1")
     faulty.service.hold = hold = threading.Event()
     asked = transport.submit(request("COUNT"))  # later requests need not wait for this one
-    await asyncio.sleep(0.1)
+    await until(lambda: faulty.service.has_held)
     # the server does not read them, so they fill the buffers on the way
     writes = [transport.submit(request(f"PUT big{n} '{'x' * 900_000}'")) for n in range(MANY)]
     while transport.batches < MANY // 8:
         await asyncio.sleep(0.01)
-    await asyncio.sleep(0.2)
+    await until_steady(lambda: transport.batches)
     assert transport.batches < MANY
     await give_up(transport)
     hold.set()
@@ -185,9 +185,9 @@ async def test_a_watch_continues(server_of: Callable[[str], Server]) -> None:
     server.drop_namespaces()
     con = await kvql.aio.connect(f"{server.url}/shop", password=PASSWORD, ca=str(server.ca), autocommit=True)
     await con.execute("PUT a 1")
-    watch = con.watch("WATCH shop")
+    watch = await con.watch("WATCH shop")
     waiting = asyncio.ensure_future(watch.next(WAIT_S))
-    await asyncio.sleep(0.2)
+    await con.execute("GET a")  # meanwhile the task begins to wait
     await give_up(con._client._transport)
     await con.execute("PUT b 2")
     event = await waiting

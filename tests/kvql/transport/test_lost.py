@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import select
 import socket
 import subprocess
 import sys
@@ -25,7 +26,7 @@ from kvql.transport.target import parse_target
 from kvql.transport.wire import Access, WireTransport
 from kvql.v1 import kvql_pb2 as pb
 from tests.kvql.client.faulty import FaultyServer
-from tests.servers import ADMIN, PASSWORD, Server, wait_until
+from tests.servers import ADMIN, PASSWORD, Server, until, wait_until
 
 L, P = ast.Literal, ast.Param
 GET = ast.Get((L("a"),))
@@ -406,11 +407,11 @@ async def test_a_lost_call_does_not_close_a_new_connection(tmp_path: Path, monke
     server.kill()
     dual = socket.has_dualstack_ipv6()
     family = socket.AF_INET6 if dual else socket.AF_INET
-    with socket.create_server(("", server.port), family=family, dualstack_ipv6=dual):  # it never answers
+    with socket.create_server(("", server.port), family=family, dualstack_ipv6=dual) as silent:
         while transport._channel.is_ready:
             await asyncio.sleep(0.01)
         making = asyncio.create_task(transport.ready())
-        await asyncio.sleep(0.2)
+        await until(lambda: select.select([silent], [], [], 0)[0] or making.done())
         await transport.lost(stub)
         with pytest.raises(kvql.Error) as caught:
             await making

@@ -21,7 +21,7 @@ from kvql.client.events import Event
 from tests.kvql.client.cutting import CuttingProxy
 from tests.kvql.client.proxy import Proxy
 from tests.server.watching import Folded, content
-from tests.servers import ADMIN, PASSWORD, WAIT_S, Server
+from tests.servers import ADMIN, PASSWORD, WAIT_S, Server, wait_until
 
 ROUNDS = 100
 END = "the-end"
@@ -44,7 +44,7 @@ def write(server: Server, choose: random.Random, enough: Callable[[], bool]) -> 
                 connection.execute("DELETE FROM shop WHERE value < ?", [n - 20])
             else:
                 connection.execute(f"UPSERT k{choose.randrange(300)} {n}" + (" TTL 5ms" if n % 7 == 0 else ""))
-        time.sleep(0.3)
+        wait_until(lambda: connection.execute("SELECT count(key.expires_at) FROM shop").fetchone() == (0,))
         connection.execute(f"PUT {END} 1")
 
 
@@ -189,7 +189,7 @@ def test_tasks_that_watch(tmp_path: Path) -> None:
             assert [event async for event in idle] == []
             idle.timeout = None
             waiting = asyncio.create_task(idle.next())
-            await asyncio.sleep(0.1)
+            await connection.execute("GET n")  # meanwhile the task begins to wait
             waiting.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await waiting
@@ -217,7 +217,7 @@ def test_a_pause_longer_than_the_time_for_reconnecting(tmp_path: Path, monkeypat
         with kvql.connect(url, password=PASSWORD, ca=str(server.ca), autocommit=True) as connection:
             connection.execute("PUT a 1")
             watch = connection.watch("WATCH shop")
-            time.sleep(3.2)
+            time.sleep(3.2)  # the pause itself is under test
             proxy.cut()
             with server.connect("shop") as other:
                 other.execute("PUT b 2")

@@ -16,7 +16,7 @@ from kvql_server.transaction.records import change
 from kvql.v1 import kvql_pb2 as pb
 from tests.server.here import Here, metadata_of
 from tests.server.support import Wire, command, error_of, get, put
-from tests.servers import WAIT_S, Server
+from tests.servers import WAIT_S, Server, until_steady
 
 VALUES = 60
 """The number of values of one megabyte. They do not fit into the buffers on the way."""
@@ -97,7 +97,7 @@ async def test_a_client_that_reads_nothing(here: Here, way: str, end: str) -> No
     call = begin(way, stub, ann)
     while not any(one.claims.user == "ann" for one in service._calls):
         await asyncio.sleep(0.01)
-    await asyncio.sleep(0.3)  # wait until all buffers are full
+    await until_steady(lambda: [one.memory for one in service._calls])  # all buffers are full
     if end == "logout":
         await stub.Logout(pb.LogoutRequest(), metadata=ann)
     else:

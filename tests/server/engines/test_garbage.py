@@ -35,7 +35,7 @@ async def test_documents_that_replace_others_become_old() -> None:
                 await here.engine.commit_many([Transaction((), [Put("a", "k", value)])])
                 async with asyncio.timeout(WAIT_S):
                     while not any(one is value for one in gc.get_objects(2)):
-                        await asyncio.sleep(0.1)
+                        await asyncio.sleep(0.05)
         finally:
             upkeep.cancel()
 

@@ -7,7 +7,6 @@ import contextlib
 import os
 import signal
 import sys
-import time
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any
@@ -31,7 +30,7 @@ from kvql.transport.local import LocalTransport
 from kvql.v1 import kvql_pb2_grpc
 from tests.folders import as_server
 from tests.server.engines.oracle import Oracle
-from tests.servers import WAIT_S, Server
+from tests.servers import WAIT_S, Server, wait_until
 
 
 @pytest.fixture(params=["memory", "hashtable"])
@@ -305,18 +304,16 @@ def test_an_idle_transaction_is_rolled_back(engine: Any) -> None:
 @pytest.mark.long
 def test_a_server_looks_for_idle_transactions(tmp_path: Path) -> None:
     settings = tmp_path / "server.toml"
-    settings.write_text("transaction_idle_s = 0.1\n")
+    settings.write_text("transaction_idle_s = 2\n")
     server = Server(tmp_path / "server", engine="memory", arguments=("--config", str(settings))).start()
     try:
         with server.connect("t") as idle:
             idle.execute("BEGIN")
-            for _ in range(20):  # try often, because the server must end it before the next statement
-                time.sleep(2)
-                try:
-                    idle.execute("UPSERT d 1")
-                except kvql.Error as e:
-                    assert "idle for too long" in str(e)
-                    break
+            idle.execute("UPSERT c 1")
+            with server.connect() as admin:
+                wait_until(lambda: not any(row[-2] for row in admin.execute("SHOW SESSIONS")))  # its memory is free
+            with pytest.raises(kvql.Error, match="idle for too long"):
+                idle.execute("UPSERT d 1")
             assert idle.transaction_state == "failed"
             idle.execute("ROLLBACK")
     finally:

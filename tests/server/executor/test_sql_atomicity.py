@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import threading
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -14,7 +13,7 @@ import pytest
 
 import kvql
 import kvql.aio
-from tests.servers import ADMIN, PASSWORDS, WAIT_S, Server
+from tests.servers import ADMIN, PASSWORDS, WAIT_S, Server, wait_until
 
 PAIRS = 100_000
 
@@ -86,7 +85,8 @@ def test_a_server_killed_in_the_middle_has_all_or_nothing(tmp_path: Path, name: 
             if delay_s is None:
                 assert answered.wait(WAIT_S)
             else:
-                time.sleep(0.15 + delay_s)  # the login takes the first part of this time
+                wait_until(connections.copy)
+                answered.wait(delay_s)
             was_answered = answered.is_set()
             server.kill()
             while thread.is_alive():
@@ -201,7 +201,7 @@ def test_a_statement_on_all_pairs_finishes_while_pairs_expire(running: Server) -
             + ", ".join(f"('e{i}', 0, now() + INTERVAL '{500 + i * 2} milliseconds')" for i in range(10_000))
             + ", ('e', 0, now() + INTERVAL '1 hour')"
         )
-        time.sleep(0.5)
+        wait_until(lambda: rows(connection, "HAS e0") == [("e0", False)])
         assert connection.execute("UPDATE t SET value = value + 1").rowcount > 50_000
         assert connection.execute("DELETE FROM t WHERE key ^= 'e' OR value = 77").rowcount > 0
         assert rows(connection, "SELECT min(value), max(value) FROM t WHERE key ^= 'k'") == [(1, 1)]

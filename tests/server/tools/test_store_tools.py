@@ -12,7 +12,6 @@ import signal
 import subprocess
 import sys
 import threading
-import time
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -281,7 +280,7 @@ def test_a_running_server(tmp_path: Path) -> None:
             done = subprocess.run([*command, str(tmp_path / f"b{number}")], capture_output=True, text=True, check=False)
             assert done.returncode == 0, done.stderr
             assert "bytes, verified" in done.stdout
-            time.sleep(0.15)
+            wait_until(lambda: all(confirmed[writer] > n for writer, n in seen[-1].items()))
         assert server.process is not None
         done = run("verify", server.data)
         assert done.exit_code == exits.LOCKED and f"in use by process {server.process.pid}" in done.output

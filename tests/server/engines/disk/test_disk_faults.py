@@ -31,10 +31,9 @@ from tests.folders import as_server
 from tests.hash_tables import on_a_layer
 from tests.server.engines.fake_disk import Disk
 from tests.server.engines.steps import HAS_STRACE, NO_STRACE, STRACE
-from tests.server.frontends.redis.wire import until
 from tests.server.here import Here, metadata_of, serving
 from tests.server.support import command
-from tests.servers import WAIT_S, Server
+from tests.servers import WAIT_S, Server, until
 
 needs_strace = pytest.mark.skipif(not HAS_STRACE, reason=NO_STRACE)
 LATER = 12

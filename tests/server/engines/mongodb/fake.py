@@ -14,6 +14,9 @@ from kvql_server.engines.mongodb.filtering import passed
 from kvql_server.engines.mongodb.records import as_record, encode
 from kvql_server.engines.peers import Summary
 
+LATE = 20
+"""A late call takes at most so many times as long as others."""
+
 
 @dataclass
 class Faults:
@@ -51,7 +54,7 @@ class Connection:
         if self.is_cut or chance() < faults.calls:
             raise failure("the call was lost")
         if chance() < faults.late:
-            asyncio.get_running_loop().call_later(chance() * 20 * faults.delay_s, function)
+            asyncio.get_running_loop().call_later(chance() * LATE * faults.delay_s, function)
             raise failure("the call is late")
         result = function()
         result = await result if isinstance(result, asyncio.Future) else result

@@ -15,7 +15,7 @@ from kvql_server.engines.mongodb import applying, database, engine, sequencer, u
 from kvql_server.system.clock import SystemClock
 
 from tests.server.engines.mongodb.engines import meeting, settle
-from tests.server.engines.mongodb.fake import Connection, FakeMongo, Faults
+from tests.server.engines.mongodb.fake import LATE, Connection, FakeMongo, Faults
 
 
 @pytest.fixture(autouse=True)
@@ -85,7 +85,7 @@ async def work(engines, seed, rounds):
             await commit(one, change, guards=[RangeUnchanged("guests", "", None, snapshot.revision)])
 
     await asyncio.gather(*[client(one) for one in engines for _ in range(2)])
-    await asyncio.sleep(0.1)  # for late copies
+    await asyncio.sleep(LATE * LOSSY.delay_s)  # the timers of all late calls are due before this one
     for one in engines:
         await one.current()
         assert (await pairs(one, "count"))["n"].version == len(counted), "a write was lost or doubled"

@@ -13,7 +13,7 @@ from kvql_server.frontends.grpc.forwarding import Forwarder
 from kvql_server.frontends.grpc.urls import advertised_url
 from kvql_server.system.settings import Settings
 
-from tests.servers import WAIT_S
+from tests.servers import WAIT_S, until, until_steady
 
 MEGABYTE = b"x" * 1_000_000
 SENT = 200
@@ -25,6 +25,7 @@ class Leader(grpc.GenericRpcHandler):
     def __init__(self) -> None:
         self.sent = 0
         self.received = 0
+        self.watches = 0
         self.metadata: dict[str, Any] = {}
         self.cancelled = asyncio.Event()
 
@@ -41,6 +42,7 @@ class Leader(grpc.GenericRpcHandler):
         context.set_trailing_metadata((("rows-bin", b"\0\1"),))
 
     async def watch(self, _: Any, context: Any) -> None:
+        self.watches += 1
         try:
             await asyncio.Event().wait()
         finally:
@@ -81,7 +83,7 @@ async def test_a_slow_client_takes_no_memory(road: Any) -> None:
     await query.write(b"query")
     await query.done_writing()
     assert await query.read() == MEGABYTE
-    await asyncio.sleep(0.5)  # if the messages were collected somewhere, all would be sent now
+    await until_steady(lambda: leader.sent)  # if the messages were collected somewhere, all would be sent now
     assert leader.sent < SENT // 2
     count = 1
     while (message := await query.read()) is not grpc.aio.EOF:
@@ -113,16 +115,16 @@ async def test_a_cancelled_call_and_a_deadline_end_at_the_leader(road: Any) -> N
         if options:
             assert await watch.code() is grpc.StatusCode.DEADLINE_EXCEEDED
         else:
-            await asyncio.sleep(0.2)
+            await until(lambda: leader.watches)
             watch.cancel()
         await asyncio.wait_for(leader.cancelled.wait(), WAIT_S)
 
 
 async def test_calls_end_with_their_leader(road: Any) -> None:
-    _, forwarder, channel = road
+    leader, forwarder, channel = road
     watch = call(channel, "Watch")
     await watch.write(b"")
-    await asyncio.sleep(0.2)
+    await until(lambda: leader.watches)
     await forwarder.follow("", "")
     for each in (watch, call(channel, "Watch")):
         assert await each.code() is grpc.StatusCode.UNAVAILABLE

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -96,8 +95,9 @@ def test_the_server_waits_for_a_client_that_does_not_read(admin: Wire, session: 
     """Requests of four megabytes can ask for gigabytes of answers."""
     admin.execute(put([("big", "x" * 2**20)]))
     session.send(*[get("big", id=id, lane=1) for id in range(1, 201)], put([("behind", 1)], id=201, lane=2))
-    time.sleep(0.5)  # the client does not read during this time
-    assert admin.refusal(get("behind")).sqlstate == "02000"
+    session.receive(1)
+    for _ in range(200):  # the client reads no more, while the server has a round for each of its requests
+        assert admin.refusal(get("behind")).sqlstate == "02000"
     answers = session.receive(*range(1, 202))
     assert {outcome(answer) for answer in answers.values()} == {"ok"}
     assert outcome(session.ask(get("behind", id=202, lane=1))) == "ok"

@@ -55,7 +55,8 @@ def test_a_long_text_is_parsed_in_another_thread(session: Session) -> None:
     session.send(put([("a", 1)], id=1, lane=2))
     session.receive(1)
     session.send(request(id=2, lane=1, text=pb.TextCommand(text=long)))
-    time.sleep(0.3)  # wait until parsing has begun; it takes seconds
+    session.send(get("a", id=4, lane=2))
+    session.receive(4)  # so the server has taken the text
     session.send(get("a", id=3, lane=2))
     answers = session.receive(2, 3)
     assert session.order()[-2:] == [3, 2]
@@ -297,7 +298,7 @@ def test_large_values_are_sent_too(admin: Wire, session: Session) -> None:
 def test_a_cancelled_scan_stops(admin: Wire, session: Session) -> None:
     fill(admin, 50_000, "x" * 1000)
     session.send(request(id=1, lane=1, list=pb.ListCommand(what=pb.ListCommand.DATA)))
-    time.sleep(0.3)  # the client does not read, so the scan must pause
+    session.read_until(lambda: session.rows_of(1))  # the client reads no more, so the scan must pause
     session.send(cancel=[1])
     answer = session.receive(1)[1]
     assert outcome(answer) == "57014"

@@ -14,7 +14,7 @@ from kvql.codec import decode_rows, encode_values
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from tests.server.support import Wire, command, get, put, refused, request
-from tests.servers import WAIT_S
+from tests.servers import WAIT_S, wait_until
 
 MIB = 1024 * 1024
 
@@ -146,7 +146,7 @@ def test_a_row_larger_than_a_message_is_refused_before_the_write(admin: Wire) ->
 def test_a_client_that_does_not_read_is_subject_to_the_deadline() -> None:
     class Context:
         async def write(self, message: Any) -> None:
-            await asyncio.sleep(60)
+            await asyncio.Event().wait()
 
     work = Work(limit_s=0.2)
     with pytest.raises(Error) as caught:
@@ -163,7 +163,7 @@ def test_a_stream_that_is_not_read_ends_in_time(admin: Wire) -> None:
         command("SELECT * FROM big", deadline_ms=1_000), metadata=admin.metadata(), timeout=WAIT_S
     )
     next(stream)
-    asyncio.run(asyncio.sleep(2.0))
+    wait_until(lambda: "select" not in admin.running())
     error = refused(lambda: list(stream))
     assert error.sqlstate == "57014"
     assert admin.rows(request("big", list=pb.ListCommand(what=pb.ListCommand.COUNT))) == [(40_000,)]

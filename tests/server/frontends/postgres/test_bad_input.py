@@ -15,9 +15,8 @@ from msgspec.structs import replace
 
 from kvql.errors import Error
 from kvql.values.sql_types import BY_OID
-from tests.server.frontends.redis.wire import until
 from tests.server.here import serving
-from tests.servers import WAIT_S
+from tests.servers import WAIT_S, until
 
 STARTUP = message(b"", b"\0\3\0\0" + texts("user", "ann", "database", "kvql", ""))
 SYNC = message(b"S")

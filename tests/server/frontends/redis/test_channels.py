@@ -7,7 +7,8 @@ import asyncio
 import pytest
 from kvql_server.frontends.redis import connection
 
-from tests.server.frontends.redis.wire import Door, Wire, request, until
+from tests.server.frontends.redis.wire import Door, Wire, request
+from tests.servers import until
 
 
 async def test_subscribe(door: Door) -> None:

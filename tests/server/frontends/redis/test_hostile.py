@@ -14,8 +14,8 @@ from kvql_server.frontends.shared.listener import STRANGERS_MAX, listen
 from msgspec.structs import replace
 
 from tests.memory import memory_below
-from tests.server.frontends.redis.wire import Door, Wire, request, until
-from tests.servers import WAIT_S
+from tests.server.frontends.redis.wire import Door, Wire, request
+from tests.servers import WAIT_S, until
 
 
 @pytest.mark.parametrize(
@@ -69,7 +69,7 @@ async def test_a_slow_login(door: Door, monkeypatch: pytest.MonkeyPatch) -> None
     server.settings = replace(server.settings, handshake_timeout_s=0.1)
 
     async def check(user: str, *_: str) -> Any:
-        await asyncio.sleep(0.3)
+        await asyncio.sleep(0.3)  # the pause itself is under test
         return await service.user(user)
 
     monkeypatch.setattr(service, "check_password", check)

@@ -14,9 +14,9 @@ from kvql_server.frontends.redis.server import RedisServer
 from kvql_server.frontends.shared.listener import STRANGERS_MAX, listen
 from kvql_server.system.settings import Settings
 
-from tests.server.frontends.redis.wire import Door, Wire, request, until
+from tests.server.frontends.redis.wire import Door, Wire, request
 from tests.server.here import Here, serving
-from tests.servers import WAIT_S
+from tests.servers import WAIT_S, until
 
 SECRET = "known to the servers of the store"
 

@@ -9,20 +9,13 @@ import hiredis
 from kvql_server.frontends.shared.listener import Listener
 
 from tests.server.here import Here
-from tests.servers import WAIT_S
+from tests.servers import WAIT_S, until
 
 
 def request(*arguments: Any) -> bytes:
     """Encode a command. Arguments can be bytes, text or numbers."""
     parts = [one if isinstance(one, bytes) else str(one).encode() for one in arguments]
     return b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%b\r\n" % (len(part), part) for part in parts)
-
-
-async def until(condition: Any) -> None:
-    """Wait until the condition holds."""
-    async with asyncio.timeout(WAIT_S):
-        while not condition():
-            await asyncio.sleep(0.001)
 
 
 class Wire:

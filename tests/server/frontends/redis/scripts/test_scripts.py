@@ -16,8 +16,8 @@ from kvql_server.frontends.redis.server import RedisServer
 from kvql_server.frontends.shared.listener import listen
 from msgspec.structs import replace
 
-from tests.server.frontends.redis.wire import Door, Wire, request, until
-from tests.servers import ADMIN, PASSWORD, Server, wait_until
+from tests.server.frontends.redis.wire import Door, Wire, request
+from tests.servers import ADMIN, PASSWORD, Server, until, wait_until
 
 LOOP = "redis.call('set', 'written', 1) while true do pcall(function() while true do end end) end"
 ADD = "local n = redis.call('get', KEYS[1]) or 0; redis.call('set', KEYS[1], n + 1); return n + 1"
