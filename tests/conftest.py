@@ -9,7 +9,7 @@ import random
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -22,6 +22,7 @@ from kvql import imports
 from tests.cluster.members import EtcdCluster
 from tests.folders import Opener
 from tests.hash_tables import killed_store
+from tests.server_pool import ServerPool
 from tests.servers import Server, TwoServers
 
 # tests fork children while gRPC runs threads; gRPC's fork handlers could end such a child before it starts
@@ -114,24 +115,30 @@ def mongodb(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Any]:
         yield started
 
 
+@pytest.fixture(scope="session")
+def server_pool(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerPool]:
+    with closing(ServerPool(tmp_path_factory.mktemp)) as pool:
+        yield pool
+
+
 @pytest.fixture(scope="module")
-def server_of(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], Server]]:
+def server_of(tmp_path_factory: pytest.TempPathFactory, server_pool: ServerPool) -> Iterator[Callable[[str], Server]]:
     """Return a function that starts a server on the named engine. The tests of a module share it; they drop their
     namespaces."""
 
     @cache
     def get(engine: str) -> Server:
+        if engine in ("hashtable", "memory"):
+            return stack.enter_context(server_pool.lend(engine))
         folder = tmp_path_factory.mktemp(f"server-{engine}")
         if engine == "etcd":
             stack.callback((etcd := EtcdCluster(folder)).stop)
             made = Server(folder, arguments=("--engine", etcd.url("store")))
-        elif engine == "mongodb":
+        else:
             from tests.server.engines.mongodb.mongodb import running
 
             url = stack.enter_context(running(folder / "mongodb", routers=0)).url("store")
             made = TwoServers(folder, arguments=("--engine", url))
-        else:
-            made = Server(folder, engine)
         stack.callback(made.start().stop)
         return made
 

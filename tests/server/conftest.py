@@ -7,15 +7,15 @@ import pytest
 from tests.server.busy import BusyStore
 from tests.server.here import Here, serving
 from tests.server.support import Wire
+from tests.server_pool import ServerPool
 from tests.servers import Server
 
 
 @pytest.fixture(scope="module")
-def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
-    """Start a server in memory, over TLS."""
-    made = Server(tmp_path_factory.mktemp("server"), engine="memory").start()
-    yield made
-    made.stop()
+def server(server_pool: ServerPool) -> Iterator[Server]:
+    """Return a server in memory, over TLS."""
+    with server_pool.lend("memory") as lent:
+        yield lent
 
 
 @pytest.fixture(scope="module")
