@@ -42,11 +42,11 @@ $(RUN_STAMP): $(RUN_LOCK) pyproject.toml
 
 $(STAMP): $(LOCK) | $(RUN_STAMP)
 	@echo "adding the tools for development from $(LOCK): once, a minute or two" >&2
-	@$(PIP) --require-hashes -r $(LOCK)
+	@$(PIP) --no-compile --require-hashes -r $(LOCK) # most of their modules are never imported
 	@touch $@
 
 $(DOCS_STAMP): $(DOCS_LOCK) | $(RUN_STAMP)
-	@$(PIP) --require-hashes -r $(DOCS_LOCK)
+	@$(PIP) --no-compile --require-hashes -r $(DOCS_LOCK)
 	@touch $@
 
 install: $(STAMP) ## make .venv with the tools for development (the other targets do it by themselves)
