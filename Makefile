@@ -76,7 +76,7 @@ edge-down: $(STAMP) ## stop them
 # if a worker is lost, end the run: pytest-xdist 3.8 would wait forever for the tests of a new one
 TESTS = $(RUN) -m pytest -q -n $(WORKERS) --max-worker-restart 0
 
-test: $(STAMP) ## the quick tests of every part: about ten minutes on two cores, without root and without other servers
+test: $(STAMP) ## the quick tests of every part: about three minutes on two cores, without root and without other servers
 	@$(TESTS) -m 'not long' $(PYTEST)
 
 test-long: $(STAMP) ## the other tests: slow ones, and those that need root, etcd, Redis, nginx or another program
@@ -144,7 +144,8 @@ check-console: $(CONSOLE_TOOLS) ## format and lint of the console, and drift of 
 	@cd tools/console && npm run --silent check
 
 golden: $(STAMP) ## rewrite the transcripts in tests/golden and tests/shell/sessions; read the diff
-	@$(RUN) -m pytest -q tests/golden tests/shell/test_sessions.py --golden-rewrite -p no:xdist
+	@$(RUN) -m pytest -q tests/golden/test_golden.py::test_in_a_folder tests/golden/test_golden.py::test_on_a_server \
+		tests/shell/test_sessions.py --golden-rewrite -p no:xdist
 	@git --no-pager diff --stat -- tests/golden tests/shell/sessions || true
 
 bench: $(STAMP) ## measure, and rewrite the figures in docs/benchmarks.md: ROW=load|load200k|load1m|import|files|gets|put64|get64|executemany|cluster|shards|repeats|redis|commands|foreign|parse|shape|inprocess|processes|folders|reopen|memory|history|checkpoint|snapshots|count|queries|families|indexes|prefix|where|stream|watch|turns|edge|http|start|whole|bulk|layers|tables|postgres|all

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import gc
 import os
-import random
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -42,6 +41,7 @@ def pytest_configure(config: pytest.Config) -> None:
     # Hypothesis also takes examples from the constants of loaded modules, and these depend on the tests before
     providers._get_local_constants = providers.Constants
     config.pluginmanager.import_plugin("tests.openers")
+    config.pluginmanager.import_plugin("tests.selection")
     if config.pluginmanager.has_plugin("xdist"):
         config.pluginmanager.import_plugin("tests.scheduling")
 
@@ -69,33 +69,9 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
     return True
 
 
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """With ``--sample``, keep one in so many cases of a test as its mark says. The same seed keeps the same cases."""
-    if (seed := config.getoption("--sample")) is None:
-        return
-    cases: dict[tuple[str, int], list[pytest.Item]] = {}
-    for item in items:
-        if (mark := item.get_closest_marker("sampled")) is not None:
-            cases.setdefault((item.nodeid.partition("[")[0], mark.args[0]), []).append(item)
-    dropped: set[pytest.Item] = set()
-    for (_, share), some in cases.items():
-        random.Random(seed).shuffle(some)
-        dropped.update(some[-(-len(some) // share) :])
-    config.hook.pytest_deselected(items=[item for item in items if item in dropped])
-    items[:] = [item for item in items if item not in dropped]
-
-
 def pytest_collection_finish() -> None:
     """Import all modules now. One that is imported while a test patches another would keep the patch for ever."""
     imports.load_all()
-
-
-def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark the cases that run on a real etcd, MongoDB or Redis as long."""
-    parameters = getattr(getattr(item, "callspec", None), "params", {})
-    on_redis = item.path.parent.name == "foreign" and {"redis_process", "start"} & {*getattr(item, "fixturenames", ())}
-    if on_redis or parameters.get("engine") in ("etcd", "mongodb"):
-        item.add_marker(pytest.mark.long)
 
 
 @pytest.fixture(autouse=True)

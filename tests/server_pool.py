@@ -1,6 +1,7 @@
 """Let the modules of tests use one server after another, because its start costs more than most modules.
 
-A server is lent again only if a module has left no trace in it, so the order of the modules does not matter.
+A server is lent again only if a module has left no trace in it, so the order of the modules does not matter. Only the
+outcomes of requests stay, so two modules must not use the same idempotency key.
 """
 
 from __future__ import annotations

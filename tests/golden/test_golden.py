@@ -1,4 +1,7 @@
-"""Run every golden script through every interface on every engine (see ``harness``)."""
+"""Run every golden script through every interface on every engine (see ``harness``).
+
+The quick tests run each script once: in a folder, or on a server if it needs one.
+"""
 
 from __future__ import annotations
 
@@ -63,15 +66,26 @@ def target(engine: str, tmp_path: Path) -> str:
     return ":memory:" if engine == "memory" else str(tmp_path / "store")
 
 
+def _check(script: harness.Script, blocks: list[harness.Block], request: pytest.FixtureRequest) -> None:
+    if request.config.getoption("--golden-rewrite"):
+        script.transcript.write_text(harness.transcript(blocks), encoding="utf-8")
+    assert harness.transcript(blocks) == script.expected()
+
+
+@pytest.mark.parametrize("path", LOCAL, ids=name)
+def test_in_a_folder(path: Path, tmp_path: Path, request: pytest.FixtureRequest) -> None:
+    script = harness.read(path)
+    _check(script, harness.through_api(script, lambda _: kvql.connect(tmp_path / "store", autocommit=True)), request)
+
+
+@pytest.mark.quick(8)
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("engine", ENGINES)
 @pytest.mark.parametrize("path", LOCAL, ids=name)
-def test_in_process(path: Path, engine: str, target: str, tmp_path: Path, request: pytest.FixtureRequest) -> None:
+def test_in_memory_and_by_the_command(path: Path, engine: str, tmp_path: Path) -> None:
+    """The shell and ``kvql run`` print what the API returns."""
     script = harness.read(path)
-    blocks = harness.through_api(script, lambda _: kvql.connect(target, autocommit=True))
-    if request.config.getoption("--golden-rewrite"):
-        if engine == "hashtable":
-            script.transcript.write_text(harness.transcript(blocks), encoding="utf-8")
-        return
+    blocks = harness.through_api(script, lambda _: kvql.connect(":memory:", autocommit=True))
     assert harness.transcript(blocks) == script.expected()
 
     real = path.parent.name == "scenarios"
@@ -90,13 +104,12 @@ def test_in_process(path: Path, engine: str, target: str, tmp_path: Path, reques
 
 @pytest.mark.parametrize("engine", ENGINES)
 @pytest.mark.parametrize("path", SESSIONS, ids=name)
-def test_sessions_in_process(path: Path, engine: str, target: str, request: pytest.FixtureRequest) -> None:
+def test_sessions_in_process(path: Path, engine: str, target: str) -> None:
     """Several connections share one store and one thread. Their transactions interleave as on a server."""
     script = harness.read(path)
     with kvql.connect(target, autocommit=True) as first:
         blocks = harness.through_api(script, lambda _: kvql.Connection(first._client.sibling(), autocommit=True))
-    if not request.config.getoption("--golden-rewrite"):
-        assert harness.transcript(blocks) == script.expected()
+    assert harness.transcript(blocks) == script.expected()
 
 
 @pytest.fixture(scope="module")
@@ -129,7 +142,7 @@ def test_beside_another_program(path: Path, sharing: subprocess.Popen[str], tmp_
 @pytest.mark.sampled(4)
 def test_the_same_over_tls(path: Path, engine: str, server_of: Callable[[str], Server]) -> None:
     """Scripts that run in process must give exactly the same output on a server. Half of them run on each engine,
-    because ``test_in_process`` compares the engines."""
+    because other tests compare the engines."""
     script = harness.read(path)
     server = server_of(engine)
     server.drop_namespaces()
@@ -137,18 +150,24 @@ def test_the_same_over_tls(path: Path, engine: str, server_of: Callable[[str], S
     _same(harness.transcript(blocks), script.expected(), engine)
 
 
+@pytest.mark.parametrize("path", REMOTE, ids=name)
+def test_on_a_server(path: Path, server_of: Callable[[str], Server], request: pytest.FixtureRequest) -> None:
+    script = harness.read(path)
+    server = server_of("hashtable")
+    server.drop_namespaces()
+    _check(script, harness.through_api(script, lambda name: _session(server, script, name)), request)
+
+
+@pytest.mark.long
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("path", "engine"), [*product(REMOTE, ENGINES), *in_etcd(REMOTE), *in_mongodb(REMOTE)], ids=name
 )
-def test_over_tls(path: Path, engine: str, server_of: Callable[[str], Server], request: pytest.FixtureRequest) -> None:
+def test_over_tls(path: Path, engine: str, server_of: Callable[[str], Server]) -> None:
     script = harness.read(path)
     server = server_of(engine)
     server.drop_namespaces()
     blocks = harness.through_api(script, lambda name: _session(server, script, name))
-    if request.config.getoption("--golden-rewrite"):
-        if engine == "hashtable" and (script.server or script.sessions):
-            script.transcript.write_text(harness.transcript(blocks), encoding="utf-8")
-        return
     _same(harness.transcript(blocks), script.expected(), engine)
     if script.sessions or engine == "mongodb":
         return
