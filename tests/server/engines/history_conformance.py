@@ -300,7 +300,7 @@ class HistoryConformance:
         assert {k: s[0] for k, s in (await state_at(engine, second)).items()} == {"k5": "five", "x": 1}
         watching = engine.watch("a", first)
         changes = {change.key: change for change in (await asyncio.wait_for(anext(watching), WAIT_S)).changes}
-        assert len(changes) == 70_001 and changes["k7"].entry is None and changes["k7"].previous.value == 7
+        assert len(changes) == self.many + 1 and changes["k7"].entry is None and changes["k7"].previous.value == 7
         assert changes["k5"].previous.value == 5 and changes["k5"].entry.value == "five"
         await watching.aclose()
         assert await history_of(engine, start="k5", end="k50") == [("k5", first, 5), ("k5", second, "five")]
@@ -331,7 +331,7 @@ class HistoryConformance:
         for _ in range(10):
             engine.tick()
         try:
-            assert len(list((await anext(watching)).changes)) == 70_001
+            assert len(list((await anext(watching)).changes)) == self.many + 1
         except base.Compacted as e:
             assert e.oldest == third
         await watching.aclose()

@@ -29,6 +29,8 @@ from tests.server.engines.hashtable.layers import test_layers, test_served, test
 from tests.server.engines.hashtable.test_crash import (
     test_a_checkpoint_is_read_back,
     test_a_layer_is_read_back,
+    test_a_power_loss_while_the_store_is_closed,
+    test_a_torn_write_after_skipped_revisions,
     test_the_copy_of_a_damaged_end_is_durable,
     test_the_first_sector_of_a_write_may_be_lost,
 )
@@ -95,7 +97,7 @@ MUTANTS: Final = (
     Mutant(
         "the closing vouches for what goes with it", "hashtable.engine", "HashTableEngine.close_now",
         "log.drain()", "log.stop(); log.synced_revision = revision",
-        "checkpoint",
+        "tests",
     ),
     # ── large commits ─────────────────────────────────────────────────────────────────────────────────────────────
     Mutant(
@@ -220,7 +222,8 @@ MUTANTS: Final = (
         "        if at is not None:", "        if 0:",
         "damage",
     ),
-    Mutant("a damaged end is never a crash's", "hashtable.recovery", "_is_lost", "gap.startswith(_LOST, at)", "False"),
+    Mutant("a damaged end is never a crash's", "hashtable.recovery", "_is_lost", "gap.startswith(_LOST, at)", "False",
+           "tests"),
     Mutant(
         "a few zeros count as a lost sector", "hashtable.recovery", "_is_lost", "gap.startswith(_LOST, at)",
         "bytes(32) in gap",
@@ -285,7 +288,7 @@ MUTANTS: Final = (
     Mutant(
         "an opening does not go on behind the reservation", "hashtable.recovery", "_replay",
         "max(state.revision, state.reserved)", "state.revision",
-        "checkpoint",
+        "tests",
     ),
     Mutant(
         "a checkpoint leaves out history", "hashtable.checkpoint_job", "Job._write_history",
@@ -371,8 +374,8 @@ MUTANTS: Final = (
         "segment.file.sync()", "pass", "shared",
     ),
     Mutant(
-        "room is made before MANIFEST is durable", "hashtable.layers.engine", "LayeredEngine._make_room",
-        "folder.files.sync_folder(folder.path)", "pass", "shared",
+        "room is made before MANIFEST is durable", "hashtable.layers.room", "remove_unneeded",
+        "files.sync_folder(folder)", "pass", "shared",
     ),
     Mutant(
         "a reader shows a bulk commit that a power loss can drop", "hashtable.shared", "SharedEngine._load",
@@ -433,7 +436,7 @@ MUTANTS: Final = (
            "if table.is_needed", "if table.is_needed and table._table.name != base.SYSTEM_NAMESPACE"),
     Mutant("a layer leaves out removals", "hashtable.layers.saving", "_TableChanges.write",
            "if section.is_whole else", "if True else", "layers"),
-    Mutant("a save drops the log file that is in use", "hashtable.layers.engine", "LayeredEngine._save",
+    Mutant("a save drops the log file that is in use", "hashtable.layers.engine", "LayeredEngine._save_changes",
            "segment.number >= self._log", "segment.number > self._log"),
     Mutant("a server saves commits that the log does not have on the disk", "hashtable.layers.served",
            "ServedEngine._changes", "self._rotate(super()._changes)", "super()._changes()", "interval"),
@@ -531,6 +534,8 @@ def judges(seeds: int) -> dict[str, list[Callable[[], object]]]:
         lambda: asyncio.run(test_a_change_before_the_commit_breaks_its_guards()),
         lambda: asyncio.run(test_a_later_change_breaks_guards_while_a_large_commit_is_applied()),
         partial(test_a_layer_is_read_back, as_server, "save"),
+        partial(test_a_power_loss_while_the_store_is_closed, as_server, "checkpoint"),
+        partial(test_a_torn_write_after_skipped_revisions, as_server, "always"),
         partial(test_the_copy_of_a_damaged_end_is_durable, as_program),
         partial(test_the_first_sector_of_a_write_may_be_lost, as_program),
         test_a_system_clock_that_is_years_ahead_for_a_moment_is_not_followed,
@@ -551,7 +556,9 @@ def judges(seeds: int) -> dict[str, list[Callable[[], object]]]:
         partial(explore, as_server, 1, "always", 21, busy=True),
     ]
     found["indexes"] = [partial(test_layers.with_tiny_layers, test_stored_indexes.compare_with_memory)]
-    found["shared"] = [partial(test_a_writer_is_killed_at_each_change_of_the_disk, on, False) for on in AFTERWARDS]
+    found["shared"] = [
+        partial(test_a_writer_is_killed_at_each_change_of_the_disk, on, False) for on in AFTERWARDS[::-1]
+    ]
     found["bulk"] = [partial(test_a_writer_is_killed_at_each_change_of_the_disk, on, True) for on in AFTERWARDS[2::-1]]
     return found
 

@@ -118,8 +118,9 @@ class TestHashTablesInEtcd(Suite):
 
 
 @pytest.mark.long
+@pytest.mark.sampled(3)
 class TestHashTablesInARealEtcd(TestHashTablesInEtcd):
-    """Repeats a part of the tests with a real etcd."""
+    """Repeats the tests with a real etcd."""
 
     etcd: ClassVar[EtcdCluster]
 

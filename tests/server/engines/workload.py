@@ -23,7 +23,7 @@ from kvql_server.engines.disk.log import SyncMode
 from kvql_server.engines.hashtable import HashTableEngine
 
 from kvql.values import Json
-from tests.folders import Opener, add_layer
+from tests.folders import Opener, add_layer, with_checkpoints
 from tests.hash_tables import abandon, step
 from tests.machine import DAY_S, SECOND, YEAR_S, Machine
 from tests.server.engines.fake_disk import MUTATING, Disk
@@ -196,9 +196,10 @@ class Workload:
         self.disk.on_call = self._on_call
         self.start()
         saves = [self._steps * (n + 1) // (SAVES + 1) for n in range(SAVES)]
+        stride = 2 if self.open_folder is with_checkpoints else 1  # only merges need so many
         in_order, killed = self._steps * 3 // 8, self._steps * 5 // 8
         for number in range(self._steps):
-            if number in saves:
+            if number in saves[::stride]:
                 self.save(rewrites=number == saves[VACUUM])
             if number == in_order:
                 self.engine.close_now()

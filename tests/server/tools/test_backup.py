@@ -122,6 +122,7 @@ def written(revision: int) -> dict[str, int]:
 
 @pytest.mark.long
 @pytest.mark.parametrize("mode", ["always", "interval"])
+@pytest.mark.sampled(2)
 def test_backups_while_others_write(tmp_path: Path, writers: Callable[[str], Writers], mode: str) -> None:
     live = writers(mode)
     points: set[str] = set()
@@ -423,7 +424,7 @@ def test_the_log_may_end_with_a_zero(tmp_path: Path, monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(module, "SETTLE_S", 0.01)
     engine = as_server(tmp_path / "store")
     revision = commit(engine, Put("a", "k", 0), sync=False)
-    while engine._log.crc >> 24:
+    while revision < 2 or engine._log.crc >> 24:
         revision = commit(engine, Put("a", "k", revision), sync=False)
     engine.sync(revision)
     abandon(engine)

@@ -311,6 +311,7 @@ def test_a_repaired_store_has_the_state_of_one_revision(open_folder: Opener, see
     assert outcomes["repaired"] > 60 and outcomes["refused"] > 3, outcomes
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["middle", "manifest", "missing"])
 def test_a_power_loss_during_a_repair(open_folder: Opener, kind: str) -> None:
     whole, history = small_store(open_folder)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import errno
 import os
 import random
 from pathlib import Path
@@ -82,7 +83,7 @@ def fail_the_checkpoint(disk: Disk, engine: HashTableEngine) -> None:
 
     def fail(name: str, path: str) -> None:
         if name == "create" and path.endswith((".kvt", ".kvc.tmp")):
-            raise OSError(28, "no space left on device")
+            raise OSError(errno.EIO, "input/output error")
 
     disk.on_call = fail
     with pytest.raises(base.EngineError):

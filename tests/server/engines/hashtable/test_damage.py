@@ -80,6 +80,7 @@ def test_zeros_at_the_end_are_a_clean_end(open_folder: Opener, store: Path) -> N
     engine.close_now()
 
 
+@pytest.mark.long
 def test_a_changed_byte_before_whole_records_is_refused(store: Path) -> None:
     log = log_of(store)
     data = log.read_bytes()

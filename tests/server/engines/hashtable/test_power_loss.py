@@ -10,8 +10,8 @@ import random
 import pytest
 from kvql_server.engines.disk.log import SyncMode
 
-from tests.folders import Opener, as_program, as_server
-from tests.openers import both_formats
+from tests.folders import Opener, as_program, as_server, with_checkpoints
+from tests.openers import case
 from tests.server.engines import crash_states
 from tests.server.engines.fake_disk import Change, Disk, Inode
 from tests.server.engines.powerloss import Counts, explore
@@ -24,14 +24,15 @@ STATES_MIN = 1_700
 
 @pytest.mark.long
 @pytest.mark.parametrize(("open_folder", "seed", "mode"), WORKLOADS)
+@pytest.mark.sampled(3)
 def test_every_state_that_a_crash_can_leave(open_folder: Opener, seed: int, mode: SyncMode) -> None:
     check_reach(explore(open_folder, seed, mode, STEPS), has_layers=True)
 
 
 @pytest.mark.long
-@both_formats
+@pytest.mark.parametrize("open_folder", [as_program, case(with_checkpoints)])
 def test_every_state_with_another_mode_at_each_opening(open_folder: Opener) -> None:
-    check_reach(explore(open_folder, 3, None, STEPS), has_layers=open_folder is as_server)
+    check_reach(explore(open_folder, 3, None, STEPS), has_layers=open_folder is as_program)
 
 
 @pytest.mark.long

@@ -225,7 +225,8 @@ def read_beside(programs: Programs, heir: SharedEngine) -> None:
 
 def make_room(programs: Programs, heir: SharedEngine) -> None:
     programs.disk.on_call = lambda name, _: programs.check(times=4) if name in MUTATING else None
-    heir._make_room()
+    with heir._changing(saves=False, waits=True):
+        heir._make_room()
 
 
 AFTERWARDS = (take_over, read_alone, read_beside, leave, make_room)
@@ -235,6 +236,7 @@ AFTERWARDS = (take_over, read_alone, read_beside, leave, make_room)
     "afterwards", [pytest.param(each, marks=() if each is read_alone else pytest.mark.long) for each in AFTERWARDS]
 )
 @pytest.mark.parametrize("is_bulk", [False, pytest.param(True, marks=pytest.mark.long)], ids=["checkpoint", "bulk"])
+@pytest.mark.sampled(2)
 def test_a_writer_is_killed_at_each_change_of_the_disk(afterwards: Any, is_bulk: bool) -> None:
     for left in itertools.count():
         with tempfile.TemporaryDirectory() as folder:

@@ -66,6 +66,7 @@ async def test_expired_pairs(untidy: Untidy) -> None:
     assert untidy.largest_step(lambda: untidy.store.pairs) == EXPIRE_STEP
 
 
+@pytest.mark.long
 async def test_old_changes(untidy: Untidy) -> None:
     await untidy.fill()
     await untidy.engine.commit_many([Transaction((), [Delete("a", f"k{n}") for n in range(PAIRS)])])

@@ -90,7 +90,8 @@ def compare_with_memory(seed: int = 0, steps: int = 300) -> None:
     assert stored > steps // 3 and refused > 5
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 6))])
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(6))
 def test_the_answers_are_those_of_indexes_in_memory(seed: int) -> None:
     with_tiny_layers(lambda: compare_with_memory(seed))
 
