@@ -18,6 +18,6 @@ USER kvql
 WORKDIR /var/lib/kvql
 VOLUME /var/lib/kvql
 EXPOSE 7443
-HEALTHCHECK CMD ["python", "-c", "import socket; socket.create_connection(('localhost', 7443), 5)"]
+HEALTHCHECK CMD ["kvql-server", "health"]
 ENTRYPOINT ["kvql-server"]
 CMD ["start"]

@@ -1,5 +1,5 @@
 """``python server`` starts the command without an installation; see ``kvql_server.main``."""
 
-from kvql_server.main import main
+from kvql_server.start import main
 
 main()

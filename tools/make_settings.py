@@ -39,6 +39,7 @@ max_bytes = 4_000_000_000
 ```
 
 An unknown name or an invalid value stops the start with exit code 2. A number that you set must be greater than 0.
+The variables that Kubernetes and Docker set for a service, such as `KVQL_SERVER_PORT=tcp://…`, are ignored.
 Namespaces have [settings of their own](reference/namespaces.md#settings).
 
 | setting | option | default | meaning |

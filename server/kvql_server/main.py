@@ -16,6 +16,7 @@ from kvql import __version__, grpc_threads, imports
 from kvql_server.frontends.gateway.command import gateway
 from kvql_server.system import audit, config, event_loop, hangup
 from kvql_server.system.exits import StartError, fail, load_settings
+from kvql_server.tools.cli.health import health
 from kvql_server.tools.cli.user_commands import keys, users
 from kvql_server.tools.commands import backup, copy, reset_time, status, verify
 
@@ -143,7 +144,7 @@ def _renew(folder: Path, hosts: tuple[str, ...], authority: Path | None) -> None
         )
 
 
-for tool in (gateway, users, keys, verify, backup, copy, status, reset_time):
+for tool in (gateway, users, keys, verify, backup, copy, status, health, reset_time):
     main.add_command(tool)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 import os
+import re
 import tomllib
 from collections.abc import Mapping
 from pathlib import Path
@@ -23,6 +24,12 @@ _CHOICES: Final = {
     "log_level": ("debug", "info", "warning", "error"),
     "engine": ("hashtable", "memory"),
 }
+_OF_PLATFORM: Final = re.compile(
+    r"_(?:SERVICE_HOST=|SERVICE_PORT(?:_\w+)?=|PORT=(?:tcp|udp|sctp)://|PORT_\d+_(?:TCP|UDP|SCTP)(?:_\w+)?="
+    r"|NAME=/|ENV_\w+=)"
+)
+"""Finds, in ``NAME=value``, the variables that Kubernetes sets for a Service, and Docker for a linked container. They
+have our prefix if that is called ``kvql-server`` or ``kvql-server-…``."""
 
 
 class SettingsError(Exception):
@@ -40,6 +47,8 @@ def load(flags: Mapping[str, Any], environment: Mapping[str, str] = os.environ, 
         if variable.startswith(PREFIX):
             name = variable[len(PREFIX) :].lower()
             if name not in names:
+                if _OF_PLATFORM.search(f"{variable}={text}"):
+                    continue
                 raise SettingsError(f"the environment variable {variable} does not match any setting")
             given[name] = _parse(name, names[name], text, variable)
     given |= {name: value for name, value in flags.items() if value is not None}

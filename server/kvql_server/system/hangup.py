@@ -24,6 +24,7 @@ def listen() -> None:
     """Handle the signal from now on. Call this in the main thread, before anybody can rename the log."""
     signals: queue.SimpleQueue[int] = queue.SimpleQueue()  # unlike a lock, it is safe inside a signal handler
     signal.signal(signal.SIGHUP, lambda number, _: signals.put(number))
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGHUP})  # ``kvql_server.start`` has blocked it
     threading.Thread(target=_handle, args=(signals, _log_file()), name="kvql-hangup", daemon=True).start()
 
 

@@ -13,7 +13,7 @@ import click
 
 from kvql import imports
 from kvql.errors import Error
-from kvql_server.system import audit, config, event_loop, hangup
+from kvql_server.system import audit, config, event_loop, hangup, systemd
 from kvql_server.system.exits import FAILED, PORT_IN_USE, USAGE, fail
 
 if TYPE_CHECKING:
@@ -104,6 +104,7 @@ async def _serve(server: Server, listening: socket.socket, source: Source, cache
         tasks.append(asyncio.create_task(cache.run()))
     for task in tasks:
         task.add_done_callback(lambda _: setattr(server, "should_exit", True))
+    systemd.notify(systemd.READY)
     await server.serve([listening])
     for task in tasks:
         task.cancel()

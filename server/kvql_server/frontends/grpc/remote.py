@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import unquote, urlsplit
 
 import grpc
+from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from kvql import errors
 from kvql.codec import decode_error, decode_rows, encode_values, error_in_status
@@ -68,6 +69,14 @@ def connected(url: str, login: Login) -> Iterator[Remote]:
             yield Remote(stub, tokens)
             return
         raise failure
+
+
+def health(url: str, certificates: Path | None, timeout_s: float) -> str:
+    """Return the status that gRPC's health service reports, such as ``SERVING``. This needs no login."""
+    with _channel(url, certificates) as channel:
+        stub = health_pb2_grpc.HealthStub(channel)
+        answer = _called(lambda: stub.Check(health_pb2.HealthCheckRequest(), timeout=timeout_s))
+    return str(health_pb2.HealthCheckResponse.ServingStatus.Name(answer.status))
 
 
 def _channel(url: str, certificates: Path | None) -> grpc.Channel:

@@ -45,7 +45,7 @@ from kvql_server.frontends.redis.server import RedisServer
 from kvql_server.frontends.shared.listener import Listener
 from kvql_server.request.idempotency import count_stored
 from kvql_server.sql.history import retention
-from kvql_server.system import audit, certs, exits, hangup, private_file
+from kvql_server.system import audit, certs, exits, hangup, private_file, systemd
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.config import address, is_loopback
 from kvql_server.system.exits import StartError
@@ -297,6 +297,7 @@ async def _open_or_forward(settings: Settings, clock: SystemClock, ports: _Ports
                 _LOG.info("the others reach this server at %s; calls are forwarded to the leader", url)
             if lives and leader.url:  # after a leader was killed, nobody answers until a server has taken over
                 _print(ports.lines(bound))
+                systemd.notify(systemd.READY)
     finally:
         await forwarder.follow("", "")
         if server is not None:
@@ -439,12 +440,14 @@ async def _until_stopped(
         loop.add_signal_handler(number, on_signal)
     await _set_health(healthy, serves=True)
     _print(lines)
+    systemd.notify(systemd.READY)
     stopped: asyncio.Future[Any] = asyncio.create_task(stop.wait())
     failed: asyncio.Future[Any] = service.failed
     serves = True
     while not (await asyncio.wait([stopped, failed], timeout=0.5, return_when=asyncio.FIRST_COMPLETED))[0]:
         if serves != service.executor.has_store:
             await _set_health(healthy, serves=(serves := not serves))
+    systemd.notify(systemd.STOPPING)
     await healthy.enter_graceful_shutdown()
     service.stop_serving()
     if service.failed.done():

@@ -1,0 +1,13 @@
+"""The entry point of ``kvql-server``. It configures the process before anything else is imported."""
+
+import signal
+import sys
+
+
+def main() -> None:
+    if sys.argv[1:2] in (["start"], ["gateway"]) and sys.platform != "win32":
+        # The imports take some tenths of a second. A SIGHUP in this time waits for ``hangup.listen``.
+        signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP})
+    from kvql_server.main import main as command
+
+    command()

@@ -1,0 +1,60 @@
+"""Define the command ``kvql-server health``, for the health checks of containers."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+import click
+
+from kvql.errors import Error
+from kvql_server.system import config
+from kvql_server.system.exits import FAILED, fail
+from kvql_server.system.settings import Settings
+
+
+@click.command()
+@click.option("--listen", help="The server's HOST:PORT or unix:PATH (that of the server which has opened --data).")
+@click.option("--data", help="Folder of the store (./data).")
+@click.option("--certs", help="Folder with the server's ca.pem (./certs).")
+@click.option("--plain-text", is_flag=True, default=None, help="The server was started with --plain-text.")
+@click.option("--config", "file", metavar="FILE", help="The server's TOML file with settings.")
+@click.option(
+    "--timeout", "timeout_s", default=5.0, show_default=True, type=click.FloatRange(0, 3_600, min_open=True),
+    metavar="SECONDS", help="How long to wait for the answer.",
+)  # fmt: skip
+def health(file: str | None, timeout_s: float, **flags: Any) -> None:
+    """Ask the server on this machine whether it serves. Exit with 0 if it does, and otherwise with 1."""
+    from kvql_server.frontends.grpc import remote
+
+    try:
+        settings = config.load(flags, os.environ, file)
+        url = _configured_url(settings) if flags["listen"] else _running_url(settings)
+        status = remote.health(url, None if settings.plain_text else Path(settings.certs), timeout_s)
+    except (Error, config.SettingsError, OSError) as e:
+        fail(str(e), FAILED)  # also for a wrong setting, because Docker reserves the exit code 2
+    if status != "SERVING":
+        fail(f"the server at {url} answers {status}", FAILED)
+    click.echo(status)
+
+
+def _configured_url(settings: Settings) -> str:
+    from kvql_server.frontends.grpc.urls import local_url
+
+    host, port = config.address(settings.listen)
+    if port < 0 or host in ("0.0.0.0", "::"):
+        return local_url(host, port)
+    return f"kvql://{settings.listen}"
+
+
+def _running_url(settings: Settings) -> str:
+    """Return the address in the settings, unless the server of the folder was started with another port."""
+    from kvql_server.engines.disk.os_files import lock_holder
+
+    url = _configured_url(settings)
+    holder = lock_holder(settings.data)
+    if holder.held and holder.url and urlsplit(holder.url).port != urlsplit(url).port:
+        return holder.url
+    return url
