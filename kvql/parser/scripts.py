@@ -53,12 +53,30 @@ class Rows(str):
 
     def blame(self, error: Error, line: int) -> None:
         """Let an error of the INSERT point at its row. The first row is in ``line``."""
-        row = {1: error.item - 1, 2: (error.item - 1) // self._width}.get(error.part, -1)
         if len(self._sizes) > 1:
             lost = f"none of the {len(self._sizes):,} rows from line {line} on was inserted"
             error.hint = f"{error.hint}; {lost}" if error.hint else lost
-        row = row if 0 <= row < len(self._sizes) else 0
+        self._point_at_row(error)
+
+    def _point_at_row(self, error: Error) -> bool:
+        """Point at the first row, and return False, if the error names no row."""
+        row = {1: error.item - 1, 2: (error.item - 1) // self._width}.get(error.part, -1)
+        is_known = 0 <= row < len(self._sizes)
+        row = row if is_known else 0
         error.span = Span(sum(self._sizes[:row]), sum(self._sizes[: row + 1]) - 1)
+        return is_known
+
+
+class CopyRows(Rows):
+    """The text of some rows of ``COPY … FROM stdin``, or of a line among them that cannot be read."""
+
+    copy: CopyStream
+    is_last = False
+
+    def blame(self, error: Error, line: int) -> None:
+        if not self._point_at_row(error) and len(self._sizes) > 1:
+            where = f"the error arose in lines {line} to {line + len(self._sizes) - 1}"
+            error.hint = f"{error.hint}; {where}" if error.hint else where
 
 
 class Reading:

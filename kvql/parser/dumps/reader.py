@@ -10,7 +10,7 @@ from kvql import ast, errors
 from kvql.node import changed
 from kvql.parser.dumps import postgres, sqlite
 from kvql.parser.matching import total
-from kvql.parser.scripts import STATEMENT_MAX, Parsed, Reading, Rows, too_long
+from kvql.parser.scripts import STATEMENT_MAX, CopyRows, Parsed, Reading, Rows, too_long
 from kvql.span import Span
 
 if TYPE_CHECKING:
@@ -125,6 +125,27 @@ def _line(source: Reader) -> str:
 
 
 def _copied(source: Reader, copy: ast.CopyStream) -> Iterator[Parsed]:
+    """Yield the parts of a COPY, and mark the last. A pipe may be silent after it, so nothing further is read."""
+    previous = None
+    for item in _parts(source, copy):
+        if previous is not None:
+            yield previous
+        previous = item
+    if previous is not None:
+        assert isinstance(previous.text, CopyRows)
+        previous.text.is_last = True
+        yield previous
+
+
+def parse_again(text: CopyRows) -> ast.Statement:
+    """Return the INSERT for rows that were read before. Their text takes far less memory than their syntax tree."""
+    lines = text.split("\n")[:-1]
+    rows = [postgres.copied_row(line.removesuffix("\r"), text.copy.columns) for line in lines]
+    insert: ast.Insert = changed(postgres.insert_for(text.copy), rows=tuple(rows))
+    return insert
+
+
+def _parts(source: Reader, copy: ast.CopyStream) -> Iterator[Parsed]:
     """Read the rows of a COPY. If it has no table, it was refused, and its rows are only passed."""
     empty, is_last = postgres.insert_for(copy), False
     while not is_last:
@@ -145,9 +166,11 @@ def _copied(source: Reader, copy: ast.CopyStream) -> Iterator[Parsed]:
             except errors.Error as e:
                 error = e.at(Span(0, len(own)), own)
         if rows:
-            yield Parsed(changed(empty, rows=tuple(rows)), None, Span(start, start + size), Rows(lines, len(rows[0])))
+            text = CopyRows(lines, len(rows[0]))
+            text.copy = copy
+            yield Parsed(changed(empty, rows=tuple(rows)), None, Span(start, start + size), text)
         if error is not None:
-            yield Parsed(None, error, Span(start + size, start + size + len(own)), own)
+            yield Parsed(None, error, Span(start + size, start + size + len(own)), CopyRows([own], 1))
 
 
 def _merged(items: Iterator[Parsed]) -> Iterator[Parsed]:

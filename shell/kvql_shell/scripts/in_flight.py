@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
+from itertools import chain
 from typing import TYPE_CHECKING, NamedTuple
 
 from kvql import ast, errors
@@ -15,6 +16,7 @@ from kvql.compiler.statements import has_files, transfers
 from kvql.errors import Error
 from kvql.files.positions import Positions
 from kvql.parser import Parsed, read_columns, read_statements
+from kvql.parser.scripts import CopyRows
 from kvql.result import Result
 from kvql.span import Position
 from kvql_shell.interrupt import Interrupt
@@ -23,7 +25,7 @@ if TYPE_CHECKING:
     from kvql.parser import Columns
     from kvql.parser.scripts import Reading
 
-_Read = tuple[int, ast.Statement | None, str, Error | None]
+Read = tuple[int, ast.Statement | None, str, Error | None]
 """A statement that was read from a text: its offset in the text, its syntax tree, its own text, and an error.
 
 Either the syntax tree or the error is None.
@@ -52,7 +54,7 @@ def is_client_side(statement: ast.Statement) -> bool:
     return isinstance(statement, ast.Let | ast.SourceFile | ast.UseRules | ast.Skipped) or transfers(statement)
 
 
-def statements(positions: Positions, check: Check, reading: Reading) -> Iterator[_Read]:
+def statements(positions: Positions, check: Check, reading: Reading) -> Iterator[Read]:
     """Read the statements of a text one by one.
 
     If the text is not valid UTF-8, yield an error at the end instead of a statement.
@@ -62,7 +64,7 @@ def statements(positions: Positions, check: Check, reading: Reading) -> Iterator
         yield item
 
 
-def _read(positions: Positions, check: Check, reading: Reading, *, columnar: bool) -> Iterator[_Read | Columns]:
+def _read(positions: Positions, check: Check, reading: Reading, *, columnar: bool) -> Iterator[Read | Columns]:
     end = 0
     try:
         for item in read_columns(positions, reading) if columnar else read_statements(positions, reading):
@@ -76,7 +78,7 @@ def _read(positions: Positions, check: Check, reading: Reading, *, columnar: boo
         yield end, None, "", e
 
 
-def _start(item: _Read | Columns) -> int:
+def _start(item: Read | Columns) -> int:
     return item[0] if isinstance(item, tuple) else item.start
 
 
@@ -113,6 +115,8 @@ class Flight:
 
         Those after it may depend on it. Set this to None and iterate again to go on.
         """
+        self.copy: Iterator[Read] | None = None
+        """The rest of the text, if the iteration has stopped at the rows of a COPY. Take these, and set it to None."""
         self._positions = positions
         self._unsent: int | None = None
         self._failed: Position | None = None
@@ -127,6 +131,9 @@ class Flight:
                 yield item
                 continue
             start, statement, source, error = item
+            if type(source) is CopyRows:
+                self.copy = chain([item], (later for later in self._items if isinstance(later, tuple)))
+                return
             if statement is None:
                 self.refused.append((start, error or errors.error(errors.INTERNAL, "a statement is missing"), source))
                 if not self._carry_on:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import ast, errors
@@ -20,7 +21,7 @@ from kvql.compiler.statements import has_files
 from kvql.errors import Error
 from kvql.files.positions import FIRST, Positions
 from kvql.names import short
-from kvql.parser.scripts import Reading, Rows
+from kvql.parser.scripts import CopyRows, Reading, Rows
 from kvql.result import Result
 from kvql.span import Position
 from kvql.values import bare_value
@@ -32,7 +33,7 @@ from kvql_shell.interrupt import Interrupt
 from kvql_shell.render import Format, plural
 from kvql_shell.render.screen import is_dumb, safe
 from kvql_shell.scripts import variables
-from kvql_shell.scripts.in_flight import Flight, is_client_side, statements
+from kvql_shell.scripts.in_flight import Flight, Read, is_client_side, statements
 
 if TYPE_CHECKING:
     from kvql.client import Client
@@ -171,6 +172,11 @@ class Runner:
     def _one_by_one(self, text: Text, positions: Positions, interrupt: Interrupt) -> None:
         read = statements(positions, self.output.refusal, text.reading)
         for start, statement, source, failure in read:
+            if isinstance(source, CopyRows):
+                self._copy(chain([(start, statement, source, failure)], read), text, positions, interrupt)
+                if self.outcome.ended or interrupt.count:
+                    return
+                continue
             try:
                 if failure is not None:
                     raise failure
@@ -252,6 +258,11 @@ class Runner:
     def _fly(self, flight: Flight, text: Text, positions: Positions, interrupt: Interrupt) -> None:
         while True:
             self._send(flight, text, positions, interrupt)
+            if flight.copy is not None and not self.outcome.ended:
+                rows, flight.copy = flight.copy, None
+                self._copy(rows, text, positions, interrupt, flight)
+                if not (self.outcome.ended or interrupt.count):
+                    continue
             if flight.held is None or self.outcome.ended or interrupt.count:
                 return
             start, statement, source = flight.held
@@ -386,6 +397,38 @@ class Runner:
             self.tell(f"{path} was run{place(self.client, before)}")
 
     # ── both ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _copy(
+        self, rows: Iterator[Read], text: Text, positions: Positions, interrupt: Interrupt, flight: Flight | None = None
+    ) -> None:
+        """Load the rows of a COPY, and print the result or the errors."""
+        from kvql_shell.scripts import copy_rows
+
+        def on_progress(start: int) -> None:
+            positions.release(start)
+            self.progress.read()
+
+        load = copy_rows.Load(self.client, rows, interrupt, on_progress)
+        failed_before = self.outcome.failed
+        while True:
+            try:
+                with nullcontext() if text.position is None else self.waiting:
+                    result = load.run()
+                break
+            except copy_rows.Failure as failure:
+                error, part = failure.error, failure.part
+            if load.count and not self.carry_on and error.sqlstate != errors.OUTCOME_UNKNOWN:
+                error.hint = f"{error.hint}; the rest begins in line {positions.at(load.start).line}"
+            if flight is not None:
+                flight.failed(load.start, errors.cancelled() if interrupt.count else error)
+            self.failed(error, text, positions, part.start, part.text)
+            if self.outcome.ended or interrupt.count or not load.skip_failed():
+                return
+        if self.outcome.failed > failed_before:
+            self.output.info(f"NOTICE: in all, {plural(load.count, 'row')} of this COPY stayed")
+        else:
+            self._answer(ast.Insert(ast.Name(""), (), ()), result, interrupt)
+        self.output.out.flush()
 
     def _answer(self, statement: ast.Statement | None, result: Result, interrupt: Interrupt, size: int = 1) -> None:
         """Print the result of one statement, or the result that ``size`` statements have in common."""

@@ -1,0 +1,206 @@
+"""Load the rows of one ``COPY … FROM stdin``: all or none, if they fit into a transaction.
+
+The parser yields the rows in parts, each as an INSERT. Only the store can decide how many fit. So the text of the parts
+is kept until they are committed; if the transaction is too large, they are sent again, each as a commit of its own.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import chain
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from kvql import ast, errors
+from kvql.errors import Error
+from kvql.parser.dumps.reader import parse_again
+from kvql.parser.scripts import CopyRows
+from kvql.result import Notice, Result
+from kvql_shell.render import plural
+
+if TYPE_CHECKING:
+    from kvql.client import Client
+    from kvql_shell.interrupt import Interrupt
+    from kvql_shell.scripts.in_flight import Read
+
+_ATTEMPTS: Final = 3
+_SAVEPOINT: Final = ast.Name("kvql_copy")
+_TRANSIENT: Final = (
+    errors.CONFLICT, errors.TRANSACTION_ABORTED, errors.CONNECTION_LOST, errors.SHUTTING_DOWN, errors.UNAVAILABLE,
+)  # fmt: skip
+"""Errors that no row has caused. The server aborts a transaction while a pipe is silent for too long."""
+_OF_QUOTA: Final = re.compile(r"namespace .* has |the store is full")
+"""Matches the messages of 53400 that smaller commits do not avoid."""
+
+
+class Part(NamedTuple):
+    """Some rows at the offset ``start`` of the script, or a line that cannot be read."""
+
+    start: int
+    text: str
+    error: Error | None = None
+
+
+@dataclass
+class Failure(Exception):
+    """An error, and the rows that it is about. The text is empty for an error of the whole COPY."""
+
+    error: Error
+    part: Part
+
+
+class Load:
+    """One COPY. ``items`` are the statements of the script, from its first rows on.
+
+    ``on_progress`` is called with the offset of the first row that is still needed.
+    """
+
+    def __init__(
+        self, client: Client, items: Iterator[Read], interrupt: Interrupt, on_progress: Callable[[int], None]
+    ) -> None:
+        self._client = client
+        self._interrupt = interrupt
+        self._on_progress = on_progress
+        first = next(items)
+        self._unread = _of_one_copy(chain([first], items))
+        self._is_one_part = _is_last(first[2])
+        self._uncommitted: deque[Part] = deque()
+        self._why_in_parts = ""
+        self._notices: list[Notice] = []
+        self.start = first[0]
+        """The offset of the first row that is not loaded."""
+        self.count = 0
+        """The number of loaded rows."""
+
+    def run(self) -> Result:
+        """Load the rows, or raise ``Failure``. To go on after that, call ``skip_failed`` first."""
+        try:
+            if self._is_one_part or self._why_in_parts:
+                self._in_parts()
+            elif self._client.transaction_state != "none":
+                self._in_open_transaction()
+            else:
+                self._in_own_transaction()
+        except Failure as failure:
+            failure.error.hint = "; ".join(filter(None, [failure.error.hint, self._what_stayed(failure.error)]))
+            raise
+        return Result(row_count=self.count, notices=list(dict.fromkeys(self._notices)))
+
+    def skip_failed(self) -> bool:
+        """Skip the part that has failed, or all of an atomic COPY. Return whether the COPY goes on."""
+        if self._why_in_parts and self._uncommitted:
+            self._uncommitted.popleft()
+            return True
+        for start, *_ in self._unread:
+            self._on_progress(start)
+        return False
+
+    def _what_stayed(self, error: Error) -> str:
+        stayed = f"{plural(self.count, 'row')} of this COPY stayed"
+        if error.sqlstate == errors.OUTCOME_UNKNOWN:
+            return f"{stayed} for certain; count the rows before you go on"
+        return f"{stayed}, because {self._why_in_parts}" if self._why_in_parts else stayed
+
+    def _in_own_transaction(self) -> None:
+        why = "its transaction could not be committed"
+        for _ in range(_ATTEMPTS):
+            try:
+                self._between(ast.Begin(), ast.Commit())
+                return
+            except Failure as failure:
+                if self._client.transaction_state != "none":
+                    with suppress(Error):  # without a connection, the server rolls back by itself
+                        self._client.run(ast.Rollback())
+                if _is_too_large(failure.error):
+                    why = "it is too large for one transaction"
+                    break
+                if failure.error.sqlstate not in _TRANSIENT:
+                    raise
+        else:
+            self._notices.append(Notice(f"the COPY was loaded in several commits, because {why}"))
+        self._why_in_parts = why
+        self._in_parts()
+
+    def _in_open_transaction(self) -> None:
+        try:
+            self._between(ast.Savepoint(_SAVEPOINT), ast.Release(_SAVEPOINT))
+        except Failure:
+            if self._client.transaction_state == "open":  # the server has not seen the error
+                self._control(ast.Rollback(_SAVEPOINT))
+                self._control(ast.Release(_SAVEPOINT))
+            raise
+
+    def _between(self, begin: ast.Statement, end: ast.Statement) -> None:
+        self._control(begin)
+        count = sum(self._insert())
+        self._control(end)
+        self.count = count
+
+    def _in_parts(self) -> None:
+        for count in self._insert():
+            part = self._uncommitted.popleft()
+            self.start = part.start + len(part.text)
+            self.count += count
+
+    def _control(self, statement: ast.Statement) -> None:
+        try:
+            self._client.run(statement)
+        except Error as e:
+            raise Failure(e, Part(self.start, "")) from None
+
+    def _insert(self) -> Iterator[int]:
+        """Send the uncommitted parts, and then the unread ones. Yield the number of rows of each that succeeds."""
+        unanswered: deque[Part] = deque()
+
+        def statements() -> Iterator[tuple[ast.Statement, str]]:
+            for part, statement in self._parts():
+                unanswered.append(part)
+                if statement is None or self._interrupt.count:
+                    return
+                yield statement, part.text
+
+        error = None
+        try:
+            for _, result in self._client.run_many(statements()):
+                if isinstance(result, Error):
+                    error = error or result
+                    continue
+                unanswered.popleft()
+                self._notices += result.notices
+                yield result.row_count
+                self._on_progress(self.start)
+        except Error as e:
+            error = error or e
+        if error is not None or unanswered:
+            part = unanswered[0] if unanswered else Part(self.start, "")
+            raise Failure(error or part.error or errors.cancelled(), part)
+
+    def _parts(self) -> Iterator[tuple[Part, ast.Statement | None]]:
+        for part in list(self._uncommitted):
+            if part.error is None and isinstance(part.text, CopyRows):
+                yield part, parse_again(part.text)
+            else:
+                yield part, None
+        for start, statement, text, error in self._unread:
+            part = Part(start, text if error is None else str(text), error)
+            self._uncommitted.append(part)
+            yield part, statement
+
+
+def _of_one_copy(items: Iterator[Read]) -> Iterator[Read]:
+    for item in items:
+        yield item
+        if _is_last(item[2]):
+            return
+
+
+def _is_last(text: str) -> bool:
+    """Return whether a COPY ends with this text. An error of the file, such as invalid UTF-8, ends it, too."""
+    return not isinstance(text, CopyRows) or text.is_last
+
+
+def _is_too_large(error: Error) -> bool:
+    return error.sqlstate in (errors.LIMIT, errors.OUT_OF_MEMORY) and not _OF_QUOTA.match(error.message)
