@@ -336,6 +336,23 @@ class Access:
 
         return check
 
+    async def check_for_cursor(self, transaction: Transaction, principal: Principal) -> Callable[[], Awaitable[None]]:
+        """Return a function that raises an error unless the user may still read all that the last statement could. It
+        also works after the end of the transaction."""
+        used = []
+        for name, reach in list(transaction.opened.items()):
+            if (record := await self.catalog.namespace(transaction, name)) is not None:
+                used.append((name, record, reach))
+
+        async def check() -> None:
+            subject = await self._subject_now(transaction, principal)
+            for name, record, reach in used:
+                rights = await self._rights_now(transaction, subject, name, record)
+                if rights.reach is not None and not rights.reach.reads_all_of(reach):
+                    raise _rights_changed(name)
+
+        return check
+
     async def check_again(
         self, transaction: Transaction, principal: Principal, turn: Callable[[], Awaitable[None]]
     ) -> None:
@@ -356,12 +373,7 @@ class Access:
         subject = await self._subject_now(transaction, principal)
         rights = await self._rights_now(transaction, subject, name, record)
         if not rights.right or rights.reach != reach:
-            raise errors.error(
-                errors.PERMISSION_DENIED,
-                f"your rights on namespace {name} have changed",
-                hint="run the statement again",
-                part=pb.PART_NAMESPACE,
-            )
+            raise _rights_changed(name)
 
     async def no_such(self, transaction: Transaction, principal: Principal, name: str) -> Error:
         """Return the error 3F000 for a namespace that was not found. Its hint says how to restore it, or suggests a
@@ -437,6 +449,11 @@ class Access:
         record = await self.catalog.new(transaction, name, principal.name, options, subject.id)
         transaction.open(name, record.storage_of(name))
         return record, True
+
+
+def _rights_changed(name: str) -> Error:
+    message = f"your rights on namespace {name} have changed"
+    return errors.error(errors.PERMISSION_DENIED, message, hint="run the statement again", part=pb.PART_NAMESPACE)
 
 
 def lacking(name: str, record: Namespace, user: str, right: int) -> Error:

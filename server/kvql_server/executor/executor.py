@@ -440,6 +440,8 @@ class Executor:
     async def _check_rights(self, transaction: Transaction, call: Call, result: Result) -> None:
         """Raise an error if the user has lost a right that a long query has used. A write needs no such check, because
         its commit fails. If the rows are computed while the client reads them, ``Pages.check`` does this check."""
+        if call.work.on_result is not None:
+            await call.work.on_result(transaction)
         if call.work.is_old and not isinstance(result.rows, Pages):
             await self.access.check_again(transaction, call.principal, call.work.turn)
 

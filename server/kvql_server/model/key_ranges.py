@@ -79,6 +79,14 @@ class Reach(NamedTuple):
         """Return True if the user may not read the key. Statements must then act as if the key did not exist."""
         return self.reads is not None and key not in self.reads
 
+    def reads_all_of(self, other: Reach | None) -> bool:
+        """Return whether the user may read every key that ``other`` allows to read."""
+        if self.reads is None:
+            return True
+        if other is None or other.reads is None:
+            return False
+        return all(prefix in self.reads for prefix, _ in other.reads.ranges)
+
     def may_write(self, key: str | None) -> bool:
         """Return whether the user may write the key; without a key, whether the user may write all keys."""
         return self.writes is None or (key is not None and key in self.writes)

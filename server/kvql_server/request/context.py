@@ -58,9 +58,28 @@ class Work:
     """
 
     __slots__ = (
-        "_deadline_s", "_end_s", "_is_new", "begun_s", "cancelled", "computed_s", "discarded", "held", "is_done",
-        "on_cancel", "on_commit", "page_limit_s", "pairs_expected", "pairs_read", "reply_bytes_max", "request",
-        "revision", "scheduler", "spilled", "user", "why",
+        "_deadline_s",
+        "_end_s",
+        "_is_new",
+        "begun_s",
+        "cancelled",
+        "computed_s",
+        "discarded",
+        "held",
+        "is_done",
+        "on_cancel",
+        "on_commit",
+        "on_result",
+        "page_limit_s",
+        "pairs_expected",
+        "pairs_read",
+        "reply_bytes_max",
+        "request",
+        "revision",
+        "scheduler",
+        "spilled",
+        "user",
+        "why",
     )  # fmt: skip
 
     def __init__(self, limit_s: float, deadline_ms: int = 0) -> None:
@@ -80,6 +99,9 @@ class Work:
         threads may call it."""
         self.on_commit: Callable[[Changed], None] | None = None
         """A function that is called after each commit of a statement with BATCHES, unless it was the last one."""
+        self.on_result: Callable[[Transaction], Awaitable[None]] | None = None
+        """A function that gets the transaction of a statement that has run and commits nothing. A cursor learns from it
+        which rights its rows need."""
         self.request: pb.Request | None = None
         """The statement that is being carried out, or None if the request still waits. A request with a text can
         contain several statements."""

@@ -117,6 +117,7 @@ _TABLE: Final = (
     Setting("idle_in_transaction_session_timeout", "0", _duration),
     Setting("idle_session_timeout", "0", _duration),
     Setting("lock_timeout", "0", _duration),
+    Setting("row_security", "on", _truth),
     Setting("search_path", '"$user", public', _search_path),
     Setting("statement_timeout", "0", _duration),
     Setting("TimeZone", "UTC", _zone, True),
@@ -145,7 +146,6 @@ _TABLE: Final = (
     Setting("max_parallel_workers_per_gather", "0", str),
     Setting("plan_cache_mode", "auto", _among("auto", "force_generic_plan", "force_custom_plan")),
     Setting("random_page_cost", "4", str),
-    Setting("row_security", "on", _truth),
     Setting("synchronize_seqscans", "on", _truth),
     Setting("synchronous_commit", "on", _among(*TRUTHS, "local", "remote_write", "remote_apply")),
     Setting("transaction_deferrable", "off", _truth),
@@ -224,3 +224,8 @@ def settings_of(call: Call) -> SessionSettings:
     if isinstance(found, SessionSettings):
         return found
     return SessionSettings(session_authorization=call.principal.name)
+
+
+def needs_all_rows(call: Call) -> bool:
+    """Return whether a query must fail if rights hide rows from it. pg_dump asks for that by ``row_security = off``."""
+    return call.statement.postgres and settings_of(call).values["row_security"] == "off"

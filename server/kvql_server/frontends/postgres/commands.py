@@ -55,7 +55,10 @@ async def _rows(portal: Portal, most: int) -> str | None:
     if portal.is_endless and most == ALL:
         hint = "write DECLARE c CURSOR FOR WATCH …, and then FETCH ALL FROM c for the next changes"
         raise errors.error(errors.NOT_SUPPORTED, "WATCH without a cursor is not supported: it never ends", hint=hint)
-    result, tag = portal.result or await portal.start(), portal.tag or portal.statement.tag
+    if portal.result is not None:
+        await portal.check_rights()
+    result = portal.result or await portal.start(is_cursor=most != ALL)
+    tag = portal.tag or portal.statement.tag
     portal.describe()
     if not portal.columns:
         portal.tell_notices()
@@ -232,7 +235,7 @@ async def _declare(portal: Portal, node: ast.Declare) -> str:
     if node.scroll and cursor.is_endless:
         raise errors.error(errors.NOT_SUPPORTED, "SCROLL is not supported for WATCH")
     session.open(node.name, cursor)
-    await cursor.start()
+    await cursor.start(is_cursor=True)
     if node.scroll:
         await cursor.keep_all()
     return "DECLARE CURSOR"
@@ -246,7 +249,8 @@ async def _fetch(portal: Portal, node: ast.Fetch) -> str:
     if cursor.result is None:
         if type(cursor.statement.node) in _COMMANDS or cursor.statement.node is None:
             raise errors.error("55000", f'portal "{node.name}" cannot be run')
-        await cursor.start()
+        await cursor.start(is_cursor=True)
+    await cursor.check_rights()
     columns = () if node.move else cursor.columns or ()
     if portal.columns not in (None, columns):
         raise wire.changed_type("the cursor has other columns")

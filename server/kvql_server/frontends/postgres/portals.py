@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -42,6 +42,7 @@ class Portal:
     result: Result | None = None
     _pages: AsyncIterator[Sequence[Row]] | None = None
     _rows: Sequence[Row] = ()
+    _rights_check: Callable[[], Awaitable[None]] | None = None
     _at = 0
     _used_s = math.inf
 
@@ -70,12 +71,15 @@ class Portal:
         statement = await Prepared(self.statement.text, node, self.statement.parameters).described(self.session)
         return Portal(self.session, statement, self.arguments, (is_binary,), self._bytes)
 
-    async def start(self) -> Result:
+    async def start(self, *, is_cursor: bool = False) -> Result:
+        """Run the statement. ``is_cursor`` means that later messages may ask for its rows."""
         session, statement, length = self.session, self.statement, self.statement.length + self._bytes // 16
         repeated = statement.repeated(session, self.arguments) if self._bytes <= _SHORT_BYTES else None
         values = None if repeated is None else repeated.template.values(self.arguments)
-        if repeated is None or values is None or (result := repeated.read(session, values)) is None:
+        if repeated is None or values is None or is_cursor or (result := repeated.read(session, values)) is None:
             self.work = work = await session.new_work()
+            if is_cursor:
+                work.on_result = self._remember_rights
             if repeated is not None and values is not None:
                 one, steps = repeated.first, repeated.steps(session, values)
             else:
@@ -91,8 +95,21 @@ class Portal:
                 if one.request.insert.namespace and e.sqlstate in _WRONG_ROW:  # the cause may be a missing table
                     await table(session, one.request.insert.namespace)
                 raise
+            finally:
+                work.on_result = None  # the portal and its work must not keep each other alive
         self.show(result)
         return result
+
+    async def _remember_rights(self, transaction: Transaction) -> None:
+        self._rights_check = await self.session.executor.access.check_for_cursor(transaction, self.session.principal)
+
+    async def check_rights(self) -> None:
+        """Raise 42501 if the user may no longer read the rows of this cursor, which may be in memory already."""
+        if self._rights_check is None or (self.is_endless and self._at >= len(self._rows)):
+            return  # a watch checks each new page itself
+        await self.session.connection.enter_task()
+        await self.session.backend.catch_up()
+        await self._rights_check()
 
     async def _checked(self, write: Statement, transaction: Transaction, call: Call) -> Result:
         """Let a write fail before its commit if its rows cannot be sent. A client would otherwise repeat it."""

@@ -286,6 +286,8 @@ async def _table(
             record = await as_it_was(transaction, record, reader.revision)
     # the plan must not show how many pairs a user may not read
     is_hidden = (reach := transaction.reach(namespace)) is not None and reach.reads is not None
+    if is_hidden:
+        _check_row_security(call, namespace)
     is_known = transaction.abilities.is_near and not is_hidden
     size = call.engine.size(transaction.storage(namespace))[0] if is_known else _USUAL_SIZE
     table = Table(transaction, namespace, record, reader, size)
@@ -295,6 +297,17 @@ async def _table(
         table.take_sample()
     table.scan_size = transaction.scan_size(namespace) if call.request.mode else ""
     return table
+
+
+def _check_row_security(call: Call, namespace: str) -> None:
+    from kvql_server.sql.session_settings import needs_all_rows
+
+    if needs_all_rows(call):
+        raise errors.error(
+            errors.PERMISSION_DENIED,
+            f'query would be affected by row-level security policy for table "{namespace}"',
+            hint="to get only the keys that you may read, SET row_security = on, or use pg_dump --enable-row-security",
+        )
 
 
 _USUAL_SIZE: Final = 1_000

@@ -32,12 +32,21 @@ async def load(transaction: Transaction, call: Call) -> Schema:
     return schema
 
 
+def _usual(name: str) -> str:
+    return name.lower().removeprefix("pg_catalog.").replace("sqlite_schema", "sqlite_master")
+
+
+def exists(name: str) -> bool:
+    """Return whether the catalog has a namespace with this name."""
+    return _usual(name) in LAYOUTS
+
+
 async def opened(
     transaction: Transaction, call: Call, name: str
 ) -> tuple[Sequence[Field], Sequence[tuple[Any, ...]]] | None:
     """Return the columns and rows of a namespace of the catalog, or None if there is none with this name. The last
     column is not a part of ``*``."""
-    name = name.lower().removeprefix("pg_catalog.").replace("sqlite_schema", "sqlite_master")
+    name = _usual(name)
     layout = LAYOUTS.get(name)
     if layout is None and name.startswith(("information_schema.", "pg_stat_", "pg_statio_")):
         hint = "SELECT relname FROM pg_class lists the catalog; see also SHOW SESSIONS and SHOW STATUS"

@@ -1,9 +1,10 @@
 """Carry out CHECK ACCESS: say whether a user may run a statement, and which grant decides. The statement is not run.
 
-The answer has a row for each namespace that the statement uses."""
+The answer has a row for each namespace and sequence that the statement uses, also through views."""
 
 from __future__ import annotations
 
+from binascii import a2b_base64
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
@@ -12,13 +13,14 @@ from kvql.commands import COMMANDS
 from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
-from kvql_server.catalog.auth import NAMES, READ, Subject, rights_on
+from kvql_server.catalog.auth import NAMES, READ, WRITE, Subject, is_of_catalog, rights_on
 from kvql_server.catalog.records import Grant, Namespace
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import Keys
 from kvql_server.request.context import SUBQUERIES_MAX, Call
+from kvql_server.sql import schemas
 from kvql_server.sql.planning.opening import queries_of, sources_of
-from kvql_server.statements.admin import roles
+from kvql_server.statements.admin import roles, sequence_access
 from kvql_server.statements.admin.grants import written
 from kvql_server.statements.write.insert_rows import constant_keys
 from kvql_server.statements.write.runs import UPDATE
@@ -44,29 +46,99 @@ class Needs(NamedTuple):
     """Whether the statement creates the namespace if it does not exist."""
     generates_keys: bool = False
     """Whether the statement inserts rows without a key. Only users who may write all keys can do that."""
+    is_source: bool = False
+    """Whether a query names it after FROM, where a view, a sequence or a table of the catalog can stand, too."""
+    defaults: frozenset[str] = frozenset()
+    """The columns that the statement sets to DEFAULT, in lower case."""
 
 
 async def check(transaction: Transaction, call: Call) -> Result:
     """Carry out ``CHECK ACCESS [AS u] statement``."""
     command = call.request.check_access
     subject = await _subject(transaction, call, command.user)
-    rows = [await _row(transaction, call, subject, needs) for needs in needs_of(call, command.statement)]
+    all_needs = needs_of(call, command.statement)
+    sequences = await sequence_access.changed_by(call, command.statement)
+    listed = {(needs.right, needs.namespace) for needs in all_needs}
+    rows: list[tuple[Any, ...]] = []
+    for needs in all_needs:  # the list grows
+        await call.work.turn()
+        if needs.is_source and is_of_catalog(needs.namespace) and schemas.exists(needs.namespace):
+            rows.append((True, NAMES[READ], needs.namespace, "everybody may read the catalog"))
+            continue
+        rules.check_known(needs.namespace)
+        record = await call.access.catalog.namespace(transaction, needs.namespace)
+        row = await _row(transaction, call, subject, needs, record)
+        rows.append(row)
+        if record is None or not row[0]:  # the answer must not reveal the definition of a forbidden namespace
+            continue
+        sequences += [one.sequence for one in record.fields if one.sequence and one.name.lower() in needs.defaults]
+        for further in _implied(call, needs, record):
+            if (further.right, further.namespace) not in listed:
+                listed.add((further.right, further.namespace))
+                all_needs.append(further)
+    for name in dict.fromkeys(sequences):
+        await call.work.turn()
+        allowed, because = await _decide_sequence(transaction, call, subject, name, WRITE)
+        rows.append((allowed, NAMES[WRITE], name, because))
     rows = rows or [(True, None, None, "everybody may run it")]
     return Result(COLUMNS, rows, len(rows))
 
 
-async def _row(transaction: Transaction, call: Call, subject: Subject, needs: Needs) -> tuple[Any, ...]:
+def _implied(call: Call, needs: Needs, record: Namespace) -> list[Needs]:
+    """Return the rights on the sources of a view, or on the tables to which a TRUNCATE cascades."""
+    if record.view is not None:
+        query = pb.Request.FromString(a2b_base64(record.view.query))
+        return _reads(call, query, query.select)
+    if call.request.check_access.statement.truncate.cascade:
+        return [needs._replace(namespace=child) for child in record.children]
+    return []
+
+
+async def _decide_sequence(
+    transaction: Transaction, call: Call, subject: Subject, name: str | None, right: int
+) -> tuple[bool | None, str]:
+    """Return whether the user may read or change a sequence, and the reason. Without its name, this may be unknown."""
+    catalog = call.access.catalog
+    sequence = None if name is None else await catalog.sequence(transaction, name)
+    if subject.is_admin and (name is None or sequence is not None):
+        return True, f"{subject.name} is an administrator"
+    if name is None:
+        return None, "the statement computes the name of a sequence"
+    if sequence is not None:
+        table = await catalog.namespace(transaction, sequence.table) if sequence.table else None
+        if table is None and (sequence.owner, sequence.owner_id) in subject.names:
+            return True, f"{subject.name} owns the sequence"
+        if table is not None and (rights := rights_on(subject, table)).right:
+            if right == WRITE and rights.reach is not None:
+                return False, f"no grant of WRITE on all keys of {sequence.table}"
+            return decide(subject, Needs(right, sequence.table, (), creates=False), table, creates=False)
+        if _is_about_another(call):
+            return False, f"{subject.name} has no right on the sequence"
+    return False, f"{'sequence' if right == WRITE else 'namespace'} {name} does not exist"
+
+
+def _is_about_another(call: Call) -> bool:
+    """Return whether an administrator asks about another user. Only then may the answer reveal that a name exists on
+    which the user has no right."""
+    return call.request.check_access.user not in ("", call.principal.name)
+
+
+async def _row(
+    transaction: Transaction, call: Call, subject: Subject, needs: Needs, record: Namespace | None
+) -> tuple[Any, ...]:
     """Say whether the user has one of the rights that the statement needs."""
     command = call.request.check_access
-    rules.check_known(needs.namespace)
-    record = await call.access.catalog.namespace(transaction, needs.namespace)
-    if record is not None and needs.creates and command.statement.HasField("insert"):
+    if record is None and needs.is_source:
+        may_read, because = await _decide_sequence(transaction, call, subject, needs.namespace, READ)
+        return may_read, NAMES[READ], needs.namespace, because
+    is_visible = record is not None and rights_on(subject, record).right > 0
+    if record is not None and is_visible and needs.creates and command.statement.HasField("insert"):
         keys = constant_keys(command.statement.insert, record)
         needs = needs._replace(keys=keys or (), generates_keys=keys is None)
     allowed, because = decide(subject, needs, record, creates=call.access.may_create(subject))
-    if command.user and record is not None and not rights_on(subject, record).right:
-        # An administrator asks about another user here. So the answer may reveal that the namespace exists, which is
-        # hidden from users without rights.
+    if allowed and record is not None and record.view is not None and not needs.is_source:
+        allowed, because = False, f"{needs.namespace} is a view, and has no pairs"
+    if record is not None and not is_visible and _is_about_another(call):
         because = f"{subject.name} has no right on the namespace"
     return allowed, NAMES[needs.right], needs.namespace, because
 
@@ -99,6 +171,7 @@ def needs_of(call: Call, request: pb.Request) -> list[Needs]:
     needs = Needs(
         pb.Right.Value(f"RIGHT_{known.right}"), call.namespace(getattr(command, "namespace", "")), keys, creates
     )
+    needs = needs._replace(defaults=frozenset(sequence_access.columns_set_to_default(command)))
     own = command.select if kind == "insert" else pb.SelectCommand(sources=getattr(command, "sources", ()))
     inner += [needs._replace(namespace=name) for name in request.truncate.others[:SUBQUERIES_MAX]]
     return [needs, *inner, *_reads(call, request, own)]
@@ -113,7 +186,7 @@ def _reads(call: Call, request: pb.Request, command: pb.SelectCommand) -> list[N
         # without FROM, a subquery of a query with sources reads their rows
         read += [call.namespace(name) for name in named if name or not has_sources]
         has_sources = has_sources or (query is command and bool(sources_of(query)))
-    return [Needs(READ, namespace, (), creates=False) for namespace in [*dict.fromkeys(read)][:SUBQUERIES_MAX]]
+    return [Needs(READ, name, (), creates=False, is_source=True) for name in [*dict.fromkeys(read)][:SUBQUERIES_MAX]]
 
 
 def decide(subject: Subject, needs: Needs, record: Namespace | None, *, creates: bool) -> tuple[bool, str]:

@@ -47,6 +47,13 @@ async def grant(transaction: Transaction, call: Call) -> Result:
         return await _everywhere(transaction, call, rights, prefix)
     name = command.namespace
     record = await call.access.existing(transaction, call.principal, name, ADMIN)
+    if prefix and record.view is not None and not command.revoke:
+        raise errors.error(
+            errors.NOT_SUPPORTED,
+            f"a right on view {name} cannot be limited to some keys",
+            hint="grant it without WHERE KEY, and limit the rights on the view's tables",
+            part=pb.PART_PATTERN,
+        )
     holder = await roles.existing(transaction, call, command.grantee)
     changed = _changed(call, record.grants, rights, prefix, holder.id)
     if len(changed) > max(GRANTS_MAX, len(record.grants)):

@@ -71,6 +71,8 @@ class Prepared:
     """Returns whether the writes of an execution need no check."""
     related: Relied
     """The definitions of other tables on which ``passes`` relies. It guards those that it uses."""
+    hides_rows: bool
+    """Whether the user may read only some keys of a namespace in ``opened``."""
     epoch: object = None
     """The ``epoch`` of the last reader for which ``relied`` was checked."""
 
@@ -224,6 +226,7 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
             statements.is_table,
             passes,
             {key: state for key, state in transaction.relied().items() if key not in relied},
+            any(reach is not None and reach.reads is not None for reach in transaction.opened.values()),
         )
 
 
@@ -371,7 +374,13 @@ async def _result_of(io: Reader, function: Callable[[], T]) -> T:
 
 
 async def _has_rights(transaction: Transaction, call: Call, prepared: Prepared) -> bool:
-    """Return whether the user of an open transaction still has the rights that its snapshot shows."""
+    """Return whether the user of an open transaction still has the rights that its snapshot shows, and
+    whether the session accepts that rights hide rows."""
+    if prepared.hides_rows:
+        from kvql_server.sql.session_settings import needs_all_rows
+
+        if needs_all_rows(call):
+            return False
     if call.principal.local or not transaction.is_block:
         return True
     newest = transaction.newest()

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 from kvql import errors
 from kvql.result import ResultColumn
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.catalog.records import Namespace
 from kvql_server.engines.errors import Unusual
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
@@ -19,7 +20,7 @@ from kvql_server.sql.operators.rows import Limit, Pass
 from kvql_server.sql.operators.sorting import Sort
 from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.planning.names import NeedsRows
-from kvql_server.sql.planning.opening import STATEMENT, opened
+from kvql_server.sql.planning.opening import STATEMENT, View, opened
 from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import Plan
 from kvql_server.transaction import Transaction
@@ -85,6 +86,15 @@ def of_select(planner: Planner) -> Plan:
 
 def tables_of(planner: Planner) -> list[Table]:
     return [table for query in planner.queries.values() for table in query.tables.values() if isinstance(table, Table)]
+
+
+def views_of(planner: Planner, call: Call) -> list[tuple[str, Namespace]]:
+    return [
+        (call.namespace(query.sources[at].name), other.record)
+        for query in planner.queries.values()
+        for at, other in query.others.items()
+        if isinstance(other, View)
+    ]
 
 
 def columns_of(plan: Plan) -> tuple[ResultColumn, ...]:

@@ -65,7 +65,7 @@ async def select(transaction: Transaction, call: Call, stages: list[Stage] | Non
             table.freeze()
         context.users += 1
         result.rows = rows = Pages(pages, partial(_release, context, [table.reader.share() for table in tables]))
-    used = [(table.namespace, table.record) for table in tables]
+    used = [(table.namespace, table.record) for table in tables] + planned.views_of(planner, call)
     rows.check = call.access.check_while_reading(transaction, call.principal, used)
     rows.on_error = lambda e: _failed(e, transaction, call)
     rows.at_end = partial(_add_notices, result.notices, context, tables, call)

@@ -16,10 +16,15 @@ if TYPE_CHECKING:
 def _name(call: Call, given: Any) -> str:
     if type(given) is int and "regclassout" in FUNCTIONS:
         given = FUNCTIONS["regclassout"].definitions[0].compute(call, given)
-    name = re.sub(r'^(public|"public")\.', "", str(given))
+    return name_in(str(given), postgres=call.statement.postgres)
+
+
+def name_in(argument: str, *, postgres: bool) -> str:
+    """Return the name of the sequence that an argument of ``nextval`` means."""
+    name = re.sub(r'^(public|"public")\.', "", argument)
     if name.startswith('"') and name.endswith('"'):
         return name[1:-1].replace('""', '"')
-    return name.lower() if call.statement.postgres else name
+    return name.lower() if postgres else name
 
 
 def _numbers(call: Call) -> Any:

@@ -1,0 +1,67 @@
+"""Find the sequences that a statement changes, for CHECK ACCESS."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TypeVar
+
+from google.protobuf.message import Message
+
+from kvql.codec import decode_values
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.request.context import Call
+from kvql_server.sql.expressions.library.sequences import name_in
+from kvql_server.sql.expressions.steps import operands
+
+M = TypeVar("M", bound=Message)
+
+
+async def changed_by(call: Call, request: pb.Request) -> list[str | None]:
+    """Return the sequences of ``nextval`` and ``setval``. None stands for a name that the statement computes."""
+    names: list[str | None] = []
+    for expression in _inside(request, pb.Expression):
+        await call.work.turn()
+        for text in _arguments(expression):
+            names.append(None if text is None else name_in(text, postgres=call.request.postgres))
+    return list(dict.fromkeys(names))
+
+
+def columns_set_to_default(command: Message) -> set[str]:
+    """Return the columns of ``SET c = DEFAULT``, in lower case. For a serial column, this calls ``nextval``."""
+    assignments = _inside(command, pb.Assignment)
+    return {one.path[-1].lower() for one in assignments if one.path and _is_default(one.expression)}
+
+
+def _is_default(expression: pb.Expression) -> bool:
+    return [name.lower() for name in expression.names] == ["default"]
+
+
+def _inside(message: Message, kind: type[M]) -> Iterator[M]:
+    """Yield the messages of one kind, at any depth."""
+    if isinstance(message, kind):
+        yield message
+    elif not isinstance(message, pb.Expression):
+        for field, value in message.ListFields():
+            if field.message_type is not None:
+                for inner in [value] if isinstance(value, Message) else value:
+                    yield from _inside(inner, kind)
+
+
+def _arguments(expression: pb.Expression) -> Iterator[str | None]:
+    """Yield the first argument of each call that changes a sequence, or None unless it is a constant text."""
+    functions = {at for at, name in enumerate(expression.names) if name.lower() in ("nextval", "setval")}
+    if not functions:
+        return
+    constants = decode_values(expression.constants, intervals=True)
+    texts = {at: value for at, value in enumerate(constants) if type(value) is str}
+    stack: list[str | None] = []
+    for step in expression.steps:
+        start = max(0, len(stack) - operands(step))
+        first = stack[start] if start < len(stack) else None
+        del stack[start:]
+        if step.op == pb.OP_CALL and step.argument in functions:
+            yield first
+        if step.op == pb.OP_CONSTANT:
+            stack.append(texts.get(step.argument))
+        else:
+            stack.append(first if step.op == pb.OP_CAST else None)
