@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
+from kvql.errors import Error
 from kvql.files.text import first_line
 from kvql_server.catalog import passwords, users
 from kvql_server.catalog.records import ADMIN
@@ -44,7 +45,10 @@ async def complete(engine: ManagedEngine, settings: Settings, *, tls: bool) -> t
             # create the folder, because a store that is kept in memory has none
             file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             private_file.write(file, f"{secrets.token_urlsafe(15)}\n".encode())
-        hashed = passwords.hash_password(_read(file))
+        try:
+            hashed = passwords.hash_password(_read(file))
+        except Error as e:
+            raise users.UsersFileError(f"{file}: {e.message}") from None
         made, revision = await users.apply(engine, [users.Listed(users.ADMINISTRATOR, hashed, (ADMIN,))])
     folder = Path(settings.certs)
     if tls and file.exists() and certs.are_missing(folder):

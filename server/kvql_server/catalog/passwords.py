@@ -4,6 +4,9 @@ Argon2id is slow on purpose: tens of milliseconds and 19 MiB for each password. 
 are refused if too many are waiting. The answer for an unknown user takes as long as for a wrong password, so that
 attackers cannot find out which users exist. Correct passwords are remembered until the server stops, because every run
 of the command `kvql -c` logs in again.
+
+If a password is given as a SCRAM verifier, Argon2id hashes the verifier's keys, so that it is as hard to guess as any
+other. The stored text is then ``$scram$``, the verifier's salt in hexadecimal, and this hash.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import hmac
+import re
 import secrets
 from concurrent import futures  # ``ThreadPoolExecutor`` cannot be imported while Python exits
 from typing import Final
@@ -20,6 +24,7 @@ from argon2.exceptions import InvalidHashError, VerificationError
 
 from kvql import errors
 from kvql.recent import Recent
+from kvql_server.catalog import scram
 
 PASSWORD_BYTES_MAX: Final = 1024
 # the minimum that OWASP recommends for Argon2id: 19 MiB of memory, two passes, one thread
@@ -27,25 +32,36 @@ _HASHER: Final = argon2.PasswordHasher(time_cost=2, memory_cost=19_456, parallel
 _NOBODY: Final = "$argon2id$v=19$m=19456,t=2,p=1$y4stqYd/P0KZ7dUb+Tzwog$aKchV/Pel82Thhlw9x2AeMojkuPnLzzZTuzSuzk7vDA"
 """A hash with the same parameters, which is verified if the user does not exist."""
 PREFIX: Final = "$argon2id$"
+_OF_SCRAM: Final = re.compile(r"\$scram\$((?:[0-9a-f]{2}){1,192})(\$.*)")
 DEFAULTS: Final = {"admin": "password", "user": "userpassword"}
 """Well-known users and passwords. A server that other machines can reach refuses to start with them."""
 
 
 def hash_password(password: str) -> str:
     """Return the salted hash of the password. If the text is already such a hash, return it unchanged, as PostgreSQL
-    does. Raises error 22023 if the password is empty or too long."""
+    does. Raises error 22023 if the password is empty, too long, or a verifier that cannot be used."""
     if is_hash(password):
         # refuse a hash with other parameters, because it could need too much memory at each login
-        if _HASHER.check_needs_rehash(password):
+        if _HASHER.check_needs_rehash(_split(password)[1]):
             raise errors.error(errors.INVALID, "the hash of the password was made with other parameters of Argon2id")
         return password
     if not password or len(password.encode()) > PASSWORD_BYTES_MAX:
         raise errors.error(errors.INVALID, f"a password must have 1 to {PASSWORD_BYTES_MAX:,} bytes")
+    if scram.is_verifier(password):
+        salt, keys = scram.parse(password)
+        return f"$scram${salt.hex()}{_HASHER.hash(keys)}"
     return _HASHER.hash(password)
+
+
+def _split(hashed: str) -> tuple[bytes, str]:
+    """Return the salt for SCRAM, which is empty unless the password came as a verifier, and the Argon2id hash."""
+    found = _OF_SCRAM.fullmatch(hashed)
+    return (b"", hashed) if found is None else (bytes.fromhex(found[1]), found[2])
 
 
 def is_hash(text: str) -> bool:
     """Return whether the text is an Argon2id hash, not a plain password."""
+    _, text = _split(text)
     if not text.startswith(PREFIX):
         return False
     try:
@@ -60,8 +76,17 @@ def verify(password: str, hashed: str | None) -> bool:
     long, so that attackers learn nothing."""
     if len(password.encode()) > PASSWORD_BYTES_MAX:
         password = ""
+    salt, expected = _split(_NOBODY if hashed is None else hashed)
+    for spelling in scram.spellings(password):
+        keys = scram.keys_of(spelling, salt)  # for every user, so that a wrong password always takes the same time
+        if _matches(expected, keys if salt else password.encode()):
+            return hashed is not None
+    return False
+
+
+def _matches(expected: str, secret: bytes) -> bool:
     try:
-        return _HASHER.verify(_NOBODY if hashed is None else hashed, password) and hashed is not None
+        return _HASHER.verify(expected, secret)
     except (VerificationError, InvalidHashError):
         return False
 

@@ -17,7 +17,7 @@ from typing import Any, Final
 from kvql import errors
 from kvql.files.text import settings as text_of
 from kvql.values import Json
-from kvql_server.catalog import passwords
+from kvql_server.catalog import passwords, scram
 from kvql_server.catalog.records import ADMIN, KNOWN, USER, Catalog, User, encode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.management import ManagedEngine
@@ -51,6 +51,9 @@ class Listed:
         known = passwords.DEFAULTS.get(self.name)
         if known is None:
             return self.password in passwords.DEFAULTS.values()
+        if scram.is_verifier(self.password):
+            salt, keys = scram.parse(self.password)
+            return scram.keys_of(known, salt) == keys
         return passwords.verify(known, self.password) if passwords.is_hash(self.password) else self.password == known
 
 
@@ -83,6 +86,8 @@ def _listed(path: Path, place: int, row: Any) -> Listed:
         raise UsersFileError(f"user {place} in {path} needs a name and a password that is not empty")
     try:
         rules.check_user_name(name)
+        if scram.is_verifier(password):
+            scram.parse(password)
     except errors.Error as e:
         raise UsersFileError(f"user {place} in {path}: {e.message}") from None
     if not isinstance(perms, list) or not all(isinstance(p, str) for p in perms) or not set(perms) <= {ADMIN}:

@@ -132,6 +132,7 @@ _TABLE: Final = (
     Setting("default_with_oids", "off", _OFF),
     Setting("extra_float_digits", "1", _only("1", "2", "3")),
     Setting("IntervalStyle", "postgres", _only("postgres"), True),
+    Setting("password_encryption", "scram-sha-256", _only("scram-sha-256")),
     Setting("role", "none", _only("none")),
     Setting("session_replication_role", "origin", _only("origin", "local")),
     Setting("standard_conforming_strings", "on", _ON, True),

@@ -6,10 +6,13 @@ executor's transaction begins only with the first statement that reads or writes
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from time import monotonic
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
+
+from msgspec.structs import replace
 
 from kvql import errors
 from kvql.errors import Error
@@ -214,6 +217,9 @@ class Session(LaneSession):
         """Carry out a request: in the block, or else in another ``lane``."""
         if lane is None:
             await self.enter(work)
+        if one.request.HasField("alter_user") and not self.principal.login:
+            # A login needs a name to go on after it has changed its own password. Those without one share caches.
+            self.principal = replace(self.principal, login=secrets.token_hex(16))
         return await self.carry_out(one, work, lane or self.lane, steps)
 
     def keep(self, name: str, statement: Prepared | None) -> None:
