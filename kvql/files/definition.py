@@ -48,6 +48,18 @@ class Definition:
         return not RESERVED.isdisjoint(map(str.lower, self.fields))
 
     @property
+    def nullable(self) -> frozenset[str]:
+        """The columns that are not NOT NULL."""
+        return frozenset(
+            name for name, kind in self.fields.items() if " NOT NULL" not in kind.partition(" DEFAULT ")[0]
+        )
+
+    @property
+    def defaulted(self) -> frozenset[str]:
+        """The columns that have a default, also from a sequence."""
+        return frozenset(name for name, kind in self.fields.items() if " DEFAULT " in kind).union(self.table.sequences)
+
+    @property
     def pair(self) -> tuple[ast.Column, ast.Column]:
         """The key and the value of a pair. Older servers do not know ``key.key`` and ``key.value``."""
         before = (KEY,) * self.hides_pair

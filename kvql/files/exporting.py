@@ -14,6 +14,7 @@ from kvql.files import formats, options, results
 from kvql.files.definition import Definition
 from kvql.files.destination import Destination
 from kvql.files.host import Host, Report, namespaces, with_pairs
+from kvql.files.nulls import with_nulls
 from kvql.files.results import DIALECTS, text_file
 from kvql.files.spool import Batch, Spool, batches
 from kvql.names import KEY, VALUE, counted, listed, short
@@ -153,7 +154,7 @@ class _Export:
         try:
             self._host.check()
             with self._result(query, self._source, tells_expiry=True) as result:
-                yield self._pages(result.rows)
+                yield self._with_nulls(self._pages(result.rows))
         finally:
             session.exports = False
             if foreign is not None:
@@ -166,6 +167,16 @@ class _Export:
             self._host.check()
             self.count += len(page)
             yield page
+
+    def _with_nulls(self, pages: Iterator[list[tuple[Any, ...]]]) -> Iterator[list[tuple[Any, ...]]]:
+        """Give each row all declared columns. A script keeps the pairs exact, but for columns with a default."""
+        definition = self._definition
+        columns = definition.nullable & definition.defaulted if self._form == formats.KVQL else definition.nullable
+        if not columns:
+            return pages
+        return (
+            [(key, with_nulls(value, columns, definition.fields), end) for key, value, end in page] for page in pages
+        )
 
     def _batches(self, pages: Iterator[list[tuple[Any, ...]]]) -> Iterator[Batch]:
         for page in pages:

@@ -9,6 +9,7 @@ from typing import Any, Final
 from kvql import ast, errors
 from kvql.files import text as texts
 from kvql.files.definition import Definition
+from kvql.files.nulls import with_nulls
 from kvql.files.options import Options
 from kvql.files.pages import ROW_LENGTH_MAX, Origin, Reject
 from kvql.files.positions import Positions
@@ -16,11 +17,12 @@ from kvql.files.source import Source
 from kvql.files.target import Target
 from kvql.files.writes import Statement
 from kvql.names import KEY
-from kvql.node import found
+from kvql.node import changed, found
 from kvql.parser import Parsed, read_statements
 from kvql.parser.checks import SUBQUERY
 
 _PAIRS: Final = (ast.Put, ast.Upsert, ast.Insert)
+_Write = ast.Put | ast.Upsert | ast.Insert
 
 
 def statements(source: Source, options: Options, target: Target, reject: Reject) -> Iterator[Statement]:
@@ -33,6 +35,8 @@ def statements(source: Source, options: Options, target: Target, reject: Reject)
                 break
         if not target.exists:
             target.definition = Definition.of_script(start)
+        table = target.found if target.exists else target.definition
+        nulls = table.defaulted & _nullable(start)
         positions = Positions(chain([start], chunks))
         for parsed, origin in _read(positions):
             statement = parsed.statement
@@ -42,7 +46,32 @@ def statements(source: Source, options: Options, target: Target, reject: Reject)
                 message = "only PUT, UPSERT and INSERT without a namespace are imported"
                 reject(origin, errors.error(errors.NOT_SUPPORTED, message))
             else:
+                if nulls:
+                    statement = _with_nulls(statement, nulls, table)
                 yield Statement(statement, origin, _keys(statement))
+
+
+def _nullable(start: str) -> frozenset[str]:
+    """Return the columns that an exported row lacks if they are NULL."""
+    try:
+        return Definition.of_script(start).nullable
+    except errors.Error:  # a namespace that exists needs no definition
+        return frozenset()
+
+
+def _with_nulls(statement: _Write, columns: frozenset[str], table: Definition) -> _Write:
+    def complete(value: Any) -> Any:
+        if not isinstance(value, ast.Literal):
+            return value
+        return changed(value, value=with_nulls(value.value, columns, table.fields))
+
+    if not isinstance(statement, ast.Insert):
+        statement = changed(
+            statement, pairs=tuple(changed(pair, value=complete(pair.value)) for pair in statement.pairs)
+        )
+    elif [column.parts for column in statement.columns[:2]] == [column.parts for column in table.pair]:
+        statement = changed(statement, rows=tuple(tuple(map(complete, row)) for row in statement.rows))
+    return statement
 
 
 def _read(positions: Positions) -> Iterator[tuple[Parsed, Origin]]:
@@ -65,7 +94,7 @@ def _reads(parsed: Parsed) -> bool:
     return bool(has_subquery or statement.select or statement.returning)
 
 
-def _keys(statement: ast.Put | ast.Upsert | ast.Insert) -> list[Any]:
+def _keys(statement: _Write) -> list[Any]:
     """Return the keys of a statement that are literals."""
     keys: list[Any]
     if isinstance(statement, ast.Insert):

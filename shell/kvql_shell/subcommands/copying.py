@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvql import ast, errors
 from kvql.errors import Error
+from kvql.files.nulls import with_nulls
 from kvql.files.pages import Origin
 from kvql.files.rejected import Rejected
 from kvql.node import changed
@@ -79,6 +80,7 @@ class _Side:
         self.client = client
         self.redis: RedisStore | None = client.foreign
         found = copy_definition.of(client)
+        self.definition = found
         self._column = found.pair[0]
         texts = [text.format("key." * found.hides_pair) for text in (_READ, _KEYS, _WRITE)]
         self._read, self._keys, self.write = (client.read(text)[0] for text in texts)
@@ -121,6 +123,8 @@ class Copy:
         self._source = _Side(source)
         self._target = _Side(target)
         self._rejected, self._allow_empty = rejected, allow_empty
+        self._nulls = self._source.definition.nullable & self._target.definition.defaulted
+        """The columns in which the target would replace an absent NULL by its default."""
         self._is_empty = not has_pairs(target)
         """Whether the target has no pairs yet, so that there is nothing to compare."""
         self._at_once = 16
@@ -179,7 +183,9 @@ class Copy:
             is_object = type(pair.value) is Json and pair.value.text.startswith("{")
             return pair, "a JSON object becomes a string, not a hash" if is_object and not is_hash else ""
         if original is None or self._source.redis is None:
-            return pair, ""
+            if not self._nulls or (other is not None and _equal(pair, other)):
+                return pair, ""
+            return pair._replace(value=with_nulls(pair.value, self._nulls, self._target.definition.fields)), ""
         if self._target.text(pair.key) is None:
             raise errors.error(errors.INVALID, "a key must be UTF-8 text")
         if self._source.redis.plain and original.kind in ("sorted set", "stream"):

@@ -117,7 +117,9 @@ class _Chain(Pairs):
     async def get_many(self, keys: Sequence[str]) -> list[Entry | None]:
         return [await self.get(key) for key in keys]
 
-    async def put(self, pairs: Mapping[str, Any], expires_at: int | None = DEFAULT) -> None:
+    async def put(
+        self, pairs: Mapping[str, Any], expires_at: int | None = DEFAULT, nulls: frozenset[str] = frozenset()
+    ) -> None:
         if expires_at == DEFAULT:
             expires_at = self._default_end
         elif expires_at is not None:
@@ -125,7 +127,7 @@ class _Chain(Pairs):
         for key, value in pairs.items():
             self._writes.append(Put(self._storage, key, value, expires_at))
 
-    async def replace(self, key: str, old: Entry | None, value: Any) -> None:
+    async def replace(self, key: str, old: Entry | None, value: Any, nulls: frozenset[str] = frozenset()) -> None:
         self._writes.append(Put(self._storage, key, value, self._default_end if old is None else old.expires_at))
 
     async def delete(self, keys: Sequence[str]) -> int:

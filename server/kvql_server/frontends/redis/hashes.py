@@ -108,7 +108,7 @@ async def _change(pairs: Pairs, key: bytes, function: Callable[[Fields], T], cou
         result, new = _changed(value, function)
     if new is not None:
         if value is None or new.text != value.text:
-            await pairs.replace(name, entry, new)
+            await pairs.replace(name, entry, new, pairs.nulls(entry))
     elif value is not None and value.text != "{}":  # a KVQL client has stored it empty, so no field was deleted
         await pairs.delete((name,))
     return result

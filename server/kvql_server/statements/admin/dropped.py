@@ -25,6 +25,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX, Json, display
 from kvql_server.catalog.auth import ADMIN, refused, restoring
 from kvql_server.catalog.records import (
+    ADDED_COLUMNS,
     DROPPED,
     NAMESPACE,
     PUBLIC,
@@ -245,6 +246,8 @@ async def _remove(transaction: Transaction, engine: ManagedEngine, catalog: Cata
     transaction.clear(storage)
     transaction.delete(SYSTEM_NAMESPACE, key)
     transaction.delete(SYSTEM_NAMESPACE, SEQUENCE + storage)
+    if record.namespace.fields:
+        transaction.delete(SYSTEM_NAMESPACE, ADDED_COLUMNS + storage)
     for sequence in record.sequences.values():
         transaction.delete(SYSTEM_NAMESPACE, sequence.counter)
     for layout in record.namespace.layouts:

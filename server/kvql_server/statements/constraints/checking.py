@@ -248,7 +248,8 @@ class _Checker:
         for field in [one for one in fields if one.name in key.columns]:
             new = defaults.value_of(field, transaction.time) if action == SET_DEFAULT else given.get(field.name)
             row[field.name] = declared.assigned(field, None if action == SET_NULL else new)
-        value = declared.conform(fields, Json.dump(row), transaction.time, is_stored=True)
+        nulls = {field.name for field in fields}
+        value = declared.conform(fields, Json.dump(row), transaction.time, is_stored=True, nulls=nulls)
         complete = rules.completer(child.name, child.record)
         value = value if complete is None else complete(value)
         if (error := value_error(value, False, 0)) is not None:

@@ -3,7 +3,7 @@ module."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from decimal import Decimal
 from json.encoder import encode_basestring
 from types import NoneType
@@ -25,11 +25,20 @@ from kvql_server.statements.constraints import defaults
 
 
 def conform(
-    fields: Sequence[Field], value: Any, now: int, *, is_stored: bool = False, takes_scalars: bool = False
+    fields: Sequence[Field],
+    value: Any,
+    now: int,
+    *,
+    is_stored: bool = False,
+    takes_scalars: bool = False,
+    nulls: Container[str] = (),
 ) -> Json:
     """Convert a value for a namespace with declared fields: to a JSON object with the fields in their declared order.
     Absent fields get their defaults, for which ``now`` is the time of the statement. With ``takes_scalars``, a field of
     type JSON keeps a number, or a text that does not begin like an object or an array.
+
+    A stored row may lack the member for a NULL. ``nulls`` names the fields for which an absent member means this: they
+    get no default, unless they are NOT NULL.
 
     Errors name the field: 42804 for a wrong type, 42703 for an unknown field, 23502 for a missing one, and any error of
     converting text to the type of the field."""
@@ -53,7 +62,7 @@ def conform(
                 else one
                 for one in fields
             ]
-        return build(fields, given, now)
+        return build(fields, given, now, nulls=nulls)
     except Error as e:
         e.item, e.part = 0, pb.PART_VALUE
         raise
@@ -63,7 +72,9 @@ def _spells_json(value: Any) -> bool:
     return type(value) is str and value.lstrip().startswith(("{", "["))
 
 
-def build(fields: Sequence[Field], given: Mapping[str, Any], now: int, rules: Rules = OWN) -> Json:
+def build(
+    fields: Sequence[Field], given: Mapping[str, Any], now: int, rules: Rules = OWN, nulls: Container[str] = ()
+) -> Json:
     """Build the JSON object to store from ``given``, which has a value for each field name. If a value is wrong, the
     error contains its position in ``given``, counted from 1."""
     names = [f.name for f in fields]
@@ -78,7 +89,8 @@ def build(fields: Sequence[Field], given: Mapping[str, Any], now: int, rules: Ru
             )
     out: dict[str, Any] = {}
     for field in fields:
-        if (field.name in given or field.not_null or field.default or field.sequence) and not field.generated:
+        gets_default = (field.default or field.sequence) and field.name not in nulls
+        if (field.name in given or field.not_null or gets_default) and not field.generated:
             try:
                 value = given[field.name] if field.name in given else defaults.value_of(field, now, rules.zone)
                 out[field.name] = assigned(field, value, rules)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from datetime import timedelta
 from typing import Any
 
@@ -53,13 +53,25 @@ class Admission:
             if error is not None:
                 raise error
 
-    def value(self, value: Any, now: int, item: int = 0, *, is_built: bool = False, is_stored: bool = False) -> Any:
+    def value(
+        self,
+        value: Any,
+        now: int,
+        item: int = 0,
+        *,
+        is_built: bool = False,
+        is_stored: bool = False,
+        nulls: Container[str] = (),
+    ) -> Any:
         """Return the value to store, with the declared fields in their types and their defaults for the time ``now``.
-        ``is_built`` says that ``declared.build`` has made it, and ``is_stored`` that it is a changed row."""
+        ``is_built`` says that ``declared.build`` has made it, and ``is_stored`` that it is a changed row. The fields
+        in ``nulls`` stay NULL if they are absent."""
         if self.fields and not is_built:
             from kvql_server.statements.constraints import declared
 
-            value = declared.conform(self.fields, value, now, is_stored=is_stored, takes_scalars=self._is_constrained)
+            value = declared.conform(
+                self.fields, value, now, is_stored=is_stored, takes_scalars=self._is_constrained, nulls=nulls
+            )
         if self.complete is not None:
             value = self.complete(value)
         error = rules.value_error(stored(value), self.words, item)
@@ -67,10 +79,10 @@ class Admission:
             raise error
         return value
 
-    def pair(self, key: str, value: Any, now: int, is_new: bool, item: int = 0) -> Any:
+    def pair(self, key: str, value: Any, now: int, is_new: bool, item: int = 0, nulls: Container[str] = ()) -> Any:
         """Check a whole pair, and return the value to store."""
         self.key(key, item, is_new)
-        value = self.value(value, now, item)
+        value = self.value(value, now, item, nulls=nulls)
         if self.reach is not None and not self.reach.may_write(key):
             raise denied(self.namespace, key, item)
         return value

@@ -88,6 +88,8 @@ class Assignments:
         # a FLOAT is decoded as a DECIMAL, so it must be converted again
         self._sets_declared &= all(ALIASES[one.type] is not Type.FLOAT for one in admission.fields)
         self._keeps_json = all(one.field or len(one.path) > 1 or one.column.startswith("key.") for one in self.targets)
+        sets_whole_value = any(one.column == "value" for one in self.targets)
+        self._nulls = () if sets_whole_value else {field.name for field in admission.fields}
         self.begin(now)
         self.row = cells(builder, items)
         self.base = base
@@ -178,7 +180,9 @@ class Assignments:
                 value = Json.dump(document)
             # new members must be put into the declared order
             is_built = self._sets_declared and len(document) == size
-            value = self._admission.value(value, self._now, is_built=is_built, is_stored=self._keeps_json)
+            value = self._admission.value(
+                value, self._now, is_built=is_built, is_stored=self._keeps_json, nulls=self._nulls
+            )
         except Error as e:
             e.item, e.part = target.step, pb.PART_STEP
             raise

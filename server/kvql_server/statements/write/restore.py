@@ -23,6 +23,7 @@ from kvql.errors import Error
 from kvql.names import counted
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.catalog import added_columns
 from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Namespace, as_it_was
 from kvql_server.engines.base import Entry, Page
@@ -85,6 +86,8 @@ async def restore(transaction: Transaction, call: Call, some: batches.Batches | 
     restoring = _Restoring(transaction, call, namespace, record, some)
     if command.HasField("where"):
         await time_slices.aside(call.work, len(command.where.steps), restoring.compile)
+    if record.fields:
+        restoring.added = await added_columns.revisions(transaction, namespace)
     before = await restoring.earlier()
     try:
         if record.layouts and await as_it_was(transaction, record, before.revision) is not record:
@@ -140,6 +143,8 @@ class _Restoring:
         self.count = 0
         self.figures = Counter[str]()
         self.last_deleted = ""
+        self.added: dict[str, int] = {}
+        """The result of ``added_columns.revisions``."""
 
     def compile(self) -> None:
         """Compile the WHERE clause of a RESTORE, and find the range of keys that can satisfy it."""
@@ -272,8 +277,9 @@ class _Restoring:
             return
         if difference.now is None:
             self.admission.key(key)
+        nulls = {field.name for field in self.record.fields if then.revision > self.added.get(field.name, 0)}
         try:
-            value = self.admission.value(then.value, self.transaction.time, is_stored=True)
+            value = self.admission.value(then.value, self.transaction.time, is_stored=True, nulls=nulls)
         except Error as e:
             e.message = f"key {key}: {e.message}"
             e.item, e.part = item, pb.PART_KEY if item else pb.PART_UNSPECIFIED

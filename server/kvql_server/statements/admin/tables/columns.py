@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, sql_types
+from kvql_server.catalog import added_columns
 from kvql_server.catalog.records import CHECK, FOREIGN_KEY, ON_NULL, Field, Index, Namespace, formula_in
 from kvql_server.engines.base import Entry
 from kvql_server.sql.expressions import Scope, costs
@@ -50,6 +51,8 @@ async def add(schema: Schema, table: str, given: Sequence[pb.FieldDefinition], *
     for field in sorted(added, key=lambda field: bool(field.generated)):
         if field.default or field.sequence or field.generated or field.not_null:
             await _fill(schema, table, field)
+        if field.default and not field.not_null:
+            await added_columns.add(schema.transaction, table, await schema.get(table), field.name)
     return bool(added)
 
 
