@@ -10,11 +10,13 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 from decimal import Decimal
+from functools import lru_cache
 from itertools import repeat
 from typing import Any, Final
 from zlib import crc32
 
 from kvql import errors
+from kvql.changes import Changes, of_table
 from kvql.errors import Error
 from kvql.result import Notice
 from kvql.span import Span
@@ -294,6 +296,20 @@ def encode_notices(notices: Iterable[Notice], into: Any) -> None:
     """Encode notices (messages to the user that are not errors), and append them to a list of a protobuf message."""
     for notice in notices:
         into.add(sqlstate=notice.sqlstate, message=notice.message, hint=notice.hint or "")
+
+
+@lru_cache(maxsize=1024)
+def encode_changes(changes: Changes) -> bytes:
+    """Return a serialized ``Response`` that contains only the changes, to be merged into another one."""
+    done = pb.Done(changes=[pb.TableChanges(**one._asdict()) for one in changes])
+    return pb.Response(done=done).SerializeToString() if changes else b""
+
+
+def decode_changes(done: pb.Done) -> Changes:
+    changes: Changes = ()
+    for one in done.changes:
+        changes += of_table(one.table, one.inserted, one.updated, one.deleted, one.upserted)
+    return changes
 
 
 def decode_notices(messages: Iterable[pb.Notice]) -> list[Notice]:

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 from msgspec import Struct
 
+from kvql.changes import Changes
 from kvql.errors import Error
 from kvql.values import Type
 
@@ -32,6 +33,7 @@ class Result(Struct):
     ``columns`` is None for a statement that returns no rows. ``rows`` are tuples of values, and may be an iterator that
     can be read only once. ``row_count`` is the number of changed pairs or of returned rows, or -1 if it is unknown.
     ``revision`` is the number of the newest commit that the statement made or read. ``namespace`` is set by USE.
+    ``changes`` counts the changed pairs in each table, cascades included.
 
     For several statements in one message, ``completed`` and ``failed`` count them, and ``errors`` contains their
     errors. ``revisions`` are the numbers of the commits that they made, in order, if these are known.
@@ -47,3 +49,4 @@ class Result(Struct):
     failed: int = 0
     errors: list[Error] = []
     revisions: Sequence[int] = ()
+    changes: Changes = ()

@@ -10,6 +10,7 @@ from kvql import ast, errors
 from kvql._async.cursor import AsyncCursor
 from kvql._async.transaction import AsyncAttempts
 from kvql._async.watch import AsyncWatch
+from kvql.changes import Changes, of_table, summed
 from kvql.client.lane import TransactionState
 from kvql.client.rows import AsyncRows
 from kvql.client.tasks import AsyncClient
@@ -226,6 +227,7 @@ class AsyncConnection:
         try:
             result = await client.run(statement, None, timeout)
             tally.row_count += result.row_count
+            tally.changes = summed(tally.changes, result.changes)
         except (errors.DataError, errors.IntegrityError, errors.ProgrammingError):
             await client.run("ROLLBACK TO kvql_many", None, timeout)
             is_done = False
@@ -246,9 +248,11 @@ class AsyncConnection:
             part = await self._client.run_rows(statement, rows, carry_on=False, timeout=timeout, source=source)
             tally.row_count += part.row_count
             tally.notices += part.notices
+            tally.changes = summed(tally.changes, part.changes)
             if part.error is not None:
                 tally.blame(part.error, first + (part.error.statement or 0))
             return
+        repeats: dict[Changes, int] = {}
         for index, row in enumerate(rows, first):  # without a network, it is faster to prepare than to pipeline
             try:
                 result = await self._client.run(statement, row, timeout, source)
@@ -257,6 +261,10 @@ class AsyncConnection:
                 break
             tally.row_count += max(0, result.row_count)
             tally.notices += result.notices
+            repeats[result.changes] = repeats.get(result.changes, 0) + 1
+        for changes, times in repeats.items():
+            for one in changes:
+                tally.changes = summed(tally.changes, of_table(one.table, *[times * count for count in one[1:]]))
 
     def watch(
         self,

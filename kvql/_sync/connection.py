@@ -11,6 +11,7 @@ from kvql import ast, errors
 from kvql._sync.cursor import Cursor
 from kvql._sync.transaction import Attempts
 from kvql._sync.watch import Watch
+from kvql.changes import Changes, of_table, summed
 from kvql.client.lane import TransactionState
 from kvql.client.rows import Rows
 from kvql.client.sync import Client
@@ -227,6 +228,7 @@ class Connection:
         try:
             result = client.run(statement, None, timeout)
             tally.row_count += result.row_count
+            tally.changes = summed(tally.changes, result.changes)
         except (errors.DataError, errors.IntegrityError, errors.ProgrammingError):
             client.run("ROLLBACK TO kvql_many", None, timeout)
             is_done = False
@@ -247,9 +249,11 @@ class Connection:
             part = self._client.run_rows(statement, rows, carry_on=False, timeout=timeout, source=source)
             tally.row_count += part.row_count
             tally.notices += part.notices
+            tally.changes = summed(tally.changes, part.changes)
             if part.error is not None:
                 tally.blame(part.error, first + (part.error.statement or 0))
             return
+        repeats: dict[Changes, int] = {}
         for index, row in enumerate(rows, first):  # without a network, it is faster to prepare than to pipeline
             try:
                 result = self._client.run(statement, row, timeout, source)
@@ -258,6 +262,10 @@ class Connection:
                 break
             tally.row_count += max(0, result.row_count)
             tally.notices += result.notices
+            repeats[result.changes] = repeats.get(result.changes, 0) + 1
+        for changes, times in repeats.items():
+            for one in changes:
+                tally.changes = summed(tally.changes, of_table(one.table, *[times * count for count in one[1:]]))
 
     def watch(
         self,

@@ -8,6 +8,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import ast, errors
+from kvql.changes import Changes, TableChanges
 from kvql.client.rows import Row, Rows, as_python
 from kvql.compiler import Given
 from kvql.errors import Error, InterfaceError, ProgrammingError
@@ -41,6 +42,7 @@ class Cursor:
         self._statement: str | ast.Statement | None = None
         """The statement of a large result, whose notices arrive after the last row."""
         self._count = -1
+        self._changes: Changes = ()
         self._closed = False
 
     # ── what came back ────────────────────────────────────────────────────────────────────────────────────────────
@@ -69,6 +71,15 @@ class Cursor:
         if result is not None and result.row_count < 0 and result.columns is not None and type(result.rows) is list:
             return len(result.rows)
         return self._count if result is None else result.row_count
+
+    @property
+    def changes(self) -> tuple[TableChanges, ...]:
+        """The numbers of pairs that the statement changed in each table, cascades included.
+
+        After DRY RUN, these are the changes that it would make. Pairs that the user may not read are not counted. The
+        tuple is empty while a large result is not read completely, and if the server is too old to count.
+        """
+        return self._changes if self._result is None else self._result.changes
 
     @property
     def rownumber(self) -> int | None:
@@ -143,6 +154,7 @@ class Cursor:
         self._begin()
         tally = self.connection._run_rows(statement, rows, timeout)
         self._count = tally.row_count
+        self._changes = tally.changes
         if tally.error is not None:
             raise tally.first_error()
         bare_names.warn(list(dict.fromkeys(tally.notices)), statement)
@@ -187,6 +199,7 @@ class Cursor:
         self._rows = []
         self._index = self._before = 0
         self._count = -1
+        self._changes = ()
 
     # ── rows ──────────────────────────────────────────────────────────────────────────────────────────────────────
 

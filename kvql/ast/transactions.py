@@ -9,7 +9,7 @@ from kvql.ast.sql import AsOf
 from kvql.node import Node, node
 
 if TYPE_CHECKING:
-    from kvql.ast import Data, Query, Select, TypeName, Write
+    from kvql.ast import Alter, AlterNamespace, Data, Query, Select, TypeName, Write
 
 
 @node
@@ -81,7 +81,7 @@ class Explain(Node):
 
 @node
 class DryRun(Node):
-    statement: Write
+    statement: Write | Alter | AlterNamespace | Select
 
 
 # The statements of PostgreSQL's sessions, which no request expresses. None stands for ALL.

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 
 from kvql import ast
+from kvql.changes import Changes
 from kvql.client.lane import located
 from kvql.errors import Error
 from kvql.result import Notice, Result
@@ -127,6 +128,7 @@ class Tally:
     failed: int = 0
     error: Error | None = None
     notices: list[Notice] = field(default_factory=list)
+    changes: Changes = ()
 
     def blame(self, error: Error, index: int) -> None:
         if error.skipped:

@@ -24,6 +24,7 @@ from collections.abc import (
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import ast, errors
+from kvql.changes import summed
 from kvql.client.lane import CONTROL, Lane, located, transaction_aborted
 from kvql.client.messages import Message, Outcome, Stretch, Tally
 from kvql.commands import may_be_grouped
@@ -230,6 +231,7 @@ class Pipeline:
             return
         tally.row_count += max(0, result.row_count)
         tally.notices += result.notices
+        tally.changes = summed(tally.changes, result.changes)
         if result.failed:
             # take the number of errors from ``result.failed``, because ``result.errors`` contains only the first 100
             first = min(result.errors, key=lambda e: e.statement or 0)

@@ -201,7 +201,7 @@ def _scripted(statement: ast.Statement) -> Error:
 # ── writes ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def _in_mode(statement: ast.Data | ast.Write, bound: Parameters, mode: pb.Mode.ValueType) -> pb.Request:
+def _in_mode(statement: ast.Statement, bound: Parameters, mode: pb.Mode.ValueType) -> pb.Request:
     request = _compile(statement, bound)
     request.mode = mode
     return request

@@ -10,7 +10,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
-from kvql.codec import TYPE_OF_CODE, decode_error, decode_notices, decode_rows
+from kvql.codec import TYPE_OF_CODE, decode_changes, decode_error, decode_notices, decode_rows
 from kvql.commands import COMMANDS
 from kvql.errors import Error
 from kvql.result import Result, ResultColumn
@@ -225,6 +225,8 @@ def finish(result: Result, done: pb.Done) -> None:
     result.revision = done.revision
     result.namespace = done.namespace or None
     result.completed, result.failed = done.completed, done.failed
+    if done.changes:
+        result.changes = decode_changes(done)
     if done.notices:
         result.notices += decode_notices(done.notices)
     if done.errors:

@@ -12,7 +12,8 @@ from itertools import repeat
 from typing import Any, Final
 
 from kvql import errors
-from kvql.codec import decode_error, decode_rows, encode_values
+from kvql.changes import Changes, of_table
+from kvql.codec import decode_changes, decode_error, decode_rows, encode_values
 from kvql.compiler.single_keys import GET, SingleKeyStatement
 from kvql.errors import Error
 from kvql.result import Result, ResultColumn
@@ -91,7 +92,8 @@ class SharedCommand(Outgoing):
         if self.kind == "get":
             return (Result(_KEY_VALUE, [row], 1, revision=done.revision) for row in self._rows)
         revisions = done.revisions or repeat(done.revision, len(self._statements) - len(done.errors))
-        return (Result(row_count=1, revision=revision, completed=1) for revision in revisions)
+        changes = _share(decode_changes(done), len(self._statements) - len(done.errors))
+        return (Result(row_count=1, revision=revision, completed=1, changes=changes) for revision in revisions)
 
     def fail(self, error: Error) -> None:
         """Fail all statements with ``error``."""
@@ -103,6 +105,15 @@ class SharedCommand(Outgoing):
         """Discard the part of the answer that has arrived, so that the request can be sent again."""
         self.sent = False
         self._rows.clear()
+
+
+def _share(changes: Changes, statements: int) -> Changes:
+    """Return the changes of each statement of a request. If there were cascades, their sum cannot be divided."""
+    if statements == 1:
+        return changes
+    if len(changes) != 1 or changes[0].total != statements:
+        return ()
+    return of_table(changes[0].table, *[count // statements for count in changes[0][1:]])
 
 
 def _request(statements: Sequence[Waiting]) -> pb.Request:

@@ -3809,6 +3809,7 @@ class Done(_message.Message):
     ERRORS_FIELD_NUMBER: _builtins.int
     FAILED_FIELD_NUMBER: _builtins.int
     REVISIONS_FIELD_NUMBER: _builtins.int
+    CHANGES_FIELD_NUMBER: _builtins.int
     row_count: _builtins.int
     """Number of pairs changed, or of rows returned; -1 for statements that do neither."""
     revision: _builtins.int
@@ -3830,6 +3831,12 @@ class Done(_message.Message):
     def revisions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """For a run with tell_revisions: the revision of each statement that succeeded, in order."""
 
+    @_builtins.property
+    def changes(self) -> _containers.RepeatedCompositeFieldContainer[Global___TableChanges]:
+        """For a write and its DRY RUN: the changes in each table, cascades included. For a run: the sum of its statements.
+        Pairs that the user may not read are not counted, and tables without a change are left out.
+        """
+
     def __init__(
         self,
         *,
@@ -3842,14 +3849,49 @@ class Done(_message.Message):
         errors: _abc.Iterable[Global___Error] | None = ...,
         failed: _builtins.int = ...,
         revisions: _abc.Iterable[_builtins.int] | None = ...,
+        changes: _abc.Iterable[Global___TableChanges] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["completed", b"completed", "errors", b"errors", "failed", b"failed", "namespace", b"namespace", "notices", b"notices", "revision", b"revision", "revisions", b"revisions", "row_count", b"row_count", "transaction", b"transaction"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "completed", b"completed", "errors", b"errors", "failed", b"failed", "namespace", b"namespace", "notices", b"notices", "revision", b"revision", "revisions", b"revisions", "row_count", b"row_count", "transaction", b"transaction"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Done: _TypeAlias = Done  # noqa: Y015
+
+@_typing.final
+class TableChanges(_message.Message):
+    """Numbers of changed pairs. Each pair counts once for a statement."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TABLE_FIELD_NUMBER: _builtins.int
+    INSERTED_FIELD_NUMBER: _builtins.int
+    UPDATED_FIELD_NUMBER: _builtins.int
+    DELETED_FIELD_NUMBER: _builtins.int
+    UPSERTED_FIELD_NUMBER: _builtins.int
+    table: _builtins.str
+    inserted: _builtins.int
+    updated: _builtins.int
+    deleted: _builtins.int
+    upserted: _builtins.int
+    """Pairs written by UPSERT, which does not check whether they existed."""
+    def __init__(
+        self,
+        *,
+        table: _builtins.str = ...,
+        inserted: _builtins.int = ...,
+        updated: _builtins.int = ...,
+        deleted: _builtins.int = ...,
+        upserted: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["deleted", b"deleted", "inserted", b"inserted", "table", b"table", "updated", b"updated", "upserted", b"upserted"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TableChanges: _TypeAlias = TableChanges  # noqa: Y015
 
 @_typing.final
 class Notice(_message.Message):

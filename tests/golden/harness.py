@@ -181,6 +181,7 @@ def _newest_revision(connection: Any) -> int:
 def _execute(connection: Any, text: str, parameters: dict[str, Any] | None) -> Block:
     from kvql_shell.display.output import Output
     from kvql_shell.render import Format, Style
+    from kvql_shell.render.messages import changes
 
     out, notices = io.StringIO(), io.StringIO()
     output = Output(out, notices, Format.TABLE, Style())
@@ -197,11 +198,13 @@ def _execute(connection: Any, text: str, parameters: dict[str, Any] | None) -> B
         result = Result(columns=columns, rows=rows, row_count=cursor.rowcount, notices=cursor.notices)
         if cursor._result is not None:  # the shell shows the number of commits, which a cursor does not
             result.completed = cursor._result.completed
+        result.changes = cursor.changes
         output.result(statement, result)
         if columns is None:
             block.message = out.getvalue()
         else:
-            block.rows = out.getvalue()
+            block.message = f"{counts}\n" if (counts := changes(statement, result)) else ""
+            block.rows = out.getvalue().removesuffix(block.message)
     except Error as e:
         block.rows = out.getvalue()
         output.error(e.at(None, text))

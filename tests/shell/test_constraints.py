@@ -58,11 +58,11 @@ def test_the_hint_undoes_all_of_a_change(shop: Prompt, change: str) -> None:
     ("change", "question"),
     [
         ("DROP TABLE late, players CASCADE", "drops late, players and deletes all 4 pairs"),
-        ("TRUNCATE shop_teams CASCADE", "deletes the only pair of shop_teams, and empties the referencing tables"),
+        ("TRUNCATE shop_teams CASCADE", "deletes the only pair of shop_teams, and deletes all 2 pairs of players"),
         (MERGE, "changes or deletes all 2 pairs of late"),
         (
             "WITH a AS (DELETE FROM players RETURNING id), b AS (UPDATE late SET n = -n) SELECT * FROM a",
-            "deletes all 2 pairs of players; this changes up to all 2 pairs of late",
+            "deletes all 2 pairs of players, and changes all 2 pairs of late",
         ),
         ("ALTER TABLE players DROP COLUMN coach", "removes a column from all 2 pairs of players"),
     ],

@@ -268,6 +268,10 @@ class Access:
             transaction.constrain(name)
         return record
 
+    async def reach(self, transaction: Transaction, principal: Principal, name: str) -> Reach | None:
+        """Return the keys of a namespace that the user may use, without opening it. None means all keys."""
+        return (await self._look_up(transaction, principal, name))[1].reach
+
     async def _look_up(
         self, transaction: Transaction, principal: Principal, name: str
     ) -> tuple[Namespace | None, Rights]:

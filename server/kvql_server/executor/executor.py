@@ -10,6 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvql import errors
+from kvql.changes import summed
 from kvql.commands import COMMANDS
 from kvql.errors import Error
 from kvql.imports import load
@@ -20,6 +21,7 @@ from kvql_server.catalog.records import Catalog
 from kvql_server.engines import base, peers
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict
 from kvql_server.engines.management import ManagedEngine, file_reading
+from kvql_server.executor.counting import changes_of
 from kvql_server.executor.meter import Meter
 from kvql_server.executor.space import Space
 from kvql_server.executor.write_block import LOOK_S, Hold
@@ -34,6 +36,7 @@ from kvql_server.system.clock import Clock, SystemClock
 from kvql_server.system.settings import Settings
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import conflict_error
+from kvql_server.transaction.statement_writes import StatementWrites
 
 if TYPE_CHECKING:
     from kvql_server.request.idempotency import Remembered
@@ -404,17 +407,23 @@ class Executor:
             call.work.saw(transaction.revision)
             call.work.check()
             transaction.opened.clear()
+            if writes:
+                transaction.statement_writes = StatementWrites()
             result = await statement(transaction, call)
             if transaction.has_checks:
                 from kvql_server.statements import constraints
 
                 await constraints.finish(transaction, call)
             await transaction.check_unique(call.work.turn)
+            if transaction.statement_writes:
+                result.changes = await changes_of(transaction, call)
             await self._check_rights(transaction, call, result)
         except BaseException:
             transaction.failed = True
             transaction.checks.forget()
             raise
+        finally:
+            transaction.statement_writes = None
         result.revision = transaction.revision
         return result
 
@@ -471,6 +480,8 @@ class Executor:
             call.work.free()  # stop counting the memory of the previous attempt to run this statement
             transaction = self._transaction(call)
             transaction.writes.comment = call.request.comment
+            if call.request.HasField("command"):  # the replies to Redis commands have no counts
+                transaction.statement_writes = StatementWrites()
             try:
                 if key is not None and (known := await key.outcome(transaction)) is not None:
                     return known
@@ -479,6 +490,9 @@ class Executor:
                     from kvql_server.statements import constraints
 
                     await constraints.finish(transaction, call)
+                if transaction.statement_writes:  # with BATCHES, the result has the changes of the earlier commits
+                    result.changes = summed(result.changes, await changes_of(transaction, call))
+                transaction.statement_writes = None
                 if key is not None:
                     key.remember(transaction, result)
                 call.work.check()

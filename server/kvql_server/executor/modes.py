@@ -7,15 +7,18 @@ import time
 from functools import partial
 from typing import Any, Final
 
+from kvql import changes as counts
 from kvql import errors
 from kvql.commands import COMMANDS
 from kvql.names import counted
-from kvql.result import Result, ResultColumn
+from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.auth import READ, WRITE
+from kvql_server.executor.counting import changes_of
 from kvql_server.executor.executor import Statement
 from kvql_server.request.context import Call, Pages
+from kvql_server.sql.describing.writes import WRITES, command_of
 from kvql_server.sql.expressions import access_path
 from kvql_server.sql.expressions.access_path import FULL
 from kvql_server.sql.reading.explain import Stage, described, explained, with_totals
@@ -23,11 +26,13 @@ from kvql_server.sql.reading.sorted_rows import in_order
 from kvql_server.statements import constraints, lists
 from kvql_server.statements.write import runs
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.statement_writes import StatementWrites
 
 CHANGES: Final = (
     ResultColumn("change", Type.TEXT), ResultColumn("key", Type.TEXT), ResultColumn("old_value"),
     ResultColumn("new_value"),
 )  # fmt: skip
+_ALTERING: Final = ("alter", "alter_namespace")
 _MODES: Final = {pb.WRITE_MODE_PUT: "put", pb.WRITE_MODE_UPDATE: "update", pb.WRITE_MODE_UPSERT: "upsert"}
 
 
@@ -37,7 +42,7 @@ def check(mode: int, command: str) -> None:
         raise errors.error(errors.INVALID, f"unknown mode {mode}")
     known = COMMANDS[command]
     if mode == pb.MODE_DRY_RUN:
-        if not (known.explain and known.writes):
+        if not (known.explain and known.writes) and command not in _ALTERING:
             raise errors.error(errors.NOT_SUPPORTED, "DRY RUN is for statements that write data")
     elif not known.explain:
         raise errors.error(errors.NOT_SUPPORTED, "EXPLAIN is for statements that read or write data")
@@ -106,6 +111,7 @@ async def dry_run(statement: Statement, transaction: Transaction, call: Call) ->
     fail, raise its error."""
     namespace = _namespace_of(call)
     mark = transaction.writes.mark()
+    transaction.statement_writes = StatementWrites()
     # DRY RUN may write in a read-only transaction, because its writes are undone below
     read_only, transaction.read_only = transaction.read_only, False
     rows: list[tuple[Any, ...]] = []
@@ -113,6 +119,7 @@ async def dry_run(statement: Statement, transaction: Transaction, call: Call) ->
         result = await statement(transaction, call)
         if transaction.has_checks:
             await constraints.finish(transaction, call)
+        tables = await changes_of(transaction, call)
         changes = await transaction.changes(namespace, mark, call.work.turn)
         async for some in in_order(changes, False, call.work):
             transaction.add_unchecked(namespace, [key for key, *_ in some])
@@ -130,10 +137,22 @@ async def dry_run(statement: Statement, transaction: Transaction, call: Call) ->
             await call.work.pause()
     finally:  # after an error, the transaction can only be rolled back, and this undoes the writes
         transaction.read_only = read_only
+        transaction.statement_writes = None
         transaction.writes.forget()
-    return Result(CHANGES, rows, len(rows), notices=result.notices)
+    notices = list(result.notices)
+    if any(one.table != namespace for one in tables):
+        notices.append(Notice(f"pairs that would change: {counts.described(tables)}"))
+    return Result(CHANGES, rows, len(rows), notices=notices, changes=tables)
 
 
 def _namespace_of(call: Call) -> str:
+    """Return the namespace whose pairs DRY RUN lists. For a query, it is that of the first write in its WITH."""
     command = call.request.WhichOneof("command") or ""
+    if command == "alter":
+        return call.request.alter.name
+    if command == "writing_select":
+        writes = [
+            command_of(query.write) for query in call.request.queries if query.write.WhichOneof("command") in WRITES
+        ]
+        return call.namespace(writes[0].namespace) if writes else ""
     return call.namespace(getattr(getattr(call.request, command), "namespace", ""))

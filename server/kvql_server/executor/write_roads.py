@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import islice
 
+from kvql.changes import of_table, summed
 from kvql.errors import Error
 from kvql.result import Result
 from kvql_server.executor.executor import Executor, Statement
@@ -31,9 +32,12 @@ async def write(executor: Executor, call: Call) -> Result:
     from kvql_server.statements.write import own_commits, run_parts
 
     try:
-        return await run_parts.write_run(call, key)
+        result = await run_parts.write_run(call, key)
     except own_commits.Constrained:
         return await _one_by_one(executor, call, key)
+    if not result.changes and result.row_count > 0:  # a run has no write set, and no cascades
+        result.changes = of_table(call.namespace(), **{runs.COUNTED_AS[request.write.mode]: result.row_count})
+    return result
 
 
 async def _one_by_one(executor: Executor, call: Call, key: Key | None) -> Result:
@@ -82,6 +86,7 @@ async def _one_of_run(
         return 0
     total.row_count += result.row_count
     total.completed += 1
+    total.changes = summed(total.changes, result.changes)
     total.revision = result.revision
     return result.revision
 

@@ -28,12 +28,15 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import msgspec
 
 from kvql import errors
+from kvql.changes import summed
 from kvql.codec import (
     CODE_OF_TYPE,
     TYPE_OF_CODE,
+    decode_changes,
     decode_error,
     decode_notices,
     decode_rows,
+    encode_changes,
     encode_error,
     encode_notices,
     encode_rows,
@@ -188,6 +191,7 @@ class Key:
 
     def put(self, result: Result, now: int, next_statement: int = WHOLE, position: str = "") -> Put:
         reply = _position(position) if position else self._reply(result)
+        reply += encode_changes(result.changes)  # protobuf merges concatenated messages
         state = (self._sequence, self._hash, next_statement, result.row_count, result.completed, reply)
         put = Put(SYSTEM_NAMESPACE, self.name, msgspec.msgpack.encode(state), now + KEPT_US)
         if self._account is not None:
@@ -262,6 +266,7 @@ class Step:
             completed=total.completed + 1,
             failed=total.failed,
             errors=total.errors,
+            changes=summed(total.changes, result.changes),
         )
         self._key.remember(transaction, progress, self._index + 1)
 
@@ -347,6 +352,7 @@ def _result(state: _State, revision: int) -> Result:
         result.rows = decode_rows(response.rows)
     result.notices = decode_notices(response.done.notices)
     result.failed = response.done.failed
+    result.changes = decode_changes(response.done)
     result.revisions = final(response.done.revisions, revision - 1 - max(response.done.revisions, default=0))
     result.errors = [decode_error(e) for e in response.done.errors]
     return result

@@ -189,8 +189,8 @@ async def rename(transaction: Transaction, call: Call) -> Result:
         raise missing(key, 1)
     if await transaction.get(namespace, new_key) is not None:
         raise exists(new_key, 2)
-    transaction.delete(namespace, key)
-    transaction.put(namespace, new_key, entry.value, entry.expires_at)
+    effect = transaction.move_from(namespace, key)
+    transaction.move_to(namespace, new_key, entry.value, entry.expires_at, effect)
     return Result(row_count=1)
 
 

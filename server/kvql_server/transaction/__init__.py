@@ -15,6 +15,7 @@ from itertools import chain, islice, repeat
 from typing import TYPE_CHECKING, Any, TypeGuard, cast
 
 from kvql import errors
+from kvql.changes import Changes
 from kvql.result import Notice
 from kvql.values import Json, encoded_size
 from kvql_server.engines import base
@@ -37,6 +38,7 @@ from kvql_server.engines.management import Figures, file_reading
 from kvql_server.model.key_ranges import Range, Reach, denied
 from kvql_server.transaction.index_use import IndexUse
 from kvql_server.transaction.interfaces import Decided, SharedSnapshot, Space, Work, merge
+from kvql_server.transaction.statement_writes import DELETED, UPDATED, StatementWrites
 from kvql_server.transaction.write_set import PAGE_WRITES, Mark, PutNew, WriteSet
 
 if TYPE_CHECKING:
@@ -63,7 +65,7 @@ class Transaction(IndexUse):
     __slots__ = (
         "_checks", "_closed", "_engine", "_ranges", "_reaches", "_reads", "_shared", "_snapshot", "_storages",
         "_tracked", "bulk", "failed", "failure", "idempotency_key", "is_block", "last_used_s", "opened", "read_only",
-        "revision", "time", "user", "writes",
+        "revision", "statement_writes", "time", "user", "writes",
     )  # fmt: skip
 
     def __init__(self, engine: Engine, user: str, *, tracked: bool = True, read_only: bool = False) -> None:
@@ -83,6 +85,8 @@ class Transaction(IndexUse):
         """The namespaces that the current statement uses, and the keys that the user may read and write there. None
         means all keys."""
         self.writes = WriteSet()
+        self.statement_writes: StatementWrites | None = None
+        """The writes of the running statement, if its result counts them."""
         self.bulk: BulkWrites | None = None
         """Further writes, which the transaction cannot read."""
         self.user = user
@@ -504,9 +508,20 @@ class Transaction(IndexUse):
 
     # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────
 
-    def put(self, namespace: str, key: str, value: Any, expires_at: int | None, is_checked: bool = False) -> None:
-        """Write a pair. ``is_checked`` says that it satisfies the constraints and unique indexes."""
+    def put(
+        self,
+        namespace: str,
+        key: str,
+        value: Any,
+        expires_at: int | None,
+        is_checked: bool = False,
+        effect: int | None = UPDATED,
+    ) -> None:
+        """Write a pair. ``is_checked`` says that it satisfies the constraints and unique indexes. ``effect`` says how
+        the write counts in ``statement_writes``; None leaves it out."""
         self._check_writable(namespace, key)
+        if effect is not None and self.statement_writes is not None:
+            self.statement_writes.add(namespace, key, effect)
         namespace = self._storages.get(namespace, namespace)
         own = self.writes.of(namespace).get(key)
         is_new = own is not None and (isinstance(own, PutNew) or not self._lives(own))
@@ -539,18 +554,37 @@ class Transaction(IndexUse):
         puts = list(map(Put, repeat(self.storage(namespace)), keys, values, repeat(expires_at)))
         texts = [value.text for value in values] if set(map(type, values)) == {Json} else None
         self.writes.add_new(puts, keys, sum(map(len, map(str.encode, texts)) if texts else map(encoded_size, values)))
+        if self.statement_writes is not None:
+            self.statement_writes.add_new(namespace, keys)
         if self.is_constrained(puts[0].namespace):
             self.checks.touched.setdefault(puts[0].namespace, {}).update(dict.fromkeys(keys))
         elif self.is_block and self._engine.indexes.enforced:
             self.uses.unchecked += puts
         return True
 
-    def delete(self, namespace: str, key: str) -> None:
+    def delete(self, namespace: str, key: str, effect: int | None = DELETED) -> None:
         self._check_writable(namespace, key)
+        if effect is not None and self.statement_writes is not None:
+            self.statement_writes.add(namespace, key, effect)
         storage = self.storage(namespace)
         if self._checks is not None and storage in self._checks.tables:
             self._checks.touched.setdefault(storage, {}).setdefault(key, self.writes.write(storage, key))
         self.writes.add(Delete(storage, key), 0)
+
+    def move_from(self, namespace: str, key: str) -> int:
+        """Delete a row that gets another key. Pass the result to ``move_to``, so that it counts as one change."""
+        self.delete(namespace, key, effect=None)
+        return UPDATED if self.statement_writes is None else self.statement_writes.move_from(namespace, key)
+
+    def move_to(self, namespace: str, key: str, value: Any, expires_at: int | None, effect: int) -> None:
+        self.put(namespace, key, value, expires_at, effect=None)
+        if self.statement_writes is not None:
+            self.statement_writes.move_to(namespace, key, effect)
+
+    def count_unlisted(self, changes: Changes) -> None:
+        """Count changes for which the write set has no keys: those of ``clear`` and of a bulk commit."""
+        if self.statement_writes is not None:
+            self.statement_writes.add_unlisted(changes)
 
     def clear(self, namespace: str) -> None:
         """Delete all pairs of the namespace, including those that this transaction has written."""
@@ -586,6 +620,8 @@ class Transaction(IndexUse):
         out: list[tuple[str, Entry | None, Entry | None]] = []
         for key in keys:
             await turn()
+            if self._hides(namespace, key):  # a cascade can reach such a row
+                continue
             earlier = before.write(key)
             over = isinstance(earlier, Put) and not self._lives(earlier)
             old = None if over else await self._entry(namespace, key, earlier, before.cleared)

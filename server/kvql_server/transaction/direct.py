@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from weakref import proxy
 
 from kvql.errors import Error
+from kvql.result import Result
 from kvql.stepping import step
 from kvql.values import Json
 from kvql_server.engines.base import (
@@ -30,6 +31,7 @@ from kvql_server.engines.base import (
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import Definition, Found, Search, key_of
 from kvql_server.model.key_ranges import Reach
+from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED, UPSERTED
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.direct import Direct
@@ -237,12 +239,27 @@ class TransactionReader(Reader):
         transaction.guard(name)
         return super().count(storage)
 
+    def _effect(self, write: Put | Delete, result: Result) -> int:
+        if type(write) is Delete:
+            return DELETED
+        if result.changes and result.changes[0].upserted:
+            return UPSERTED
+        old = self._transaction.get_directly(self.direct, False, write.namespace, write.key)
+        return INSERTED if old is None else UPDATED
+
     def apply(
-        self, shield: AbstractContextManager[Any], table: str, check: Callable[[], Any] | None = None, *, is_table: bool
+        self,
+        result: Result,
+        shield: AbstractContextManager[Any],
+        table: str,
+        check: Callable[[], Any] | None = None,
+        *,
+        is_table: bool,
     ) -> bool:
         """Add ``writes`` to the transaction. If it refuses one, add none, and return False. ``is_table`` says that
         their namespace has constraints, and ``table`` is its name if these must be checked. Then pass their ``check``,
-        unless the executor ends the statement."""
+        unless the executor ends the statement. The check may cascade, so the changes of ``result`` are then removed,
+        and the transaction counts them."""
         transaction, writes, is_checked = self._transaction, self.writes, is_table and not table
         if table:
             transaction.constrain(table)
@@ -252,18 +269,25 @@ class TransactionReader(Reader):
         try:
             try:
                 for one in writes:
+                    effect = self._effect(one, result) if table else None
                     if type(one) is Put:
-                        transaction.put(transaction.name(one.namespace), one.key, one.value, one.expires_at, is_checked)
+                        transaction.put(
+                            transaction.name(one.namespace), one.key, one.value, one.expires_at, is_checked, effect
+                        )
                     else:
-                        transaction.delete(transaction.name(one.namespace), one.key)
+                        transaction.delete(transaction.name(one.namespace), one.key, effect)
                 if check:
                     with shield:
                         step(check())
-            except (Error, EngineError):
+            except (Error, EngineError, Unusual):
                 return False
             is_done = not self.counters or step(transaction.commit_apart(*self.counters[0]))
+            if table:
+                result.changes = ()
             return is_done
         finally:
+            if not is_done and transaction.statement_writes is not None:
+                transaction.statement_writes.clear()
             if transaction.has_checks and not (table and is_done):
                 transaction.checks.forget()
             if mark is not None:

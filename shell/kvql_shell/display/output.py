@@ -18,7 +18,7 @@ from kvql.span import Position
 from kvql.values.texts import shorten
 from kvql.visible import safe_data
 from kvql_shell.render import PEOPLE, Format, Style, screen, write_rows
-from kvql_shell.render.messages import footer, message
+from kvql_shell.render.messages import changes, footer, message
 
 if TYPE_CHECKING:
     from kvql_shell.display.results import Results
@@ -128,6 +128,8 @@ class Output:
             text = message(statement, result, separators=self.out.isatty())
             if text is not None:
                 self.tell(text)
+        if self.shows_messages and (counts := changes(statement, result)):
+            self.tell(counts)
         for notice in (*result.notices, *documents.notices):
             self.notice(notice)
         self.tell_formulas()

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Final
 
 from kvql import ast
+from kvql.changes import described
 from kvql.commands import COMMANDS
 from kvql.names import counted
 from kvql.result import Result
@@ -50,6 +51,21 @@ def message(statement: ast.Statement, result: Result, *, separators: bool = Fals
         name=safe(result.namespace or ("" if named is None else named.text)),
         granted="revoked" if getattr(statement, "revoke", False) else "granted",
     ) + (batches if isinstance(statement, ast.Update | ast.Delete | ast.Restore) else "")
+
+
+def changes(statement: ast.Statement | None, result: Result) -> str | None:
+    """Return the line with the changes in each table, or None if the message or the footer has counted them all."""
+    if not result.changes or isinstance(statement, ast.DryRun | ast.CreateNamespace | ast.AlterNamespace):
+        return None
+    if isinstance(statement, ast.Alter):
+        is_shown = any(one.action in ("SET_TYPE", "DROP_COLUMN") for one in statement.actions)
+    elif isinstance(statement, ast.Explain):
+        is_shown = len(result.changes) > 1
+    else:
+        is_shown = (
+            isinstance(statement, ast.Select) or len(result.changes) > 1 or result.changes[0].total > result.row_count
+        )
+    return f"changed pairs: {safe(described(result.changes))}" if is_shown else None
 
 
 def footer(statement: ast.Statement | None) -> str:

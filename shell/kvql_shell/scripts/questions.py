@@ -10,10 +10,12 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeGuard
 
 from kvql import ast, parser
+from kvql.changes import Changes
 from kvql.commands import COMMANDS
 from kvql.names import counted
 from kvql.node import changed
 from kvql_shell.render.screen import safe
+from kvql_shell.scripts import side_effects
 
 if TYPE_CHECKING:
     from kvql.client import Client
@@ -32,6 +34,8 @@ MANY: Final = 100
 """The shell asks before a change of this number of pairs."""
 _SEVERAL: Final = 10
 """It also asks before a change of this number, if they are most of their namespace, and before a change of all."""
+_TRIED_MAX: Final = 100_000
+"""The number of rows up to which ALTER and TRUNCATE are tried first. DRY RUN returns them all."""
 _WRITES: Final = frozenset({"Import", *[name for one in COMMANDS.values() if one.writes for name in one.statements]})
 _GO_ON: Final = ". Go on? [y/N] "
 _IN_USE: Final = ast.Name("")
@@ -71,7 +75,9 @@ def change_of(statement: ast.Statement | None) -> Change | None:
             return Change(namespace, "drops {namespace} and deletes {pairs} of it")
         case ast.Alter(name=namespace, actions=actions) if any(one.action == "DROP_COLUMN" for one in actions):
             return Change(namespace, "removes a column from {pairs} of {namespace}")
-        case ast.Insert(on_conflict=ast.OnConflict(assignments)) if assignments:
+        case ast.Alter(name=namespace) if side_effects.converts(statement):
+            return Change(namespace, "may change {pairs} of {namespace}")
+        case ast.Insert(on_conflict=clause) if side_effects.replaces(statement) or (clause and clause.assignments):
             named = 1 if statement.select is None and len(statement.rows) == 1 else None
             return Change(statement.namespace or _IN_USE, _OVERWRITES, write=statement, named=named)
         case ast.Merge(namespace, clauses=clauses) if any(one.action in ("UPDATE", "DELETE") for one in clauses):
@@ -127,8 +133,70 @@ def question(client: Client, statement: ast.Statement, source: str, host: Host) 
 
     To find out, count the pairs that it would change. If it has an error, raise it. ``host`` has the parameters.
     """
+    write = statement.statement if isinstance(statement, ast.Explain) and statement.analyze else statement
+    change = Change(_IN_USE, _OVERWRITES, named=1) if isinstance(write, ast.UpdateKey) else change_of(write)
+    is_uncounted = False
+    if _may_hide_changes(client, write, change):
+        changes = side_effects.tried(client, write, source, dict(host.variables))
+        if changes is None:
+            is_uncounted = change is not None and _may_cascade(client, change)
+        elif not all(one.total == one.upserted for one in changes):  # only the rows show which pairs UPSERT replaces
+            return _of_changes(client, write, change, changes)
+        elif not changes:
+            return None
     asked = [text for one in (*writes_in_with(statement), statement) if (text := _question(client, one, source, host))]
+    if is_uncounted and not isinstance(write, ast.Alter | ast.Truncate):
+        asked.append("this may change referencing tables, whose pairs could not be counted")
     return "; ".join([text.removesuffix(_GO_ON) for text in asked]) + _GO_ON if asked else None
+
+
+def _may_hide_changes(client: Client, write: ast.Statement, change: Change | None) -> bool:
+    """Return whether to count the changes of a statement with a dry run."""
+    if client.foreign is not None or client.transaction_state == "failed":
+        return False
+    if inner := writes_in_with(write):
+        return change is not None or any(map(change_of, inner))
+    if change is None or isinstance(write, ast.Import | ast.Restore | ast.DropNamespace):
+        return False
+    if isinstance(write, ast.Alter):
+        drops = any(one.action == "DROP_COLUMN" for one in write.actions)
+        return not drops and (_committed(client, change.namespace) or 0) <= _TRIED_MAX
+    if isinstance(write, ast.Truncate):
+        return write.cascade and (_committed(client, change.namespace) or 0) <= _TRIED_MAX
+    # to try a few keys is faster than DESCRIBE, and a transaction may have added foreign keys that only it can see
+    if (change.named or _SEVERAL) < _SEVERAL or client.transaction_state == "open":
+        return True
+    return side_effects.replaces(write) or _may_cascade(client, change)
+
+
+def _may_cascade(client: Client, change: Change) -> bool:
+    with _outside(client) as other:
+        return side_effects.may_cascade(other, ast.Name(change.namespace.text or client.namespace))
+
+
+def _of_changes(client: Client, write: ast.Statement, change: Change | None, changes: Changes) -> str | None:
+    """Return the question that names the losses in each table, if they are many in one table or in all together."""
+    losses = {one: one.total - one.inserted for one in changes if one.total > one.inserted}
+    if change is not None and sum(losses.values()) <= (change.named or 0) < _SEVERAL:
+        return None
+    parts = []
+    is_many = sum(losses.values()) >= MANY
+    changes_verb = "overwrites" if isinstance(write, ast.Insert) else "changes"
+    for one, count in losses.items():
+        total = count if _changes_all(write, one.table) else _committed(client, ast.Name(one.table))
+        pairs = _many(count, total or 0)
+        is_many |= pairs is not None
+        verb = "deletes" if one.deleted == count else "changes or deletes" if one.deleted else changes_verb
+        parts.append(f"{verb} {pairs or counted(count, 'pair')} of {safe(one.table)}")
+    ending = " (ROLLBACK undoes it)" if client.transaction_state == "open" else ""
+    return f"this {', and '.join(parts)}{ending}{_GO_ON}" if is_many else None
+
+
+def _changes_all(write: ast.Statement, table: str) -> bool:
+    """Return whether a statement reaches all pairs of a table. In a transaction, the committed ones may be more."""
+    if isinstance(write, ast.Delete | ast.Update):
+        return write.namespace.text == table and write.where is None and write.source is None
+    return isinstance(write, ast.Truncate)
 
 
 def _question(client: Client, statement: ast.Statement, source: str, host: Host) -> str | None:
@@ -159,7 +227,7 @@ def _question(client: Client, statement: ast.Statement, source: str, host: Host)
             count, is_exact = overwritten(replace(host, session=other), write)
         total = _committed(client, change.namespace) if count else 0
         effect = effect if is_exact else effect.replace("overwrites", "may overwrite")
-    elif writes_in_with(write):  # DRY RUN refuses it
+    elif writes_in_with(write):  # its dry run has failed
         count, effect = _committed(client, change.namespace), effect.replace("{pairs}", "up to {pairs}")
     elif _needs_trial(write):
         total = _committed(client, change.namespace)

@@ -191,6 +191,8 @@ def _of_mixed(client: Client, statement: ast.Statement, result: Result, since: i
         return None
     name = change.namespace.text or client.namespace
     if isinstance(statement, ast.Insert):
+        if any(one.deleted for one in result.changes):  # OR REPLACE has removed rows with other keys
+            return _of_several(client, [statement], result.revision)
         return of_changes(client, name, result.revision - 1, result.row_count, result.revision)
     if since is None:
         return None

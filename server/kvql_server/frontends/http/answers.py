@@ -87,7 +87,10 @@ class Answer:
     shows_its_end = True
     """Whether the content itself shows that the answer is whole."""
 
-    def __init__(self, send: Send, caller: Caller, request: Request, *, is_exact: bool) -> None:
+    def __init__(
+        self, send: Send, caller: Caller, request: Request, *, is_exact: bool, tells_changes: bool = False
+    ) -> None:
+        self._tells_changes = tells_changes
         self._send, self._caller, self._is_exact = send, caller, is_exact
         self._connection, scope = Connection.of(request), request.scope
         # nginx takes a reset under TLS for the regular end, but it reads chunks also with HTTP/1.0
@@ -146,6 +149,8 @@ class Results(Answer):
                 result.rows.close()
         end: dict[str, Any] = {"row_count": result.row_count if result.columns is None else count}
         end["revision"] = result.revision
+        if self._tells_changes and result.changes:
+            end["changes"] = [one._asdict() for one in result.changes]
         if result.notices:
             end["notices"] = [{k: v for k, v in one._asdict().items() if v} for one in result.notices]
         if self._caller.in_transaction:

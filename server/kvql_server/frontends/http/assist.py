@@ -106,5 +106,10 @@ def _effect(statement: Any) -> dict[str, Any]:
     command = _command_of(statement.statement if is_analyzed else statement)
     writes = command is not None and command.writes
     has_dry_run = command is not None and writes and bool(command.explain)
-    has_dry_run &= not isinstance(statement, ast.Explain | ast.Select)
+    if isinstance(statement, ast.Select):
+        queries = () if statement.with_ is None else statement.with_.queries
+        has_dry_run = any(not isinstance(one.select, ast.Select) for one in queries)
+    elif isinstance(statement, ast.Alter):  # a preview helps only if values can get lost
+        has_dry_run = any(one.action in ("SET_TYPE", "DROP_COLUMN") for one in statement.actions)
+    has_dry_run &= not isinstance(statement, ast.Explain)
     return {"kind": type(statement).__name__, "writes": writes, "dry_run": has_dry_run}

@@ -114,7 +114,9 @@ class Site:
             asked, statements = read() if len(body) <= text.INLINE_MAX else await work.aside(read)
             if asked.timeout_ms:
                 work = await caller.begin(timeout_ms=asked.timeout_ms)
-            answer = FORMATS[asked.format](send, caller, request, is_exact=asked.values == "exact")
+            answer = FORMATS[asked.format](
+                send, caller, request, is_exact=asked.values == "exact", tells_changes=asked.changes
+            )
             completed = 0
             try:
                 async with aclosing(text.in_turns(statements, work, alone=True)) as each:

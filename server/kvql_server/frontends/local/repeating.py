@@ -20,6 +20,7 @@ from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.executor import Executor, Lane, Work, engine_error, step
 from kvql_server.frontends.local import Shared
+from kvql_server.transaction.statement_writes import StatementWrites
 
 if TYPE_CHECKING:
     from kvql.compiler.templates import Template
@@ -117,13 +118,19 @@ class Repeating:
         else:  # any statement may have changed the catalog again
             epoch, io.epoch = io.epoch, object()
             result, io.epoch = statement.run(io, values), epoch
-        if reads is None or (result is not None and self._apply(transaction, io, template, statement, shield)):
+        if reads is None or (result is not None and self._apply(transaction, io, template, statement, result, shield)):
             return result
         transaction.forget_reads(reads)
         return None
 
     def _apply(
-        self, transaction: Transaction, io: Reader, template: Template, statement: kept.Statement, shield: Any
+        self,
+        transaction: Transaction,
+        io: Reader,
+        template: Template,
+        statement: kept.Statement,
+        result: Result,
+        shield: Any,
     ) -> bool:
         assert statement.last is not None
         reader, shield, table = cast("TransactionReader", io), shield or _NO_SHIELD, statement.last.unchecked(io)
@@ -132,12 +139,18 @@ class Repeating:
             if not (was_known and (sharing is None or sharing.holds)):
                 return False
         if not table:
-            return reader.apply(shield, "", is_table=statement.last.is_table)
+            return reader.apply(result, shield, "", is_table=statement.last.is_table)
         from kvql_server.statements.constraints.checking import check
 
         checked = partial(check, transaction, template.command, base.at_once)
         with shield:
-            return reader.apply(_NO_SHIELD, table, checked, is_table=True)
+            writes = transaction.statement_writes = StatementWrites()
+            try:
+                is_done = reader.apply(result, _NO_SHIELD, table, checked, is_table=True)
+            finally:
+                transaction.statement_writes = None
+            result.changes = step(writes.count({}, base.at_once))
+            return is_done
 
     def _check_catalog(self, io: Reader) -> None:
         self._checked_at, changed = io.direct.revision, io.direct.changed(SYSTEM_NAMESPACE)

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
-from kvql.codec import CODE_OF_TYPE, encode_error, encode_notices, encode_rows
+from kvql.codec import CODE_OF_TYPE, encode_changes, encode_error, encode_notices, encode_rows
 from kvql.errors import Error
 from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
@@ -94,6 +94,8 @@ def fill_done(response: pb.Response, result: Result, row_count: int, transaction
         done.transaction = transaction_state  # type: ignore[assignment]  # at run time, an enum is an int
     if result.notices:
         encode_notices(result.notices, done.notices)
+    if result.changes:
+        response.MergeFromString(encode_changes(result.changes))
     if result.namespace:
         done.namespace = result.namespace
     if result.completed:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 
+from kvql.changes import of_table
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import ADMIN
@@ -29,10 +30,12 @@ async def truncate(transaction: Transaction, call: Call) -> Result:
     started = time.perf_counter()
     for namespace in names:
         try:
-            count += await transaction.count(namespace, call.work.turn)
+            pairs = await transaction.count(namespace, call.work.turn)
         except DamagedLayer:  # TRUNCATE is a way to get rid of damaged pairs
-            count += call.engine.size(transaction.storage(namespace))[0]
+            pairs = call.engine.size(transaction.storage(namespace))[0]
         transaction.clear(namespace)
+        transaction.count_unlisted(of_table(namespace, deleted=pairs))
+        count += pairs
     if call.request.mode == pb.MODE_EXPLAIN_ANALYZE:
         return with_totals([stage], count, started)
     return Result(row_count=count, notices=notices)

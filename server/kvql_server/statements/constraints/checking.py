@@ -198,14 +198,14 @@ class _Checker:
         assert table.key is not None
         for old, new in moves.items():  # remove all first, because rows may exchange their keys
             await self._turn()
-            moved.append((new, transaction.writes.write(table.storage, old), written.pop(old)))
-            transaction.delete(table.name, old)
-        for new, put, (old, value, before, row) in moved:
+            write = transaction.writes.write(table.storage, old)
+            moved.append((new, write, transaction.move_from(table.name, old), written.pop(old)))
+        for new, put, effect, (old, value, before, row) in moved:
             await self._turn()
             if await transaction.get(table.name, new) is not None:
                 shown = values_of([row], table.key.columns)[0] if self._shows(table, old, new) else None
                 raise violations.duplicate(table.key.name, table.key.columns, shown)
-            transaction.put(table.name, new, value, put.expires_at)
+            transaction.move_to(table.name, new, value, put.expires_at, effect)
             written[new] = new, value, before, row
 
     async def _act(self, parent: Table, child: Table, key: Constraint, changes: list[Any], *, cascades: bool) -> None:
@@ -228,6 +228,8 @@ class _Checker:
                     raise violations.referenced(child.name, key, before if self._shows(parent, name) else None)
                 due += [(one, action, None if new is None else after) for one in found]
         self._checks.tables[child.storage] = child.name
+        if due and transaction.statement_writes is not None:
+            transaction.statement_writes.has_cascades = True
         for name, action, values in due:  # all are found first, because parents may exchange their values
             await turn()
             if action == CASCADE and values is None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from kvql.changes import of_table
 from kvql.codec import decode_values
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, sum_in
@@ -17,7 +18,7 @@ from kvql_server.statements.key_rule import allows_text
 from kvql_server.statements.keys import KEY_EXISTS, KEY_VALUE
 from kvql_server.statements.prepared.code import Code, need, only
 from kvql_server.statements.write.admission import Admission
-from kvql_server.statements.write.runs import DEFAULT_TTL, PUT, UPDATE, UPSERT, names_columns
+from kvql_server.statements.write.runs import COUNTED_AS, DEFAULT_TTL, PUT, UPDATE, UPSERT, names_columns
 from kvql_server.transaction import Transaction
 
 KEYS_MAX: Final = 16
@@ -33,6 +34,7 @@ class ByKeys:
         self._pairs_max, self._is_lenient = pairs_max, is_lenient
         self._storage = self.table = ""
         self.is_table = False
+        self._namespace = ""
         code.variables.update(Put=Put, Delete=Delete, Json=Json)
 
     def _open(self, named: str = "", right: int = WRITE) -> tuple[str, Namespace]:
@@ -44,10 +46,18 @@ class ByKeys:
         need(right == READ or step(call.access.catalog.namespace(self._transaction, namespace)))
         self._storage = self._code.bind(self._transaction.storage(namespace))
         if right == WRITE:
+            self._namespace = namespace
             self.table = namespace * record.constrained
             self.is_table = record.constrained and bool(record.fields)
             self._code.add("io.writes = writes = []")
         return namespace, record
+
+    def _count(self, inserted: str = "0", updated: str = "0", deleted: str = "0", upserted: str = "0") -> None:
+        """Let the result count the statement's own writes. If they cascade, the transaction counts instead."""
+        code = self._code
+        code.changes = (
+            f"{code.bind(of_table)}({code.bind(self._namespace)}, {inserted}, {updated}, {deleted}, {upserted})"
+        )
 
     def _each_key(self, command: Any, record: Namespace) -> None:
         """Open a loop over the keys of a statement, which must be valid."""
@@ -93,6 +103,7 @@ class ByKeys:
             self._each_key(command, self._open()[1])
             code.unless(f"e is None or (write := Delete({self._storage}, k)) in writes")
             code.add("rows.append((k, e.value))", "writes.append(write)")
+        self._count(deleted="len(rows)")
         return "rows", "len(rows)", 0
 
     def expire(self, command: pb.ExpireCommand) -> Ending:
@@ -100,6 +111,7 @@ class ByKeys:
         code, _ = self._code, self._open()
         code.unless(f"(e := io.get({self._storage}, k := {code.hole(command, 'key')})) is None")
         code.add(f"writes.append(Put({self._storage}, k, e.value, {self._expiry(command, 'io.clock()')}))")
+        self._count(updated="1")
         return "()", "1", 0
 
     def write(self, command: pb.WriteCommand) -> Ending:
@@ -135,6 +147,7 @@ class ByKeys:
                     code.unless(f"type(v) is str and {code.bind(sum_in)}(v)")
             code.add(f"writes.append(Put({self._storage}, k, {admit}(k, v, now, {mode != UPDATE}), {ends}))")
         self._once_each(len(values))
+        self._count(**{COUNTED_AS[mode]: str(len(values))})
         return "()", str(len(values)), 1
 
     def _once_each(self, count: int) -> None:

@@ -85,6 +85,8 @@ class Code:
         self.first: list[str] = []
         """Lines that run once, before ``lines``."""
         self.depth = 0
+        self.changes = "()"
+        """The code for ``Result.changes``."""
         self.columns: tuple[ResultColumn, ...] | None = None
         self.steps = 0
         self.is_query = False
@@ -184,7 +186,8 @@ class Code:
         if "now" in _NAME.findall("\n".join(body)):
             body.insert(0, "now = io.direct.time")
         columns = self.bind(self.columns)
-        result = f"Result({columns}, {rows}, {number}, notices, io.direct.revision, None, {completed}, 0, [])"
+        rest = f"None, {completed}, 0, [], (), {self.changes}"
+        result = f"Result({columns}, {rows}, {number}, notices, io.direct.revision, {rest})"
         head = f"def run(io, {', '.join(self._parameters.values())}):"
         source = "\n ".join([head, *dict.fromkeys(self._checks), *body, f"return {result}"])
         used = set(_NAME.findall(source))

@@ -315,7 +315,7 @@ class Kept:
             if not COMMANDS[command].writes:
                 return result
             call.work.check_reply(list(result.rows))
-            if io.apply(_NO_SHIELD, last.unchecked(io), is_table=last.is_table):
+            if io.apply(result, _NO_SHIELD, last.unchecked(io), is_table=last.is_table):
                 call.lane.taken |= io.taken
                 return result
         transaction.forget_reads(reads)

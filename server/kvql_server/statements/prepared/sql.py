@@ -103,6 +103,10 @@ class Statements(ByKeys):
                 self._returning(change.returning, "e" if change.assignments else "")
         # the executor searches the namespace for a field that these pairs lack
         code.unless(f"{'writes and ' * (search.path.keys is not None)}not {_all_found(search.builder)}")
+        if change.assignments is None:
+            self._count(deleted="len(writes)")
+        else:
+            self._count(updated="len(writes)")
         return self._ending(change.returning, made)
 
     delete_rows = update_rows
@@ -142,7 +146,7 @@ class Statements(ByKeys):
         need(is_one or not conflicts.indexes)
         need(all(one.not_null or one.identity != ON_NULL for one in convert.counted))
         returning = insert.returning_of(transaction, call, namespace, record, 0)
-        code.add("rows, count, start = [], 0, io.start()", *["seen = set()"] * (not is_one))
+        code.add("rows, count, start = [], 0, io.start()", "replaced = 0", *["seen = set()"] * (not is_one))
         made = self._assigning(conflicts.updates, conflicts.builder) if conflicts.updates else ""
         code.add(f"default = {self._expiry(command, 'start', record.options.get(DEFAULT_TTL, 0))}")
         with code.block(f"for row in {rows}:"):
@@ -169,7 +173,9 @@ class Statements(ByKeys):
                     code.unless(f"not {_all_found(conflicts.builder)}")
                     code.add(f"v, ends = {made}.apply(k, e, row)")
             code.add(f"writes.append(Put({self._storage}, k, v, ends))", "count += 1")
+            code.add("if e is not None: replaced += 1")
             self._returning(returning, "e")
+        self._count(inserted="count - replaced", updated="replaced")
         return self._ending(returning, made, "count")
 
     def _given(self, command: pb.InsertCommand, namespace: str, record: Namespace) -> tuple[Converter, str, bool]:

@@ -69,7 +69,9 @@ class _Columns(NamedTuple):
 
 async def columns_of(transaction: Transaction, call: Call) -> tuple[Column, ...] | None:
     """Return the columns of a request, or None if only its result can tell them."""
-    return None if call.request.mode else (await _columns(transaction, call, call.request, Parameters())).columns
+    if call.request.mode not in (pb.MODE_RUN, pb.MODE_DRY_RUN):
+        return None
+    return (await _columns(transaction, call, call.request, Parameters())).columns
 
 
 async def describe(

@@ -14,6 +14,7 @@ from collections.abc import AsyncIterator, Callable
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
+from kvql.changes import Changes
 from kvql.errors import Error
 from kvql.names import counted
 from kvql.result import Result
@@ -130,6 +131,7 @@ class Batches:
         """The number of pairs in the next commit."""
         self.pairs = 0
         self.commits = 0
+        self.changes: Changes = ()
         self.after = ""
         """The last key that the batches have read so far. The next one begins after it."""
         self.ended = False
@@ -253,7 +255,7 @@ class Batches:
 
     def result(self, count: int) -> Result:
         """Return the result of the statement if the running batch, which changes ``count`` pairs, is committed."""
-        result = Result(row_count=self.pairs + count, completed=self.commits + (count > 0))
+        result = Result(row_count=self.pairs + count, completed=self.commits + (count > 0), changes=self.changes)
         builder, self._changes = self._builder, count
         if self.is_last and builder is not None:
             # the notices are about all batches, not only about the last one
@@ -270,6 +272,7 @@ class Batches:
     def committed(self, result: Result) -> None:
         """Count the running batch, which was committed. ``result`` is the result of the statement up to now."""
         self.pairs, self.commits = result.row_count, result.completed
+        self.changes = result.changes
         self.after, self.ended = self.last, self.is_last
         self._read += self._reads
         self.counted += self.counting
@@ -283,5 +286,6 @@ class Batches:
 
     def resume(self, done: Result, position: str) -> None:
         """Go on at a position, because earlier batches of the same request were committed."""
+        self.changes = done.changes
         *fixed, self.after = position.split("\0")
         self.pairs, self.commits, self.fixed = done.row_count, done.completed, tuple(map(int, fixed))

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
+from kvql.changes import of_table
 from kvql_server.engines.sizes import run_bytes
 from kvql_server.request.context import Call
 from kvql_server.transaction import Transaction
@@ -71,6 +72,8 @@ class Writes:
         for keys, values, ends, olds in pages:
             if transaction.bulk is not None:
                 transaction.bulk.write(keys, values, ends, olds)
+                deleted = len(keys) if values is None else 0
+                transaction.count_unlisted(of_table(namespace, updated=len(keys) - deleted, deleted=deleted))
                 continue
             for at, key in enumerate(keys):
                 if not at % 64:

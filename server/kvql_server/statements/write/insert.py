@@ -10,6 +10,7 @@ from itertools import repeat
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
+from kvql.changes import of_table
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE, SEQUENCE, Index, Namespace, encode
@@ -35,6 +36,7 @@ from kvql_server.statements.write.wrong_names import WrongNames
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import conflict_error
 from kvql_server.transaction.records import change
+from kvql_server.transaction.statement_writes import INSERTED, UPDATED
 
 if TYPE_CHECKING:
     from kvql_server.transaction.bulk_writes import BulkWrites
@@ -208,6 +210,7 @@ async def _write_bulk(
                 count += len(pairs)
     if count and (twice := writes.finish(call.work.check)) is not None:
         raise exists(twice, 1, _REPLACE)
+    transaction.count_unlisted(of_table(namespace, inserted=count))
     return count
 
 
@@ -299,7 +302,7 @@ async def _write_row(
     seen.add(key)
     if ends is not None and ends <= transaction.time and not rivals:
         return []  # do not insert a pair whose expiry time has passed
-    transaction.put(namespace, key, value, ends)
+    transaction.put(namespace, key, value, ends, effect=INSERTED if entry is None else UPDATED)
     return [(key, entry)]
 
 

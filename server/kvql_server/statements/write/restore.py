@@ -45,6 +45,7 @@ from kvql_server.statements.write import batches
 from kvql_server.statements.write.admission import Admission
 from kvql_server.statements.write.wrong_names import WrongNames
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.statement_writes import INSERTED, UPDATED
 
 _GUARDED: Final = 250
 
@@ -284,7 +285,8 @@ class _Restoring:
             e.message = f"key {key}: {e.message}"
             e.item, e.part = item, pb.PART_KEY if item else pb.PART_UNSPECIFIED
             raise
-        self.transaction.put(self.namespace, key, value, expires_at)
+        effect = INSERTED if difference.now is None else UPDATED
+        self.transaction.put(self.namespace, key, value, expires_at, effect=effect)
         self.count += 1
 
     def _expires_at(self, then: Entry) -> int | None:

@@ -31,6 +31,8 @@ DEFAULT_TTL: Final = "default_ttl"
 in milliseconds."""
 
 PUT, UPDATE, UPSERT = pb.WRITE_MODE_PUT, pb.WRITE_MODE_UPDATE, pb.WRITE_MODE_UPSERT
+COUNTED_AS: Final[dict[int, str]] = {PUT: "inserted", UPDATE: "updated", UPSERT: "upserted"}
+"""For each mode, the field of ``TableChanges`` that counts its pairs."""
 _OP: Final = attrgetter("op")
 
 

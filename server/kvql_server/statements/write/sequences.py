@@ -230,6 +230,8 @@ async def run(statement: Callable[..., Awaitable[Result]], transaction: Transact
             for _ in transaction.writes.back_to(mark):
                 await call.work.pause()
             checks.forget()
+            if transaction.statement_writes is not None:
+                transaction.statement_writes.clear()
             transaction.forget_reads(reads)
             call.lane.taken = dict(taken)
         raise errors.error(errors.CONFLICT, "could not serialize access: a sequence kept changing")

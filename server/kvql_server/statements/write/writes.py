@@ -13,9 +13,11 @@ from kvql_server.statements.key_rule import padded
 from kvql_server.statements.keys import AT_ONCE_MAX, UPDATE_HINT, exists, many, missing
 from kvql_server.statements.write.runs import PUT, UPDATE, UPSERT, Run, access, check, compute, read
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.statement_writes import INSERTED, UPDATED, UPSERTED
 
 _MANY: Final = 16
 _PAGE: Final = 4096
+_EFFECTS: Final[dict[int, int]] = {PUT: INSERTED, UPDATE: UPDATED, UPSERT: UPSERTED}
 
 
 async def write(transaction: Transaction, call: Call) -> Result:
@@ -92,4 +94,4 @@ async def _write_statement(
             expires_at = entry.expires_at
         elif run.mode == PUT and await transaction.get(namespace, key) is not None:
             raise exists(key, item)
-        transaction.put(namespace, key, run.values[at], expires_at)
+        transaction.put(namespace, key, run.values[at], expires_at, effect=_EFFECTS[run.mode])

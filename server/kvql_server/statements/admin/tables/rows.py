@@ -71,7 +71,7 @@ async def rewrite(
     the cost of ``change``. With ``moves``, compute the keys again."""
     transaction, record, admission = schema.transaction, await schema.get(table), Admission.anywhere()
     names, has_changed = [field.name for field in record.fields], False
-    moved: list[tuple[str, Json, int | None]] = []
+    moved: list[tuple[str, Json, int | None, int]] = []
 
     def new_value(key: str, entry: Any) -> Json:
         members = change(key, entry, _members(entry.value.text))
@@ -85,16 +85,15 @@ async def rewrite(
             e.message, e.item, e.part = f"key {key}: {e.message}", 0, pb.PART_UNSPECIFIED
             raise
         if moves and (new_key := _key_of(record, value)) != key:
-            transaction.delete(table, key)
-            moved.append((new_key, value, entry.expires_at))
+            moved.append((new_key, value, entry.expires_at, transaction.move_from(table, key)))
         elif value.text != entry.value.text:
             transaction.put(table, key, value, entry.expires_at)
             has_changed = True
-    for key, value, expires_at in moved:
+    for key, value, expires_at, effect in moved:
         await schema.call.work.turn()
         if await transaction.get(table, key) is not None:
             raise errors.error(errors.KEY_EXISTS, f"several rows of table {table} would have the primary key {key}")
-        transaction.put(table, key, value, expires_at)
+        transaction.move_to(table, key, value, expires_at, effect)
     return has_changed or bool(moved)
 
 

@@ -6,6 +6,8 @@ from decimal import Decimal
 import pytest
 from playwright.sync_api import expect
 
+from tests.server.executor.test_counting import CASCADE, FIRMS
+
 pytestmark = pytest.mark.long
 SALES = """
 INSERT INTO sales SELECT 's' || (10000 + n), jsonb_build_object(
@@ -106,3 +108,18 @@ def test_a_typed_query_is_sorted_by_all_digits_and_filtered(console):
     console["#cell-1-1"].click()
     console.click("Not these")
     expect(console["[role=gridcell]"]).to_have_text(["9007199254740996", "NULL"])
+
+
+def test_the_preview_counts_cascades(admin, console):
+    admin.run(FIRMS)
+    try:
+        console.run("DELETE FROM firms WHERE id = 1")
+        expect(console["dialog"]).to_contain_text("This changes 6 pairs in 4 tables")
+        expect(console["dialog"]).to_contain_text(CASCADE)
+        console.answer()
+        expect(console["#messages"]).to_contain_text(CASCADE)
+        expect(console["#summary"]).to_contain_text("6 pairs changed")
+        console.run("ALTER TABLE bills ALTER total TYPE integer")
+        expect(console["dialog"]).to_contain_text("This changes 16 pairs")
+    finally:
+        admin.run("DROP TABLE firms, bills, lines, notes")

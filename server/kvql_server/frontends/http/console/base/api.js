@@ -136,7 +136,14 @@ async function* linesOf(response) {
  * the results while they grow. A Failure has those that arrived before it in `results`.
  */
 export async function query(text, { params, namespace, signal, onRows, most = ROWS_MAX } = {}) {
-  const body = JSON.stringify({ query: text.toWellFormed(), params, namespace, values: "exact", format: "ndjson" });
+  const body = JSON.stringify({
+    query: text.toWellFormed(),
+    params,
+    namespace,
+    values: "exact",
+    format: "ndjson",
+    changes: true,
+  });
   const results = [];
   let open = null;
   try {

@@ -1,6 +1,7 @@
 // Shows the results of a run: messages, and for the chosen result a table, a chart or a plan, and one of its rows.
 
 import { query } from "../base/api.js";
+import { changesOf, described, pairsIn } from "../base/counts.js";
 import { byId, el, fill, latest, message, sleep, toast } from "../base/dom.js";
 import { shown } from "../base/values.js";
 import { counted, cut, duration, number } from "../base/words.js";
@@ -44,15 +45,16 @@ export function showGrowing(results) {
 /** Shows the results of a run that has ended, and its error if it has one. */
 export function showResults(results, { error, seconds }) {
   const notices = results.flatMap((result) => result.notices ?? []).slice(0, NOTICES_MAX);
+  const writes = results.filter(({ columns }) => !columns);
+  const changes = changesOf(writes);
+  if (changes.length > 1 && !error) notices.push({ message: `changed pairs: ${described(changes)}` });
   fill(
     byId("messages"),
     error && message(error),
     notices.map((notice) => message(notice, "notice")),
   );
   const tables = results.filter(({ columns, isWhole, rows }) => columns && (isWhole || rows.length)).slice(-TABS_MAX);
-  const changed = results
-    .filter(({ columns }) => !columns)
-    .reduce((sum, { row_count }) => sum + Math.max(0, row_count), 0);
+  const changed = pairsIn(writes);
   const show = (result) => {
     select(result, true);
     tables.forEach((one, at) => byId("which").children[at].setAttribute("aria-pressed", one === result));

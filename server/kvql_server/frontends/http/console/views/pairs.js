@@ -1,10 +1,11 @@
 // Edits, adds, deletes and expires a pair. Each change is a statement that the user sees, with its dry run.
 
 import { Failure, query, rows } from "../base/api.js";
+import { pairsIn } from "../base/counts.js";
 import { dialog, el, fill, message, toast } from "../base/dom.js";
 import { store } from "../base/store.js";
 import { indented, literal, textOf, typeOf } from "../base/values.js";
-import { cut, quoted } from "../base/words.js";
+import { counted, cut, quoted } from "../base/words.js";
 import { remember } from "./earlier.js";
 import { confirmChanges } from "./preview.js";
 
@@ -125,9 +126,11 @@ async function carryOut(text, problem, onChanged) {
   try {
     if (!(await confirmChanges([{ text, writes: true, dry_run: true }], {}, { showsText: true, ifNone: CHANGED })))
       return;
-    if (!(await query(text))[0].row_count) throw new Failure(CHANGED);
-    remember(text, store.namespace, "1 pair changed");
-    toast("1 pair changed");
+    const results = await query(text);
+    if (!results[0].row_count) throw new Failure(CHANGED);
+    const done = `${counted(pairsIn(results), "pair")} changed`;
+    remember(text, store.namespace, done);
+    toast(done);
     store.written();
     onChanged();
   } catch (error) {

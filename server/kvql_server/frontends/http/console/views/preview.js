@@ -1,6 +1,7 @@
 // Shows what statements would change, and asks whether to carry them out.
 
 import { Failure, query } from "../base/api.js";
+import { changesOf, pairsIn } from "../base/counts.js";
 import { dialog, el, message } from "../base/dom.js";
 import { counted, cut, number } from "../base/words.js";
 import { change } from "./changes.js";
@@ -40,12 +41,18 @@ export async function confirmChanges(statements, options, { showsText, ifNone } 
     failure = error;
   }
   const previews = results.filter(({ columns }) => columns?.[0].name === "change" && columns.length === 4);
-  const count = previews.reduce((sum, { row_count }) => sum + row_count, 0);
+  const tables = changesOf(previews);
+  const count = pairsIn(previews);
   if (ifNone && !failure && !count) throw new Failure(ifNone);
   const shown = previews.flatMap(({ rows }) => rows).slice(0, SHOWN_MAX);
   const others = statements.filter(({ writes, dry_run }) => writes && !(dry_run && text && !failure));
-  const notices = previews.flatMap((result) => result.notices ?? []).slice(0, 5);
-  const isRisky = failure || others.length > 0 || count > SHOWN_MAX || shown.some(([event]) => event === "DELETE");
+  const notices = previews.flatMap((result) => result.notices ?? []).slice(0, SHOWN_MAX);
+  const isRisky =
+    failure ||
+    others.length > 0 ||
+    count > SHOWN_MAX ||
+    tables.length > 1 ||
+    shown.some(([event]) => event === "DELETE");
   const content = el(
     "div.content",
     { tabindex: 0, role: "group", "aria-label": "Changes" },
@@ -70,7 +77,8 @@ export async function confirmChanges(statements, options, { showsText, ifNone } 
     el("kbd", "↵"),
   );
   const cancel = el("button", { onclick: () => made.close() }, "Cancel ", el("kbd", "Esc"));
-  const title = previews.length ? `This changes ${counted(count, "pair")}` : "Carry this out?";
+  const where = tables.length > 1 ? ` in ${counted(tables.length, "table")}` : "";
+  const title = previews.length ? `This changes ${counted(count, "pair")}${where}` : "Carry this out?";
   const made = dialog(
     "dialog.wide",
     title,

@@ -1,6 +1,7 @@
 // Runs the text of the editor: reads it, previews its changes, carries it out, and shows the results or the error.
 
 import { assist, Failure, query } from "../base/api.js";
+import { pairsIn } from "../base/counts.js";
 import { byId, el, fill, toast } from "../base/dom.js";
 import { store } from "../base/store.js";
 import { counted } from "../base/words.js";
@@ -156,7 +157,7 @@ async function carryOut(task, explains) {
   remember(
     task.typed,
     task.namespace,
-    last?.columns ? sizeOf(last) : last?.row_count > 0 ? `${counted(last.row_count, "pair")} changed` : "done",
+    last?.columns ? sizeOf(last) : last?.row_count > 0 ? `${counted(pairsIn([last]), "pair")} changed` : "done",
   );
   showResults(results, { seconds: (performance.now() - task.begun) / 1000 });
   store.use(results.findLast(({ namespace }) => namespace)?.namespace ?? store.namespace);

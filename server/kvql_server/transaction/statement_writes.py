@@ -1,0 +1,82 @@
+"""Record what one statement does to each pair that it writes, and count these changes by table."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+from kvql.changes import Changes, of_table, summed
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Pause
+from kvql_server.model.key_ranges import Reach
+
+INSERTED, UPDATED, DELETED, UPSERTED, _UNDONE = range(5)
+_AFTER_PUT: Final = {DELETED: UPDATED, _UNDONE: INSERTED}
+_PAGE: Final = 2048
+
+
+class StatementWrites:
+    """The net effect of one statement on each key, by the name of the table."""
+
+    __slots__ = ("_effects", "_unlisted", "has_cascades")
+
+    def __init__(self) -> None:
+        self.clear()
+
+    def clear(self) -> None:
+        """Forget the writes of an attempt that was undone."""
+        self._effects: dict[str, dict[str, int]] = {}
+        self._unlisted: Changes = ()
+        self.has_cascades = False
+        """Whether a foreign key has changed rows. The user may have no right to read them."""
+
+    def __bool__(self) -> bool:
+        return bool(self._effects or self._unlisted)
+
+    @property
+    def tables(self) -> list[str]:
+        return list(self._effects)
+
+    def add(self, table: str, key: str, effect: int) -> None:
+        """Record a write. ``effect`` is what it does if it is the first one to this key."""
+        if table == SYSTEM_NAMESPACE:
+            return
+        effects = self._effects.setdefault(table, {})
+        earlier = effects.get(key)
+        if earlier is None:
+            effects[key] = effect
+        elif effect == DELETED:
+            effects[key] = _UNDONE if earlier in (INSERTED, _UNDONE) else DELETED
+        else:
+            effects[key] = _AFTER_PUT.get(earlier, earlier)
+
+    def add_new(self, table: str, keys: Iterable[str]) -> None:
+        """Record new pairs whose keys the statement has not written before."""
+        self._effects.setdefault(table, {}).update(dict.fromkeys(keys, INSERTED))
+
+    def add_unlisted(self, changes: Changes) -> None:
+        """Record changes without their keys, as for TRUNCATE. The user must have the right to read these pairs."""
+        self._unlisted = summed(self._unlisted, changes)
+
+    def move_from(self, table: str, key: str) -> int:
+        """Take out a row whose primary key changes, and return its effect for ``move_to``. It stays one row."""
+        return self._effects.setdefault(table, {}).pop(key, UPDATED)
+
+    def move_to(self, table: str, key: str, effect: int) -> None:
+        effects = self._effects[table]
+        if effects.get(key) == DELETED:  # that row still counts, with the same rights; no real key contains a NUL
+            effects[key + "\0"] = DELETED
+        effects[key] = effect
+
+    async def count(self, reaches: Mapping[str, Reach | None], turn: Pause) -> Changes:
+        """Count the changes, except those of the keys that ``reaches`` hides."""
+        changes: Changes = ()
+        for table, effects in self._effects.items():
+            reach = reaches.get(table)
+            counts = [0] * (_UNDONE + 1)
+            for number, (key, effect) in enumerate(effects.items(), 1):
+                if reach is None or not reach.hides(key):
+                    counts[effect] += 1
+                if not number % _PAGE:
+                    await turn()
+            changes += of_table(table, *counts[:_UNDONE])
+        return summed(changes, self._unlisted)

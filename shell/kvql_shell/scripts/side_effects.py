@@ -1,0 +1,57 @@
+"""Find the changes that the text of a statement does not show: cascades, replaced rows and converted values."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from kvql import ast, errors
+from kvql.changes import Changes
+from kvql.node import changed
+
+if TYPE_CHECKING:
+    from kvql.client import Client
+
+_OF_DRY_RUN: Final = ("0A", "53", "54")
+"""The classes of errors that the statement itself may not have: a limit that BATCHES avoids, or an older server."""
+_ACTIONS: Final = ("CASCADE", "SET NULL", "SET DEFAULT")
+
+
+def converts(statement: ast.Statement | None) -> bool:
+    """Return whether a statement gives a column another type."""
+    return isinstance(statement, ast.Alter) and any(one.action == "SET_TYPE" for one in statement.actions)
+
+
+def replaces(statement: ast.Statement | None) -> bool:
+    return isinstance(statement, ast.Insert) and statement.resolution == "REPLACE"
+
+
+def may_cascade(client: Client, table: ast.Name) -> bool:
+    """Return whether a foreign key with an action references a table."""
+    try:
+        rows = list(client.run(ast.Describe(table)).rows)
+    except errors.Error as e:
+        if e.sqlstate == errors.CANCELLED:
+            raise
+        return False  # the statement creates the namespace, or reports the error itself
+    return any(kind == "referenced by" and action in text for kind, _, text in rows for action in _ACTIONS)
+
+
+def tried(client: Client, write: Any, source: str, parameters: dict[str, Any]) -> Changes | None:
+    """Return the changes that DRY RUN counts, or None if it cannot count them. Raise the errors of the statement."""
+    plain = {name: value for name, value in (("batch_size", None), ("returning", ())) if hasattr(write, name)}
+    is_inside = client.transaction_state == "open"
+    if is_inside:
+        client.run("SAVEPOINT kvql_trial")
+    try:
+        result = client.run(ast.DryRun(changed(write, **plain)), parameters or None, source=source)
+        rows = sum(1 for _ in result.rows)  # the counts arrive after the last row
+        changes = None if rows and not result.changes else result.changes  # an older server sends no counts
+    except errors.Error as e:
+        if not e.sqlstate.startswith(_OF_DRY_RUN):
+            raise
+        if is_inside:
+            client.run("ROLLBACK TO kvql_trial")
+        changes = None
+    if is_inside:
+        client.run("RELEASE kvql_trial")
+    return changes
