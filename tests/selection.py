@@ -16,11 +16,12 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 
 def _shuffled_cases(items, mark_name, seed):
-    """Yield the argument of the mark and the cases, for each test with this mark."""
+    """Yield the argument of the mark and the cases, for each test or class with this mark."""
     tests = {}
     for item in items:
         if (mark := item.get_closest_marker(mark_name)) is not None:
-            tests.setdefault((item.nodeid.partition("[")[0], mark.args[0]), []).append(item)
+            test = item.getparent(pytest.Class) or item
+            tests.setdefault((test.nodeid.partition("[")[0], mark.args[0]), []).append(item)
     for (_, argument), cases in tests.items():
         random.Random(seed).shuffle(cases)
         yield argument, cases
