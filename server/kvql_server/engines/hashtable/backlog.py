@@ -72,12 +72,12 @@ class Backlog:
     def add(self, writes: Sequence[base.Write]) -> None:
         """Add writes to the commit. The tables do not change before ``start`` is called."""
         count = OWED_DICTS if self._large else 1
-        namespace = ""
+        namespace: str | None = None
         for write in writes:
             if isinstance(write, Clear):
                 self._parts[write.namespace] = _Part(Unapplied(count))
                 self.cleared.add(write.namespace)
-                namespace = ""
+                namespace = None
                 continue
             if write.namespace != namespace:
                 namespace = write.namespace

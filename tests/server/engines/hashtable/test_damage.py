@@ -500,3 +500,13 @@ def test_a_snapshot_outlives_two_truncations(open_folder: Opener, tmp_path: Path
     engine.tick()
     assert engine._store.tables["a"].older is None
     engine.close_now()
+
+
+def test_a_write_with_an_empty_namespace_reaches_no_other(tmp_path: Path) -> None:
+    """No statement writes this, but a damaged record with valid checksums can contain it."""
+    engine = as_server(tmp_path)
+    commit(engine, Put("", "first", 0), Put("a", "k", 1), base.Clear("b"), Put("", "stray", 2))
+    engine.close_now()
+    again = as_server(tmp_path)
+    assert state_of(again) == {"k": 1}
+    again.close_now()
