@@ -13,6 +13,7 @@ from kvql.client.texts import GET_TEXT, Texts
 from kvql.compiler import Given, compile_statement
 from kvql.compiler.parameters import encodable
 from kvql.compiler.statements import Prepared, uses_file
+from kvql.dialects import KVQL, Dialect
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.transport import OnCommit, Transport, Watched, forks
@@ -74,9 +75,10 @@ class BaseClient:
     def exports(self, wanted: bool) -> None:
         self._lane.exports = wanted
 
-    def _follow_postgres(self, wanted: bool) -> bool:
-        """Turn PostgreSQL's rules on or off, and return whether they were on. Only for KVQL's shell."""
-        before, self._lane.postgres = self._lane.postgres, wanted
+    def _follow(self, dialect: Dialect) -> Dialect:
+        """Set the dialect of the next requests, and return the one before. Only for KVQL's shell."""
+        before = self._lane.dialect
+        self._lane.dialect = dialect
         return before
 
     def on_commit(self, function: OnCommit | None) -> None:
@@ -179,7 +181,7 @@ class BaseClient:
             or lane.transaction == "failed"
             or lane.tells_expiry
             or lane.exports
-            or lane.postgres
+            or lane.dialect is not KVQL
         ):
             return None
         if (values := template.values(parameters)) is None:

@@ -6,6 +6,7 @@ import contextlib
 from typing import Final, Literal
 
 from kvql import ast, errors
+from kvql.dialects import KVQL
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
@@ -25,11 +26,11 @@ class Lane:
     """
 
     __slots__ = (
+        "dialect",
         "exports",
         "lost",
         "namespace",
         "number",
-        "postgres",
         "tells_changed",
         "tells_expiry",
         "transaction",
@@ -45,7 +46,7 @@ class Lane:
         self.tells_expiry = False
         self.tells_changed = False
         self.exports = False
-        self.postgres = False
+        self.dialect = KVQL
 
     def prepare(self, request: pb.Request, timeout: float | None = None) -> None:
         """Set the lane, namespace and timeout of ``request``.
@@ -64,8 +65,9 @@ class Lane:
         request.namespace = self.namespace
         if self.tells_expiry:
             request.tell_expiry = True
-        if self.postgres:
-            request.postgres, request.language = True, 3
+        if self.dialect is not KVQL:
+            request.postgres = self.dialect.postgres
+            request.language = 3
         if self.exports:
             request.export = True
         if self.tells_changed:

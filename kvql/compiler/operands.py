@@ -8,6 +8,7 @@ from typing import Any, Final
 from kvql import ast, errors, names
 from kvql.compiler.expressions import compile_expression, constant_array
 from kvql.compiler.parameters import Parameters, encodable, text_of
+from kvql.dialects import KVQL, Dialect
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, from_python, type_of
 
@@ -68,14 +69,14 @@ def commented(request: pb.Request, comment: ast.Operand | None, bound: Parameter
 def projections(items: Iterable[ast.Item], bound: Parameters, into: Any) -> None:
     """Compile the list of expressions after SELECT or RETURNING, and append them to the list ``into`` of a request."""
     for item in items:
-        projection = into.add(name=column_name(item, bound.postgres), aliased=item.alias is not None)
+        projection = into.add(name=column_name(item, bound.dialect), aliased=item.alias is not None)
         compile_expression(item.expression, bound, projection.expression)
         if type(star := item.expression) is ast.Star and (star.path or star.excluded):
             projection.excluded.extend([encodable(name.text, name.span) for name in star.excluded])
             bound.nested.is_newest = True
 
 
-def column_name(item: ast.Item, postgres: bool = False) -> str:
+def column_name(item: ast.Item, dialect: Dialect = KVQL) -> str:
     """Return the name of a result column: the name after AS, or else the name that PostgreSQL would choose."""
     if item.alias is not None:
         return item.alias.text
@@ -83,9 +84,9 @@ def column_name(item: ast.Item, postgres: bool = False) -> str:
     while isinstance(node, ast.Index | ast.Cast):
         node = node.operand
     match node:
-        case ast.Array() if postgres:
+        case ast.Array() if dialect.names_columns_internally:
             return "array"
-        case ast.Call(name="trim") if postgres:
+        case ast.Call(name="trim") if dialect.names_columns_internally:
             return "btrim"
         case ast.Column(parts=parts):
             return ".".join(parts[-2:]) if names.is_metadata(parts) else names.exact(parts[-1])
@@ -109,7 +110,7 @@ def column_name(item: ast.Item, postgres: bool = False) -> str:
             return "array"
         case ast.Subquery(select=select):
             return "?column?" if isinstance(select.items[0].expression, ast.Star) else column_name(select.items[0])
-    if postgres and isinstance(item.expression, ast.Cast):
+    if dialect.names_columns_internally and isinstance(item.expression, ast.Cast):
         from kvql.values.sql_types import SQL_TYPES
 
         if known := SQL_TYPES.get(item.expression.type.name):

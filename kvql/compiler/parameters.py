@@ -10,6 +10,7 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, final
 
 from kvql import ast, errors
+from kvql.dialects import KVQL
 from kvql.errors import Error
 from kvql.names import counted
 from kvql.span import Span
@@ -33,15 +34,14 @@ class Parameters:
     with names may remain unused: they can be all the variables of a script, or a row of data with more columns.
     """
 
-    __slots__ = ("_names", "_nested", "_places", "_python", "_used", "postgres")
+    __slots__ = ("_names", "_nested", "_places", "_python", "_used", "dialect")
 
     def __init__(self, places: Sequence[Any] = (), names: Mapping[str, Any] = _NOTHING, *, python: bool = True) -> None:
         self._places = places
         self._names = names
         self._python = python
         self._used = 0
-        self.postgres = False
-        """Whether the requests follow PostgreSQL's rules."""
+        self.dialect = KVQL
         self._nested: Nested | None = None
 
     @property

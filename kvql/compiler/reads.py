@@ -83,7 +83,7 @@ def _count(clause: str, node: ast.Expression, bound: Parameters, into: pb.Select
     """Compile LIMIT or OFFSET. By KVQL's own rules, a parameter must be an integer."""
     if isinstance(node, ast.Literal | ast.Param):
         value = value_of(node, bound)
-        is_strict = not bound.postgres and (type(node) is ast.Param or not isinstance(value, str | None))
+        is_strict = not bound.dialect.casts_limits and (type(node) is ast.Param or not isinstance(value, str | None))
         if is_strict or (type(value) is int and value >= 0):
             setattr(into, clause, number_of(node, bound, clause.upper()))
             return

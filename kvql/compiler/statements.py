@@ -14,6 +14,7 @@ from kvql import ast, errors
 from kvql.compiler.expressions import encode_constants
 from kvql.compiler.operands import WITH_FILES, commented, name_of, pair_value, user_of
 from kvql.compiler.parameters import Given, Parameters, encodable, key_of, ttl_ms_of
+from kvql.dialects import KVQL
 from kvql.errors import Error
 from kvql.node import found
 from kvql.v1 import kvql_pb2 as pb
@@ -41,8 +42,9 @@ def compile_statement(statement: ast.Statement, parameters: Given | Parameters =
     else:
         bound, shared = Parameters.of(parameters), False
     request = _whole(statement, bound)
-    if bound.postgres:
-        request.postgres, request.language = True, 3
+    if bound.dialect is not KVQL:
+        request.postgres = bound.dialect.postgres
+        request.language = 3
     if not shared:
         bound.finish(statement.span)
     return request

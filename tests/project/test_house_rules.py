@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import ast
 import re
 import tokenize
 from pathlib import Path
+
+from kvql.dialects import KVQL, POSTGRES, Dialect
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 FOLDERS = ("kvql", "server", "shell", "tests", "bench", "tools", "examples")
@@ -89,3 +92,55 @@ def test_a_fixed_sleep_is_found(tmp_path: Path) -> None:
     path = tmp_path / "test_example.py"
     path.write_text("".join(f"    time.sleep({seconds})\n" for seconds in (0.01, 0.3, 2)))
     assert len(fixed_sleeps(path)) == 2
+
+
+def product_files() -> list[Path]:
+    """Return the hand-written files of the three packages."""
+    return [path for path in by_hand() if path.relative_to(ROOT).parts[0] in ("kvql", "server", "shell")]
+
+
+def _is_flag(node: ast.AST) -> bool:
+    # ``settings.postgres`` is the address of the port
+    return isinstance(node, ast.Attribute) and node.attr == "postgres" and "settings" not in ast.unparse(node.value)
+
+
+def _copied(node: ast.AST) -> list[ast.AST]:
+    """Return the nodes of a copy of the flag: ``f(postgres=…)`` or ``x.postgres = …``."""
+    is_argument = isinstance(node, ast.keyword) and node.arg == "postgres"
+    is_assignment = isinstance(node, ast.Assign) and any(map(_is_flag, ast.walk(node.targets[0])))
+    return list(ast.walk(node)) if is_argument or is_assignment else []
+
+
+def _compares_with_postgres(node: ast.AST) -> bool:
+    return isinstance(node, ast.Compare) and "POSTGRES" in map(ast.unparse, [node.left, *node.comparators])
+
+
+def uses_of_the_flag(path: Path) -> list[str]:
+    """Return the lines that decide by PostgreSQL's rules as a whole, and not by one difference of the dialect."""
+    text = path.read_text("utf-8")
+    if not re.search(r"\.postgres\b(?![.]| import)|\bPOSTGRES\b", text):
+        return []
+    nodes = list(ast.walk(ast.parse(text)))
+    copies = {inner for node in nodes for inner in _copied(node)}
+    found = [node for node in nodes if (_is_flag(node) and node not in copies) or _compares_with_postgres(node)]
+    return [f"{path}:{getattr(node, 'lineno', 0)}: {ast.unparse(node)}" for node in found]
+
+
+def test_only_the_dialect_tests_the_flag_for_postgres() -> None:
+    others = [path for path in product_files() if path != ROOT / "kvql" / "dialects.py"]
+    assert [position for path in others for position in uses_of_the_flag(path)] == []
+
+
+def test_a_use_of_the_flag_is_found(tmp_path: Path) -> None:
+    path = tmp_path / "example.py"
+    wrong = ["a = 1 if request.postgres else 2", "b = Rules(field.postgres)", "c = dialect is POSTGRES"]
+    right = ["inner.postgres = outer.postgres", "d = Index(postgres=dialect.postgres)", "e = settings.postgres"]
+    path.write_text("\n".join([*wrong, *right]) + "\n")
+    assert len(uses_of_the_flag(path)) == len(wrong)
+
+
+def test_each_difference_of_the_dialects_differs_and_is_used() -> None:
+    names = Dialect.__annotations__
+    assert [name for name in names if getattr(KVQL, name) == getattr(POSTGRES, name)] == []
+    used = {name for path in product_files() for name in re.findall(r"\.(\w+)", path.read_text("utf-8"))}
+    assert [name for name in names if name not in used] == []

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from kvql import errors
 from kvql.changes import summed
 from kvql.commands import COMMANDS
+from kvql.dialects import dialect_of
 from kvql.errors import Error
 from kvql.imports import load
 from kvql.result import Result
@@ -244,7 +245,7 @@ class Executor:
                 e.sqlstate == errors.KEY_EXISTS
                 and request.insert.HasField("on_conflict")
                 and e.hint
-                and not request.postgres
+                and not dialect_of(request).conflicts_on_any_index
             ):
                 e.hint = f"{e.hint}; to handle this, name its columns after ON CONFLICT"
             if not call.places:

@@ -13,6 +13,7 @@ from msgspec import Struct
 
 from kvql import errors
 from kvql.codec import encode_rows
+from kvql.dialects import Dialect, dialect_of
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.stepping import step as step
@@ -317,6 +318,10 @@ class Call(Struct, eq=False):
     """The catalog as ``sql.schemas`` has read it for this statement."""
     written: Any = None
     """The results of the writes in the statement's WITH: a ``planning.opening.Written``."""
+
+    @property
+    def dialect(self) -> Dialect:
+        return dialect_of(self.statement)
 
     @property
     def space(self) -> Space | None:

@@ -34,7 +34,7 @@ def unlock_all(call: Call) -> str:
 @define("version", "text")
 def version(call: Call) -> str:
     own = f"KVQL {__version__}"
-    return f"PostgreSQL {VERSION} ({own})" if call.statement.postgres else own
+    return call.dialect.version_format.format(own=own, emulated=VERSION)
 
 
 @define("current_setting", "text", TEXT, BOOLEAN, optional=1)

@@ -229,4 +229,4 @@ def settings_of(call: Call) -> SessionSettings:
 
 def needs_all_rows(call: Call) -> bool:
     """Return whether a query must fail if rights hide rows from it. pg_dump asks for that by ``row_security = off``."""
-    return call.statement.postgres and settings_of(call).values["row_security"] == "off"
+    return call.dialect.has_row_security_setting and settings_of(call).values["row_security"] == "off"

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from kvql import ast, errors, parser
 from kvql.commands import COMMANDS
 from kvql.compiler import Parameters, compile_statement
+from kvql.dialects import POSTGRES
 from kvql.errors import Error
 from kvql.values.sql_types import BY_OID, SqlType
 from kvql_server.catalog.records import Namespace
@@ -190,7 +191,7 @@ class Prepared:
     def compiled(self, session: Session, arguments: Sequence[Any]) -> TextStatement:
         assert self.node is not None
         parameters = Parameters(arguments, python=False)
-        parameters.postgres = True
+        parameters.dialect = POSTGRES
         request = compile_statement(self.node, parameters)
         return TextStatement(self.node, session.flagged(request), self.text)
 

@@ -13,6 +13,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from kvql import errors
+from kvql.dialects import POSTGRES
 from kvql.values import EXACT, Json, Type, check_decimal, type_of
 from kvql.values.spellings import clock_text
 from kvql.values.sql_types import BY_OID, OF_STORED, VECTORS, SqlType
@@ -55,7 +56,7 @@ def decoder(oid: int, is_binary: int, zone: str) -> Decoder:
     if not is_binary:
         if sql.category == "S" or sql.name.startswith("reg"):
             return decoded
-        cast = _json if sql.name in _JSON else casts.caster(sql.title, (), Rules(True, zone))
+        cast = _json if sql.name in _JSON else casts.caster(sql.title, (), Rules(POSTGRES, zone))
         if sql.name in ("int4", "int8"):
             return lambda data: int(data) if len(data) < 10 and data.isdigit() else cast(decoded(data))
         return lambda data: cast(decoded(data))

@@ -218,7 +218,7 @@ class Builder:
         item.is_given = True
         if step.flags & AS_WRITTEN and item.type is Type.JSON:
             item.may_be = Listed(item.types)
-        if not self.rules.postgres:
+        if not self.rules.dialect.infers_literal_types:
             return item
         from kvql_server.sql.expressions.postgres import conversions
 
@@ -226,7 +226,7 @@ class Builder:
 
     def placed(self, item: Item, name: str) -> Item:
         """Return an operand as it is meant where the type with this name is needed."""
-        if not self.rules.postgres:
+        if not self.rules.dialect.infers_literal_types:
             return item
         from kvql_server.sql.expressions.postgres import conversions
 
@@ -234,7 +234,7 @@ class Builder:
 
     def for_field(self, item: Item, field: Field) -> Item:
         """Return a value for a declared field, after the conversions that depend on the type of its expression."""
-        if not self.rules.postgres:
+        if not self.rules.dialect.casts_on_assignment:
             return item
         from kvql_server.sql.expressions.postgres import conversions
 
@@ -426,7 +426,9 @@ class Builder:
 
     def _by_rules(self, step: pb.Step, name: str, children: list[Item], plain: Callable[[list[Item]], Item]) -> Item:
         """Translate an operator. The types that KVQL has only from PostgreSQL always follow its rules."""
-        is_foreign = self.rules.postgres or (step.op == pb.OP_CAST and spelling(name).startswith("reg"))
+        is_foreign = self.rules.dialect.resolves_overloads or (
+            step.op == pb.OP_CAST and spelling(name).startswith("reg")
+        )
         if (not is_foreign and not any(map(_is_foreign, children))) or any(child.is_star for child in children):
             return plain(children)
         from kvql_server.sql.expressions.postgres.operators import translated
@@ -540,7 +542,11 @@ class Builder:
         scope = self.scope
         if scope.declares(word[0]):
             return self._column(word)
-        if scope.fields or self.rules.postgres or (scope.namespace is None and not scope.qualifiers):
+        if (
+            scope.fields
+            or not self.rules.dialect.fields_hide_keywords
+            or (scope.namespace is None and not scope.qualifiers)
+        ):
             return None
         return self.column(scope.find(word)._replace(clock=ARRAY), scope.columns, is_bare=False)
 
@@ -565,7 +571,7 @@ class Builder:
     def _clock(self, found: Found) -> Item:
         """Return the Python code for a name such as ``current_date``, which a field of this name hides."""
         own = self.meaning(found.clock)
-        if not found.path or self.rules.postgres:
+        if not found.path or not self.rules.dialect.fields_hide_keywords:
             return own
         self.columns.add(found.column)
         return self.field_or(source_of(self.scope.columns, found)[0], found, own)
@@ -579,7 +585,7 @@ class Builder:
                 raise errors.error(errors.NOT_SUPPORTED, f"{name} is not supported in {self.clause}")
             return replace(self.constant(SESSION_NAMES[name] or self.user), may_be=of_type(named("name")))
         now = self.constants.derive(from_micros, self.constants.now)
-        if self.rules.postgres or _CLOCK_TYPES[name] == "time":
+        if self.rules.dialect.has_time_zones or _CLOCK_TYPES[name] == "time":
             from kvql_server.sql.expressions.postgres import conversions
 
             return conversions.cast(self, self.known(now), named(_CLOCK_TYPES[name]))

@@ -18,6 +18,7 @@ from typing import Any, Final, TypeAlias
 
 import msgspec
 
+from kvql.dialects import KVQL, dialect_of
 from kvql.errors import Error
 from kvql.names import short
 from kvql.values import Json, Type, display, to_interval_micros, to_micros
@@ -62,19 +63,22 @@ _NEGATED: Final = {code: 0x21 + 0x7E - code for code in range(0x21, 0x7F)}
 @lru_cache(maxsize=1024)
 def definition(index: Index, fields: tuple[Field, ...]) -> Definition:
     """Return what the engine must know of an index. ``fields`` are the declared fields of the namespace."""
+    dialect = dialect_of(index)
     converted = {(field.name,): field.type for field in fields if casts.ALIASES[field.type] in CONVERTED}
     formulas = {at: formula for at, formula in enumerate(map(formula_in, index.paths)) if formula}
-    functions = {at: computed(formula, fields, postgres=index.postgres) for at, formula in formulas.items()}
+    functions = {at: computed(formula, fields, dialect) for at, formula in formulas.items()}
     conversions = [(at, _conversion(converted[path])) for at, path in enumerate(index.paths) if path in converted]
     # an expression is a conversion of the whole value
     paths = tuple([() if at in formulas else path for at, path in enumerate(index.paths)])
     term = _term_function(paths, [*conversions, *functions.items()])
     if index.condition:
-        term = _partial(term, test(index.condition, fields, postgres=index.postgres))
+        term = _partial(term, test(index.condition, fields, dialect))
     named = {name.casefold() for text in (index.condition, *formulas.values()) for name in decoded(text).names}
     used = [(one.name, one.type) for one in fields if one.name.casefold() in named or (one.name,) in index.paths]
     version = VERSION + 0.5 if index.condition and reads_array_text(index.condition) else VERSION
-    form = _hash(json.dumps([version, index.paths, index.condition, used, *["postgres"] * index.postgres]))
+    form = _hash(
+        json.dumps([version, index.paths, index.condition, used, *([] if dialect is KVQL else [dialect.name])])
+    )
     return Definition(index, index.unique, term, index.name, partial(_shown, index.paths, functions), index.id, form)
 
 

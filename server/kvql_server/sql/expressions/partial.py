@@ -15,6 +15,7 @@ from functools import lru_cache, partial
 from typing import Any, Final, TypeAlias
 
 from kvql import errors
+from kvql.dialects import KVQL, Dialect
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import to_interval_micros
@@ -104,11 +105,11 @@ class _Pair:
         self.value = value
 
 
-def test(condition: str, fields: Sequence[Field], *, postgres: bool = False) -> Callable[[str, Any], bool]:
+def test(condition: str, fields: Sequence[Field], dialect: Dialect = KVQL) -> Callable[[str, Any], bool]:
     """Return a function that tells whether a pair, given by key and value, belongs to a partial index. A pair for which
     the condition fails with an error does not."""
     # earlier releases accepted constants and names that now fail or mean the time, and their stores must open
-    builder = Builder(Scope("", fields, has_clocks=False), 0, STEPS_MAX, rules=Rules(postgres))
+    builder = Builder(Scope("", fields, has_clocks=False), 0, STEPS_MAX, rules=Rules(dialect))
     builder.clause, builder.is_lenient = "WHERE", True
     truth = builder.program(decoded(condition), 0).truth
     for path in builder.paths.values():
@@ -124,9 +125,9 @@ def test(condition: str, fields: Sequence[Field], *, postgres: bool = False) -> 
     return holds
 
 
-def computed(formula: str, fields: Sequence[Field], *, postgres: bool) -> Callable[[Any], Any]:
+def computed(formula: str, fields: Sequence[Field], dialect: Dialect) -> Callable[[Any], Any]:
     """Return the function that computes an expression of an index from a row. After an error, it returns None."""
-    builder = Builder(Scope("", fields), 0, STEPS_MAX, rules=Rules(postgres))
+    builder = Builder(Scope("", fields), 0, STEPS_MAX, rules=Rules(dialect))
     function = builder.compiled(builder.program(decoded(formula)).code)
 
     def of_row(value: Any) -> Any:
@@ -152,7 +153,9 @@ def terms(where: pb.Expression | Condition, scope: Scope, found: Sequence[Restri
 
 def holds(condition: str, scope: Scope, known: frozenset[Term], rules: Rules = OWN) -> bool:
     """Return whether a query with the terms ``known`` needs only pairs that belong to the partial index."""
-    texts = decoded(condition).constants.texts if rules.zone or (rules.postgres and not scope.fields) else ()
+    texts = (
+        decoded(condition).constants.texts if rules.zone or (rules.dialect.types_documents and not scope.fields) else ()
+    )
     if any(text.lower() in TRUTHS or any(map(str.isdigit, text)) for text in texts):
         return False  # the query may read this text in its zone, or as the type that it has seen, unlike the index
     if reads_array_text(condition) and not decoded(condition).steps[-1].flags & AS_WRITTEN:

@@ -65,7 +65,7 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         raise errors.error(errors.TYPE_MISMATCH, "ANY and ALL need an array or a subquery", hint=hint)
     items = f"{builder.bind(array_items)}({among.code}, skipped, {comparands.row_of(builder, among)})"
     element = (sql := origins.declared(among.types)) and sql.element
-    if builder.rules.postgres and element and element.stored not in OF_FIELD:
+    if builder.rules.dialect.resolves_overloads and element and element.stored not in OF_FIELD:
         read, builder.is_special = casts.reader(element.stored), True
         items = f"{builder.bind(lambda found: found and [*map(read, found)])}({items})"
         return _loop(builder, comparison, values[0], items, Item("", type=element.stored), every)
@@ -92,7 +92,9 @@ def _padded(types: readings.Types, array: Any) -> list[Any]:
 def _are_exact(builder: Builder, value: Item, listed: list[Any]) -> bool:
     """Return whether PostgreSQL's rules have given all items the type of the value, so that none needs a conversion."""
     kind = {Type.INTEGER: int, Type.TEXT: str}.get(only(value.types) or Type.NULL)
-    return builder.rules.postgres and not value.names_key and {*map(type, listed)} <= {kind, type(None)}
+    return (
+        builder.rules.dialect.resolves_overloads and not value.names_key and {*map(type, listed)} <= {kind, type(None)}
+    )
 
 
 def _written_out(

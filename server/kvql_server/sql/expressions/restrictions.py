@@ -207,24 +207,32 @@ def _typed(
     """Return a comparison with the conversions that its constants need, or None if an index cannot follow them."""
     own = origins.sql_type(field.types)
     if op == pb.OP_ANY:
-        if step.argument != pb.OP_EQ or step.flags & EVERY or (own.name not in _LISTED if own else rules.postgres):
+        if (
+            step.argument != pb.OP_EQ
+            or step.flags & EVERY
+            or (own.name not in _LISTED if own else rules.dialect.types_documents)
+        ):
             return None
-        if own is None or not rules.postgres:
+        if own is None or not rules.dialect.resolves_overloads:
             return Written(op, field, places) if cast == [None] and (own is None or own.name != "uuid") else None
         is_typed = len(cast) == 1 and ((cast[0] and cast[0].element) or own).stored is own.stored
         return Written(op, field, places, cast, rules) if is_typed else None
     if own is None or own.name in ("json", "jsonb"):
-        return None if any(cast) or (own and rules.postgres) else Written(op, field, places)
+        return None if any(cast) or (own and rules.dialect.has_json_scalars) else Written(op, field, places)
     if own.name.startswith("reg") or any(sql and sql.stored is not own.stored for sql in cast):
         return None
-    converts = any(cast) or own.name in casts.SPELT or (rules.postgres and own.name not in ("text", "varchar"))
+    converts = (
+        any(cast)
+        or own.name in casts.SPELT
+        or (rules.dialect.infers_literal_types and own.name not in ("text", "varchar"))
+    )
     return Written(op, field, places, cast if converts else (), rules)
 
 
 def values_of(written: Written, constants: Sequence[Any]) -> list[Any]:
     """Return the constants of a comparison after their casts. Return none if only the builder can convert one."""
     values, rules = [constants[at] for at in written.places], written.rules
-    if written.operator == pb.OP_ANY and not rules.postgres:
+    if written.operator == pb.OP_ANY and not rules.dialect.resolves_overloads:
         items = (type(values[0]) is Json and arrays.items_of(values[0])) or []
         kinds = [{kind} for kind, stored in ((int, Type.INTEGER), (str, Type.TEXT)) if stored in written.field.types]
         return items if len(items) <= _ITEMS_MAX and {*map(type, items)} in kinds else []
@@ -248,14 +256,14 @@ def values_of(written: Written, constants: Sequence[Any]) -> list[Any]:
             if "timestamptz" in each and len(each) > 1:
                 return []
         if (
-            rules.postgres
+            rules.dialect.resolves_overloads
             and type(value) is not str
             and own.category in "NS"
             and type(value) not in (int, Decimal)
             and own.stored is not Type.FLOAT
         ):
             return []
-        if cast or (type(value) is str and rules.postgres and written.operator in _COMPARISONS):
+        if cast or (type(value) is str and rules.dialect.infers_literal_types and written.operator in _COMPARISONS):
             values[at] = casts.caster((cast or own).title, (), rules)(value)
     return values
 

@@ -233,7 +233,9 @@ def declared(builder: Builder, item: Item, field: Field) -> Item:
     """Return the Python code that reads a declared field and converts it to the declared type. This is needed because
     JSON stores times and bytes as text, and some decimals as integers."""
     target, types = casts.ALIASES[field.type], types_of_field(field)
-    if builder.rules.postgres and isinstance(types, origins.Jsonb):  # it can be a number or a text, and null is NULL
+    if builder.rules.dialect.has_json_scalars and isinstance(
+        types, origins.Jsonb
+    ):  # it can be a number or a text, and null is NULL
         return replace(item, raw="", may_be=origins.typed(Member(OF_FIELD), origins.declared(types)))
     if target in (Type.NULL, Type.TEXT, Type.INTEGER, Type.BOOLEAN, Type.JSON):
         item.type, item.may_be = target or None, types

@@ -13,6 +13,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias
 
 from kvql import errors
+from kvql.dialects import Dialect
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
@@ -106,9 +107,9 @@ class Context:
         transaction.will_read(self.builder.columns, self.builder.notes)
 
     @property
-    def is_postgres(self) -> bool:
-        """Whether the query that is being planned follows PostgreSQL's rules."""
-        return self.builder.rules.postgres
+    def dialect(self) -> Dialect:
+        """The dialect of the query that is being planned. A view has that of its definition."""
+        return self.builder.rules.dialect
 
     @contextmanager
     def under(self, rules: Rules) -> Iterator[None]:

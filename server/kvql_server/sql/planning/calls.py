@@ -229,7 +229,9 @@ def _parts(flow: Flow, node: Node) -> tuple[list[Node], Node | None, list[Node]]
         # as an alternative to the first argument, the default gets its type
         branch = [nodes.constant(False), arguments[0], arguments[2]]
         arguments[2] = nodes.operator(pb.OP_CASE, branch, flags=HAS_ELSE, arity=1)
-    if flow.context.is_postgres and node.name.startswith("json"):  # this gives times their spelling in JSON
+    if flow.context.dialect.resolves_overloads and node.name.startswith(
+        "json"
+    ):  # this gives times their spelling in JSON
         arguments[-1] = nodes.operator(pb.OP_CALL, arguments[-1:], "to_jsonb")
     if condition is not None:  # an argument must not be computed, and fail, in a row that the condition leaves out
         arguments = [
@@ -273,7 +275,7 @@ def _call(flow: Flow, node: Node) -> Call:
 def _narrow(flow: Flow, calls: Sequence[Call]) -> None:
     """Make the sums of small integers ``bigint``, under PostgreSQL's rules."""
     context, nodes = flow.context, flow.context.nodes
-    for call in calls if context.is_postgres else ():
+    for call in calls if context.dialect.resolves_overloads else ():
         if call.name == "sum" and (sql := origins.declared(call.arguments[0].types)) and sql.name in ("int2", "int4"):
             [slot] = flow.slots([nodes.operator(pb.OP_CAST, [nodes.of_slot(call.result)], "int8")])
             flow.known[call.node.identity] = context.results[call.node.identity] = slot

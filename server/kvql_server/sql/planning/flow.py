@@ -63,7 +63,7 @@ class Flow:
         if new:
             self.last = compute = Compute(self.last, list(new.values()))
             self.known.update(zip(new, compute.added, strict=True))
-            if self.context.is_postgres:
+            if self.context.dialect.infers_literal_types:
                 self.context.quoted.update([self.known[at] for at, node in new.items() if type(node.value) is str])
             if self.context.describes:
                 self.context.made_of |= {self.known[identity]: [node] for identity, node in new.items()}
@@ -71,7 +71,7 @@ class Flow:
 
     def filter(self, conditions: Sequence[Node], name: str = "filter") -> None:
         """Keep the rows for which all conditions are TRUE. Those with subqueries are checked last, one by one."""
-        if self.context.is_postgres:
+        if self.context.dialect.infers_literal_types:
             cast = partial(self.context.nodes.operator, pb.OP_CAST, name="bool")
             conditions = [cast([one]) if type(one.value) is str else one for one in conditions]
         plain = [one for one in conditions if not one.contains & SUBQUERY]
@@ -85,7 +85,7 @@ class Flow:
 
     def sort_key(self, slot: Slot, descending: bool = False, nulls_first: bool | None = None) -> SortKey:
         """Return a key for sorting. By PostgreSQL's rules, NULL is larger than all values."""
-        is_largest = nulls_first is None and self.context.is_postgres
+        is_largest = nulls_first is None and self.context.dialect.nulls_are_largest
         return SortKey(slot, descending, descending if is_largest else nulls_first)
 
     def producer(self, call: Node, *, is_value: bool = False) -> Producer:
@@ -97,7 +97,7 @@ class Flow:
             message = f"function {call.name} takes {wanted} argument{'s' * (wanted != '1')}, and no clauses"
             raise blamed(errors.error(errors.UNKNOWN_FUNCTION, message), call)
         arguments = self.slots(call.children)
-        if self.context.is_postgres:
+        if self.context.dialect.resolves_overloads:
             from kvql_server.sql.expressions.postgres.rows import row_function
 
             if call.name == "generate_series" and any(Type.INTEGER in slot.types for slot in arguments):

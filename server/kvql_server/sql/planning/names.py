@@ -122,7 +122,7 @@ class Pairs(Member):
         self.scope = Scope("", fields, history=table.is_history, nullable=nullable)
         self.has_documents, self._context = not fields, context
         self.presence = self.keys if nullable else None
-        self.is_typed = context.describes or context.is_postgres
+        self.is_typed = context.describes or context.dialect.types_documents
         """Whether the fields of documents have the types that were seen."""
         self.is_star_typed = False
         """The same for the ``value`` of ``*``, which most queries do not use."""
@@ -327,7 +327,7 @@ class Names:
             items = [one for one in level.members if isinstance(one, Rows) and one.item is not None]
             if len(items) == 1 and not any(isinstance(one, Pairs) for one in self.members):
                 return self.nest.imported(level.nest, items[0].column(parts, parts))
-        if len(parts) > 1 and self.nest.outer.context.is_postgres:
+        if len(parts) > 1 and self.nest.outer.context.dialect.types_documents:
             raise errors.error(errors.UNKNOWN_TABLE, f'missing FROM-clause entry for table "{short(exact(first))}"')
         if len(self.members) == 1 and isinstance(self.members[0], Pairs):
             raise self.members[0].scope.unknown(exact(first))
@@ -405,7 +405,7 @@ class Names:
         """Return whether ``key`` or ``value`` names a column of ``*``, and so not the pair of a table without one."""
         found = [one for level in self._levels() for one in level.members if one.lists(word)]
         return any(
-            self.nest.outer.context.is_postgres
+            self.nest.outer.context.dialect.columns_hide_pair
             or (not one.has_documents and (isinstance(one, Pairs) or one in self.members))
             for one in found
         )

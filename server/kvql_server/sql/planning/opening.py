@@ -10,6 +10,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvql import errors
+from kvql.dialects import Dialect, dialect_of
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Field, Namespace, as_it_was
@@ -68,7 +69,7 @@ class View(NamedTuple):
 
     query: int
     record: Namespace
-    is_postgres: bool
+    dialect: Dialect
 
 
 class Query(NamedTuple):
@@ -247,7 +248,7 @@ def _view(record: Namespace, commands: list[pb.SelectCommand], widths: dict[int,
         command.named[:] = [index + first for index in command.named]
         widths[len(commands) + STATEMENT] = dict(zip(record.view.reads, record.view.widths, strict=True))
         commands.append(command)
-    return View(first + STATEMENT, record, request.postgres)
+    return View(first + STATEMENT, record, dialect_of(request))
 
 
 async def _add_inputs(call: Call, queries: dict[int, Query]) -> None:

@@ -184,7 +184,8 @@ class Planner:
                 if definition is not None and may_recur and len(stack) == 1 and at == len(sources) - 2:
                     slots = [
                         self.context.slot(
-                            slot.types if self.context.is_postgres and len(slot.types) == 1 else ANY, name=slot.name
+                            slot.types if self.context.dialect.unifies_columns and len(slot.types) == 1 else ANY,
+                            name=slot.name,
                         )
                         for slot in stack[0].slots
                     ]
@@ -209,7 +210,7 @@ class Planner:
             word = pb.Source.Kind.Name(source.kind)
             raise errors.error(errors.SYNTAX, f"each {word} query must have the same number of columns")
         sides = [(first.last, first.slots), (second.last, second.slots)]
-        if self.context.is_postgres:
+        if self.context.dialect.unifies_columns:
             from kvql_server.sql.planning.literals import in_sides
 
             sides = in_sides(self.context, sides, is_recursive=last is not None)

@@ -79,7 +79,7 @@ class Select:
             )
         if not command.projections:
             raise errors.error(errors.INVALID, "SELECT needs at least one column")
-        if command.from_session and not command.namespace and self._context.is_postgres:
+        if command.from_session and not command.namespace and not self._context.dialect.has_implicit_from:
             query = query._replace(sources=())
         elif (
             command.from_session and not command.namespace and not query.is_apart and not _reads_session(command, outer)
@@ -111,7 +111,9 @@ class Select:
         typed = [one for one in self._names.members if isinstance(one, Pairs) and one.is_typed]
         for one in typed:
             one.is_typed = self._context.describes or not is_listing
-        self._fields_first = queries.fields_first or self._context.is_postgres or bool(command.grouping_sets)
+        self._fields_first = (
+            queries.fields_first or not self._context.dialect.prefers_aliases or bool(command.grouping_sets)
+        )
         self._aliases = self._bind_items()
         for one in typed:
             one.is_typed = True
@@ -291,7 +293,7 @@ class Select:
 
     def _condition(self, expression: pb.Expression, base: int, clause: str, *, groups: bool = False) -> Node:
         """Bind an expression in which PostgreSQL knows no aliases, and note those that may hide a field."""
-        if self._context.is_postgres and not any(one.has_documents for one in self._names.members):
+        if not self._context.dialect.prefers_aliases and not any(one.has_documents for one in self._names.members):
             return self._binder.bind(expression, base, self._names, groups=groups)
         node, context = self._bind(expression, base, groups=groups), self._context
         for parts, alias in self._aliases.used:
@@ -323,7 +325,7 @@ class Select:
         names = self._names
         members = [one for one in names.members if not (isinstance(one, Pairs) and one.has_documents)]
         declared = {name.lower() for member in members for name in member.columns}
-        hiding = declared if names.members and not self._context.is_postgres else None
+        hiding = declared if names.members and self._context.dialect.prefers_aliases else None
         aliases = Aliases(self._binder, hiding, names.has if self._fields_first else None)
         for projection, base in zip(self._command.projections, self._items_at, strict=True):
             expression = projection.expression
@@ -362,7 +364,7 @@ class Select:
         name = exact(expression.names[0])
         found = [node for own, node in self._items if own == name]
         count = len({node.identity for node in found})
-        if count > 1 and self._context.is_postgres:
+        if count > 1 and self._context.dialect.refuses_ambiguous_results:
             raise errors.error(errors.AMBIGUOUS_COLUMN, f'result column "{short(name)}" is ambiguous')
         return found[0] if count == 1 else None
 

@@ -14,7 +14,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.sql.expressions.items import malformed
 from kvql_server.sql.expressions.library import row_functions
-from kvql_server.sql.expressions.library.environment import OWN
+from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.origins import united
 from kvql_server.sql.expressions.scope import types_of_field
 from kvql_server.sql.expressions.steps import STARS
@@ -170,7 +170,7 @@ class From:
     def _view(self, view: View, name: str) -> Plan:
         """Plan a view under the rules of its definition."""
         rules, own = self._context.builder.rules, [one.name for one in view.record.fields]
-        with self._context.under(rules._replace(postgres=True) if view.is_postgres else OWN):
+        with self._context.under(Rules(view.dialect, rules.zone if view.dialect.has_time_zones else "")):
             plan = self._queries.plan(view.query, self._queries.nest_in(self._nest), None)
         if len(plan.slots) != len(own):
             message = f"view {name} no longer fits the columns of its tables"
@@ -201,7 +201,7 @@ class From:
         """Make a source of a plan. ``*`` leaves out the ``hidden`` columns."""
         slots = plan.slots
         self._context.quoted.difference_update(slots)
-        if is_marked := self._is_nullable and self._context.is_postgres:
+        if is_marked := self._is_nullable and self._context.dialect.nulls_missing_rows:
             slots = [*slots, *(marked := Flow(plan.last)).slots([self._context.nodes.constant(True)])]
             plan = plan._replace(last=marked.last)
         unit = Unit(frozenset(slots), plan.last, is_stable=not self._binder.volatile)
@@ -267,7 +267,7 @@ class From:
 
         def producers(flow: Flow) -> list[Producer]:
             cells = flow.slots(nodes)
-            if self._context.is_postgres:
+            if self._context.dialect.unifies_columns:
                 from kvql_server.sql.planning.literals import in_rows
 
                 cells = in_rows(flow, cells, width)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Hashable, Mapping
 from typing import Final
 
+from kvql.dialects import dialect_of
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.records import Namespace, formula_in
@@ -23,7 +24,7 @@ def indexed(record: Namespace, items: Mapping[Node, Item], rules: Rules) -> dict
     scope, found = Scope("", record.fields), _members(record, items)
     for index, path in [(one, own) for one in record.indexes for own in one.paths if formula_in(own)]:
         stored = [*walk(nodes_of(decoded(formula_in(path)))[-1:], bool)]
-        if rules != Rules(index.postgres) and not all(one.parts or one.name in _UNDER_ALL_RULES for one in stored):
+        if rules != Rules(dialect_of(index)) and not all(one.parts or one.name in _UNDER_ALL_RULES for one in stored):
             continue
         for node, item in items.items():
             pairs = zip(stored, walk([node], bool), strict=True)

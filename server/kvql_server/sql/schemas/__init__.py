@@ -54,7 +54,7 @@ async def opened(
     if layout is None:
         return None
     schema = await load(transaction, call)
-    if name in _WITH_COLUMNS and call.statement.postgres:
+    if name in _WITH_COLUMNS and call.dialect.types_documents:
         await schema.add_members(transaction, call)
     if name == "pg_sequences":
         await schema.add_counters(transaction, schema.sequences)

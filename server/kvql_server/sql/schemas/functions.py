@@ -45,7 +45,7 @@ def _schema(call: Call) -> Schema:
 
 
 def _parts(call: Call, text: str) -> list[str]:
-    folded = str.lower if call.statement.postgres else str
+    folded = str.lower if call.dialect.folds_names else str
     return [inside.replace('""', '"') or folded(bare) for inside, bare in _PART.findall(text[:_NAME_MAX])] or [""]
 
 

@@ -93,7 +93,7 @@ async def put_away(
     transaction.delete(SYSTEM_NAMESPACE, key)
     transaction.put(SYSTEM_NAMESPACE, kept, encode(Dropped(record, now + keep_us if keep_us else 0, sequences)), None)
     transaction.put(SYSTEM_NAMESPACE, STORAGE + storage, Json.dump({}), None)
-    if not keep_us or call.statement.postgres:
+    if not keep_us or not call.dialect.suggests_undo:
         return []
     time = display(timedelta(microseconds=keep_us))
     if call.settings.max_bytes:

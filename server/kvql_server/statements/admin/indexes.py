@@ -60,8 +60,7 @@ async def create(transaction: Transaction, call: Call) -> Result:
             check_name(command.name, "index")
         if any(one.name == command.name and one.check for one in record.constraints):
             raise errors.error(errors.DUPLICATE_INDEX, f"constraint {command.name} already exists")
-    # in PostgreSQL, the names of indexes are unique in the whole store
-    if schema.postgres and command.name and await schema.with_index(command.name):
+    if schema.dialect.has_global_index_names and command.name and await schema.with_index(command.name):
         schema.skip(taken(command.name), allowed=command.if_not_exists)
         return schema.result()
     if sum([not index.constraint for index in record.indexes]) >= INDEXES_MAX:
@@ -70,7 +69,7 @@ async def create(transaction: Transaction, call: Call) -> Result:
     index = Index(command.name or new_name(namespace, record, paths), paths, command.unique, condition, unused)
     descending = tuple([at for at, column in enumerate(command.columns) if column.descending])
     index = msgspec.structs.replace(
-        index, descending=descending, postgres=bool(condition or has_formula) and schema.postgres
+        index, descending=descending, postgres=bool(condition or has_formula) and schema.dialect.postgres
     )
     await build(transaction, call, namespace, index, record.fields)
     record = await _newest(transaction, namespace, record)

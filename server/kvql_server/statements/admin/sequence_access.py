@@ -8,6 +8,7 @@ from typing import TypeVar
 from google.protobuf.message import Message
 
 from kvql.codec import decode_values
+from kvql.dialects import dialect_of
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.library.sequences import name_in
@@ -22,7 +23,7 @@ async def changed_by(call: Call, request: pb.Request) -> list[str | None]:
     for expression in _inside(request, pb.Expression):
         await call.work.turn()
         for text in _arguments(expression):
-            names.append(None if text is None else name_in(text, postgres=call.request.postgres))
+            names.append(None if text is None else name_in(text, dialect_of(call.request)))
     return list(dict.fromkeys(names))
 
 

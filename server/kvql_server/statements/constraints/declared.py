@@ -104,12 +104,12 @@ def build(
 def assigned(field: Field, value: Any, rules: Rules = OWN) -> Any:
     """Convert a value to JSON for a declared field. If the value is text and the field has another type, read the text
     as a value of that type. NaN is NULL, as in pandas, except under PostgreSQL's rules."""
-    if value is None or (type(value) is float and value != value and not rules.postgres):
+    if value is None or (type(value) is float and value != value and rules.dialect.nan_is_null):
         if field.not_null:
             raise errors.error(errors.NOT_NULL, f"null value in column {field.name} violates not-null constraint")
         return None
     piece = storer(field.name, field.type, field.arguments, rules)(value)
-    if piece is None and rules.postgres:
+    if piece is None and rules.dialect.has_json_scalars:
         hint = "store SQL's NULL instead; in SQLAlchemy, declare JSON(none_as_null=True)"
         raise errors.error(errors.NOT_SUPPORTED, f"column {field.name}: a lone JSON null cannot be stored", hint=hint)
     return piece

@@ -11,6 +11,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from kvql import errors
+from kvql.dialects import KVQL, dialect_of
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions import Builder, Scope
@@ -54,7 +55,7 @@ def value_of(field: Field, now: int, zone: str = "") -> Any:
         raise errors.error(errors.NOT_NULL, f"column {field.name} needs a value", hint=hint)
     if not field.default:
         return None
-    return _function(field, now if _may_read_time(field.default) else 0, zone * field.postgres)(None, None)
+    return _function(field, now if _may_read_time(field.default) else 0, zone)(None, None)
 
 
 @lru_cache(maxsize=1024)
@@ -74,6 +75,8 @@ def translated(
     """Return the Python code of a default, and its builder."""
     scope = Scope(hint="a default cannot refer to columns; write text in single quotes")
     builder = Builder(scope, now, _STEPS_MAX, shared=constants)
-    builder.clause, builder.rules = "DEFAULT expressions", Rules(field is not None and field.postgres, zone)
+    dialect = KVQL if field is None else dialect_of(field)
+    builder.clause = "DEFAULT expressions"
+    builder.rules = Rules(dialect, zone if dialect.has_time_zones else "")
     item = builder.program(expression)
     return builder, (item if field is None else builder.for_field(item, field)).code

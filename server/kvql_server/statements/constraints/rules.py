@@ -7,6 +7,7 @@ from functools import lru_cache
 from threading import get_ident
 from typing import Any, Final, NamedTuple
 
+from kvql.dialects import Dialect, dialect_of
 from kvql.values import Json
 from kvql_server.catalog.records import CHECK, Constraint, Field, Namespace
 from kvql_server.sql.expressions import Builder, Scope
@@ -25,17 +26,17 @@ class _Row(NamedTuple):
 
 @lru_cache(maxsize=1024)
 def _compiled(
-    table: str, expression: str, fields: tuple[Field, ...], postgres: bool, _thread: int
+    table: str, expression: str, fields: tuple[Field, ...], dialect: Dialect, _thread: int
 ) -> Callable[..., Any]:
     """Each thread needs a function of its own, because this remembers the last row that it has decoded."""
-    builder = Builder(Scope(table, fields), 0, _STEPS_MAX, rules=Rules(postgres))
+    builder = Builder(Scope(table, fields), 0, _STEPS_MAX, rules=Rules(dialect))
     code = builder.program(decoded(expression), 0).code
     return builder.compiled(code)
 
 
 def check(table: str, fields: tuple[Field, ...], constraint: Constraint, value: Json) -> None:
     """Raise 23514 if a CHECK is false for a row."""
-    if _compiled(table, constraint.check, fields, constraint.postgres, get_ident())(None, _Row(value)) is False:
+    if _compiled(table, constraint.check, fields, dialect_of(constraint), get_ident())(None, _Row(value)) is False:
         raise violations.failed_check(table, constraint, list(map(json_python(value).get, constraint.columns)))
 
 
@@ -48,8 +49,8 @@ def completer(table: str, record: Namespace) -> Callable[[Json], Json] | None:
         if generated:
             row = json_python(value)
             for field in generated:
-                compute = _compiled(table, field.generated, fields, field.postgres, get_ident())
-                row[field.name] = assigned(field, compute(None, _Row(value)), Rules(field.postgres))
+                compute = _compiled(table, field.generated, fields, dialect_of(field), get_ident())
+                row[field.name] = assigned(field, compute(None, _Row(value)), Rules(dialect_of(field)))
             value = Json.dump({field.name: row[field.name] for field in fields if field.name in row})
         for constraint in checks:
             check(table, fields, constraint, value)

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from kvql import holes
 from kvql.commands import COMMANDS
+from kvql.dialects import KVQL, dialect_of
 from kvql.errors import Error
 from kvql.result import Notice, Result
 from kvql.stepping import Suspended, step
@@ -347,8 +348,9 @@ def _essence(request: pb.Request, namespace: str) -> pb.Request:
     """Return a copy of a request with only the parts on which its plan depends."""
     command = request.WhichOneof("command") or ""
     made = pb.Request(namespace=request.namespace or namespace, tell_expiry=request.tell_expiry)
-    if request.postgres:
-        made.postgres, made.time_zone = True, request.time_zone
+    if dialect_of(request) is not KVQL:
+        made.postgres = request.postgres
+        made.time_zone = request.time_zone
     getattr(made, command).CopyFrom(getattr(request, command))
     made.queries.extend(request.queries)
     return made

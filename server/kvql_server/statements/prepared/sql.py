@@ -7,6 +7,7 @@ from functools import partial
 from typing import Any, Final
 
 from kvql.codec import decode_values
+from kvql.dialects import dialect_of
 from kvql.result import ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE, ON_NULL, SEQUENCE, Field, Namespace, formula_in
@@ -183,7 +184,7 @@ class Statements(ByKeys):
         request, converter = self._call.request, partial(Converter, self._transaction, self._call, namespace, record)
         need(not request.queries or (command.HasField("select") and not command.on_conflict.assignments))
         if command.HasField("select"):
-            need(not (request.postgres or request.tell_expiry))  # these add casts, and a column
+            need(not (dialect_of(request).casts_on_assignment or request.tell_expiry))  # these add casts, and a column
             found, columns = self._query(command.select)
             need(len((convert := converter(len(columns))).named) == len(columns))
             need(convert.columns == convert.named and not convert.reserved)
@@ -232,9 +233,7 @@ class Statements(ByKeys):
     def _default(self, field: Field, zone: str) -> str:
         steps = (default := decoded(field.default)).steps
         need(steps and not any(one.arity for one in steps if one.op == pb.OP_CONSTANT))  # it would name a parameter
-        return defaults.translated(
-            default, self._transaction.time, field, zone * field.postgres, self._code.translate()
-        )[1]
+        return defaults.translated(default, self._transaction.time, field, zone, self._code.translate())[1]
 
     def _rival(self, namespace: str, conflicts: Conflicts) -> None:
         """Set ``k`` and ``e`` to the pair that a row conflicts with in a unique index, if there is one."""

@@ -10,6 +10,7 @@ from datetime import timedelta
 from typing import Any, Final, NamedTuple
 
 from kvql import ast, compiler, values
+from kvql.dialects import POSTGRES
 from kvql.errors import Error
 from kvql.node import Node as Syntax
 from kvql.node import changed, found
@@ -108,7 +109,7 @@ def _compiled(statement: ast.Statement, parameters: Parameters) -> tuple[Any, pb
     if not isinstance(plain, ast.Select) and not hasattr(plain, "returning"):
         inner, plain = None, getattr(plain, "select", None) if count else None
     marks = compiler.Parameters(range(MARK, MARK + count))
-    marks.postgres = True
+    marks.dialect = POSTGRES
     return inner, pb.Request() if plain is None else compiler.compile_statement(plain, marks)
 
 

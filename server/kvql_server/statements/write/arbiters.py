@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from kvql import errors
+from kvql.dialects import dialect_of
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Index, Namespace
 from kvql_server.sql.expressions import Scope, partial
@@ -27,7 +28,9 @@ def of(request: pb.Request, namespace: str, record: Namespace) -> tuple[bool, li
         found = [one for one in uniques if set(one.paths) == paths]
         found = [one for one in found if not one.condition or partial.holds(one.condition, scope, known)]
     else:  # in a namespace without constraints, a unique index must be named
-        found = uniques if record.constraints or command.resolution or request.postgres else []
+        found = (
+            uniques if record.constraints or command.resolution or dialect_of(request).conflicts_on_any_index else []
+        )
     is_named = bool(conflict.constraint or conflict.target)
     if is_named and not found:
         raise errors.error(

@@ -65,7 +65,7 @@ class Assignments:
             with about(number, pb.PART_COLUMN):
                 if not assignment.path and not assignment.HasField("target"):
                     raise errors.error(errors.INVALID, "an assignment needs a column")
-                self.targets.append(Target(builder.scope, assignment, postgres=builder.rules.postgres))
+                self.targets.append(Target(builder.scope, assignment, builder.rules.dialect))
             if self.targets[-1].field and _means_default(assignment.expression, admission.fields):
                 items.append(_default(builder, self.targets[-1].field))
             elif (field := self.targets[-1].field) and (field.generated or field.identity == ALWAYS):

@@ -140,7 +140,9 @@ async def insert(transaction: Transaction, call: Call) -> Result:
         rules.check_ttl(command.ttl_ms)
     namespace = call.namespace(command.namespace)
     record, new = await call.access.writable(transaction, call.principal, namespace)
-    if new and call.statement.postgres and namespace != call.request.namespace:  # probably a misspelt table
+    if (
+        new and not call.dialect.insert_creates_namespaces and namespace != call.request.namespace
+    ):  # probably a misspelt table
         raise await call.access.no_such(transaction, call.principal, namespace)
     transaction.will_read(("value", "key.ttl"))
     with closing(await source_of(transaction, call, namespace, record)) as rows:
@@ -282,7 +284,9 @@ async def _write_row(
             return []
         if rivals[0] in seen:
             raise errors.error(
-                errors.MORE_THAN_ONE_ROW if conflicts.record.constraints or call.statement.postgres else errors.INVALID,
+                errors.MORE_THAN_ONE_ROW
+                if conflicts.record.constraints or call.dialect.has_specific_codes
+                else errors.INVALID,
                 "ON CONFLICT DO UPDATE command cannot affect row a second time",
                 hint=f"two rows have the key {rivals[0]}",
                 item=number,

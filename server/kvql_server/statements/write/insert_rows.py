@@ -13,6 +13,7 @@ from typing import Any, Final, Protocol, TypeAlias
 
 from kvql import errors
 from kvql.codec import decode_values
+from kvql.dialects import dialect_of
 from kvql.errors import Error
 from kvql.names import counted, exact, is_slip, listed, short
 from kvql.result import Notice, Result
@@ -277,8 +278,7 @@ class Values:
         width = command.width or columns
         if not self._values or len(self._values) % width or width != columns:
             raise errors.error(
-                errors.SYNTAX if call.statement.postgres else errors.INVALID,
-                "every row of INSERT needs as many values as there are columns",
+                call.dialect.row_width_code, "every row of INSERT needs as many values as there are columns"
             )
         self.shown = counted(len(self._values) // width, "row")
 
@@ -357,7 +357,7 @@ class Selected:
             setting = "statement_bytes_max" if call.lane.transaction is None else "transaction_bytes_max"
             memory = Memory(transaction.writes.bytes_max, call.work.held, setting)
             rows: Callable[..., Any] = partial(convert.rows, transaction, call)
-            if request.postgres and record.fields:
+            if dialect_of(request).casts_on_assignment and record.fields:
                 rows = await _with_casts(transaction, inner, record, convert.named, rows)
             return cls(call, result, stages, rows, memory)
         except BaseException:

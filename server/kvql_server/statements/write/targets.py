@@ -8,6 +8,7 @@ from itertools import takewhile
 from typing import Any, Final, TypeAlias
 
 from kvql import errors
+from kvql.dialects import KVQL, Dialect
 from kvql.names import short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NESTING_MAX, type_of
@@ -31,13 +32,15 @@ class Target:
 
     __slots__ = ("column", "field", "from_one", "is_meant", "path", "rest", "step")
 
-    def __init__(self, scope: Scope, assignment: pb.Assignment, *, postgres: bool = False) -> None:
+    def __init__(self, scope: Scope, assignment: pb.Assignment, dialect: Dialect = KVQL) -> None:
         parts, inside = _read(assignment)
         found = scope.find(list(parts))
         if inside and found.column != "value":
             raise errors.error(errors.UNKNOWN_COLUMN, f"column {found.column} has no fields")
         fixed: list[Any] = list(takewhile(lambda step: not isinstance(step, pb.Expression), inside))
-        self.from_one = postgres and found.declared is not None and found.declared.type.endswith("[]")
+        self.from_one = (
+            dialect.assigns_items_from_one and found.declared is not None and found.declared.type.endswith("[]")
+        )
         """Whether the subscripts count from 1."""
         fixed = [] if self.from_one else fixed
         self.path: Path = (*found.path, *fixed)

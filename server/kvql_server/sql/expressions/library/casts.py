@@ -13,6 +13,7 @@ from functools import lru_cache, partial
 from typing import Any, Final
 
 from kvql import errors
+from kvql.dialects import POSTGRES
 from kvql.errors import Error
 from kvql.values import (
     DECIMAL_DIGITS_MAX,
@@ -32,7 +33,7 @@ from kvql.values import (
 from kvql.values.sql_types import TYPE_NAMES, VECTORS, SqlType, named
 from kvql.values.times import spelt_interval, spelt_timestamp
 from kvql_server.sql.expressions.library import arrays
-from kvql_server.sql.expressions.library.environment import OWN, POSTGRES, Rules
+from kvql_server.sql.expressions.library.environment import OWN, Rules
 
 ALIASES: Final = TYPE_NAMES
 TRUTHS: Final = {
@@ -67,11 +68,11 @@ def _converter(sql: SqlType, rules: Rules) -> Callable[[Any], Any]:
     if (element := sql.element) is not None:
         return partial(_to_array, sql, caster(element.title, sql.arguments, rules))
     if sql.name == "time" and sql.arguments:
-        rounded = caster("timestamp", sql.arguments, POSTGRES)
+        rounded = caster("timestamp", sql.arguments, Rules(POSTGRES))
         return lambda value: _to_spelt("time", rules, rounded(f"2000-01-01 {_to_spelt('time', rules, value)}"))
     if sql.name in SPELT:
         return partial(_to_spelt, sql.name, rules)
-    if rules.postgres:
+    if rules.dialect.has_exact_types:
         if sql.name in RANGES:
             return lambda value: within(sql, _to_integer(value))
         if sql.stored is Type.TIMESTAMP:
@@ -138,7 +139,11 @@ def _to_spelt(name: str, rules: Rules, value: Any) -> str:
             value
         )
     except ValueError as e:
-        raise _wrong_time(name, value, e) if rules.postgres and name == "time" else _invalid(name, value) from None
+        raise (
+            _wrong_time(name, value, e)
+            if rules.dialect.has_specific_codes and name == "time"
+            else _invalid(name, value)
+        ) from None
 
 
 def _wrong_time(name: str, text: str, cause: ValueError) -> Error:
@@ -367,7 +372,11 @@ def _to_interval(value: Any, rules: Rules = OWN) -> timedelta:
         try:
             return spelt_interval(value)
         except Error as e:
-            raise errors.error("22007", e.message) if rules.postgres and e.sqlstate == errors.BAD_CAST else e from None
+            raise (
+                errors.error("22007", e.message)
+                if rules.dialect.has_specific_codes and e.sqlstate == errors.BAD_CAST
+                else e
+            ) from None
     raise _refuse(value, "INTERVAL")
 
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from kvql.dialects import KVQL, Dialect, dialect_of
+
 if TYPE_CHECKING:
     from kvql.v1 import kvql_pb2 as pb
 
@@ -11,18 +13,17 @@ if TYPE_CHECKING:
 class Rules(NamedTuple):
     """The rules under which a statement is computed."""
 
-    postgres: bool = False
-    """Whether PostgreSQL's rules apply where KVQL's own differ."""
+    dialect: Dialect = KVQL
     zone: str = ""
     """The time zone of the session. It is empty for UTC."""
 
 
 OWN: Final = Rules()
-POSTGRES: Final = Rules(True)
 
 
 def rules_of(request: pb.Request) -> Rules:
-    if not request.postgres:
+    dialect = dialect_of(request)
+    if dialect is KVQL:
         return OWN
     zone = request.time_zone
-    return POSTGRES if zone.upper() in ("", "UTC", "ETC/UTC", "GMT") else Rules(True, zone)
+    return Rules(dialect, "" if zone.upper() in ("UTC", "ETC/UTC", "GMT") else zone)

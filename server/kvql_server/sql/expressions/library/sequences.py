@@ -6,6 +6,7 @@ import re
 from typing import TYPE_CHECKING, Any
 
 from kvql import errors
+from kvql.dialects import Dialect
 from kvql.values import Type
 from kvql_server.sql.expressions.library.signatures import BOOLEAN, FUNCTIONS, INTEGER, VALUE, define
 
@@ -16,15 +17,15 @@ if TYPE_CHECKING:
 def _name(call: Call, given: Any) -> str:
     if type(given) is int and "regclassout" in FUNCTIONS:
         given = FUNCTIONS["regclassout"].definitions[0].compute(call, given)
-    return name_in(str(given), postgres=call.statement.postgres)
+    return name_in(str(given), call.dialect)
 
 
-def name_in(argument: str, *, postgres: bool) -> str:
+def name_in(argument: str, dialect: Dialect) -> str:
     """Return the name of the sequence that an argument of ``nextval`` means."""
     name = re.sub(r'^(public|"public")\.', "", argument)
     if name.startswith('"') and name.endswith('"'):
         return name[1:-1].replace('""', '"')
-    return name.lower() if postgres else name
+    return name.lower() if dialect.folds_names else name
 
 
 def _numbers(call: Call) -> Any:

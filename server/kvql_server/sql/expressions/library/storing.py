@@ -26,10 +26,12 @@ def storer(column: str, name: str, arguments: tuple[int, ...] = (), rules: Rules
     sql = named(name, arguments)
     target, has_length = sql.stored, (sql.element or sql).category == "S" and bool(arguments)
     cast, taken = casts.caster(name, () if has_length else arguments, rules), _taken(sql, rules)
-    if rules.postgres and sql.name in ("json", "jsonb"):
+    if rules.dialect.has_json_scalars and sql.name in ("json", "jsonb"):
         cast, taken = casts.json_value, OF_FIELD
     is_plain = (
-        not arguments and sql.name not in casts.SPELT and not (rules.postgres and sql.name in (*casts.RANGES, "bpchar"))
+        not arguments
+        and sql.name not in casts.SPELT
+        and not (rules.dialect.has_exact_types and sql.name in (*casts.RANGES, "bpchar"))
     )
     as_it_is = {Type.TEXT: str, Type.INTEGER: int, Type.BOOLEAN: bool}.get(target) if is_plain else None
 
@@ -37,7 +39,7 @@ def storer(column: str, name: str, arguments: tuple[int, ...] = (), rules: Rules
         if type(value) is as_it_is:
             return value
         found = type_of(value)
-        is_bit = {found, target} == {Type.BOOLEAN, Type.INTEGER} and value in (0, 1) and not rules.postgres
+        is_bit = {found, target} == {Type.BOOLEAN, Type.INTEGER} and value in (0, 1) and rules.dialect.assigns_bits
         if found not in taken and not is_bit:
             shown = sql.title if sql.name in casts.SPELT or sql.element_oid or target is Type.NULL else target.name
             hint = _ONLY_NESTED if shown == "JSON" else f"a cast may help: CAST(… AS {shown})"
@@ -58,7 +60,7 @@ def _taken(sql: SqlType, rules: Rules) -> frozenset[Type]:
     """Return the types of the values that a column takes without a cast."""
     if sql.stored is Type.NULL:
         return ANY - {Type.BYTES}  # they would come back as a text
-    if rules.postgres and sql.category == "S":
+    if rules.dialect.casts_on_assignment and sql.category == "S":
         return ANY
     others = NUMBERS if sql.stored in NUMBERS else (Type.TIMESTAMP, Type.INTERVAL) if sql.name == "time" else ()
     return frozenset({sql.stored, Type.TEXT, *others})
@@ -67,7 +69,7 @@ def _taken(sql: SqlType, rules: Rules) -> frozenset[Type]:
 def _fitted(value: Any, name: str, length: int, rules: Rules) -> Any:
     if type(value) is not str:
         return value and arrays.array_of_values([_fitted(i, name, length, rules) for i in arrays.items_of(value) or ()])
-    if len(value.rstrip(" ") if rules.postgres else value) > length:
+    if len(value.rstrip(" ") if rules.dialect.trims_excess_spaces else value) > length:
         message = f"value too long for type {name.removesuffix('[]')}({length})"
         raise errors.error(errors.TOO_LONG, message, hint=f"it has {len(value):,} characters")
     return value[:length]

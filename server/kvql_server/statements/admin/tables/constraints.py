@@ -77,7 +77,9 @@ async def _read(schema: Schema, table: str, given: pb.ConstraintDefinition) -> C
         scope = Scope(table, record.fields)
         check = await formulas.stored(schema, scope, given.check, "check constraint", is_truth=True)
         columns = formulas.columns_in(check, scope)
-        return Constraint(given.name, CHECK, columns, check, schema.postgres, not_valid=given.not_valid)
+        return Constraint(
+            given.name, CHECK, columns, check, postgres=schema.dialect.postgres, not_valid=given.not_valid
+        )
     if given.kind == PRIMARY_KEY and record.primary_key is not None:
         raise errors.error(INVALID_DEFINITION, f'multiple primary keys for table "{table}" are not allowed')
     if given.not_valid and given.kind != FOREIGN_KEY:
@@ -111,7 +113,9 @@ async def check_free(schema: Schema, table: str, name: str, *, is_index: bool) -
     """Raise an error unless a constraint or an index of a table can get this name."""
     check_name(name, "constraint")
     record = await schema.get(table)
-    if is_index and (named(record.shown_indexes, name) or (schema.postgres and await schema.with_index(name))):
+    if is_index and (
+        named(record.shown_indexes, name) or (schema.dialect.has_global_index_names and await schema.with_index(name))
+    ):
         raise taken(name)
     if named(record.constraints, name):
         raise errors.error(errors.DUPLICATE_USER, f'constraint "{name}" for relation "{table}" already exists')

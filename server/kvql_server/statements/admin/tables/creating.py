@@ -40,7 +40,7 @@ async def table(transaction: Transaction, call: Call) -> Result:
 async def _number_rows(schema: Schema, name: str) -> None:
     """Let a lone INTEGER PRIMARY KEY count by itself, as in SQLite."""
     record = await schema.get(name)
-    if (key := record.primary_key) is not None and len(key.columns) == 1 and not schema.postgres:
+    if (key := record.primary_key) is not None and len(key.columns) == 1 and schema.dialect.numbers_integer_keys:
         field = field_of(name, record, key.columns[0])
         if field.type == "integer" and not (field.default or field.sequence or field.generated):
             await sequences.for_column(schema, name, field, pb.SequenceOptions(), ON_NULL)

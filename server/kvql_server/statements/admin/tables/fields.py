@@ -93,7 +93,7 @@ async def with_default(schema: Schema, field: Field, default: pb.Expression) -> 
 
     def checked() -> Field:
         encoded = defaults.encoded(default, schema.transaction.time)
-        check_default(schema, new := replace(field, default=encoded, sequence="", postgres=schema.postgres))
+        check_default(schema, new := replace(field, default=encoded, sequence="", postgres=schema.dialect.postgres))
         return new
 
     return await aside(schema.call.work, costs([default]), checked)
@@ -109,4 +109,4 @@ async def _generate(schema: Schema, table: str, given: pb.FieldDefinition, gener
     formula = await formulas.stored(schema, scope, given.generated, "generated column")
     if others := generated.intersection(formulas.columns_in(formula, scope)):
         raise errors.error(_INVALID_FORMULA, f'cannot use generated column "{min(others)}" in a generated column')
-    await schema.change_field(table, given.name, generated=formula, postgres=schema.postgres)
+    await schema.change_field(table, given.name, generated=formula, postgres=schema.dialect.postgres)

@@ -49,7 +49,7 @@ async def stored(schema: Schema, scope: Scope, expression: pb.Expression, what: 
         if used:
             hint = "the result must depend only on the columns of the row"
             raise errors.error(errors.NOT_SUPPORTED, f"cannot use {used} in {what}", hint=hint)
-    builder = Builder(scope, schema.transaction.time, STEPS_MAX, rules=Rules(schema.postgres))
+    builder = Builder(scope, schema.transaction.time, STEPS_MAX, rules=Rules(schema.dialect))
     builder.clause = f"{what}s"
     item = await aside(schema.call.work, costs([expression]), lambda: builder.program(expression))
     if is_truth and Type.BOOLEAN not in item.types and item.types - {Type.NULL}:

@@ -38,7 +38,7 @@ class Schema:
 
     def __init__(self, transaction: Transaction, call: Call) -> None:
         self.transaction, self.call, self.catalog = transaction, call, call.access.catalog
-        self.postgres = call.statement.postgres
+        self.dialect = call.dialect
         self.notices: list[Notice] = []
 
     def result(self) -> Result:

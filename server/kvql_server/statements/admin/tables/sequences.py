@@ -201,7 +201,9 @@ async def as_default(schema: Schema, text: str) -> str:
     """Return the name of the sequence that the argument of ``nextval`` means."""
     written = re.sub(r'(?i)^"?public"?\.', "", text)
     name = exact(written)
-    if name == written and (schema.postgres or await schema.catalog.sequence(schema.transaction, name) is None):
+    if name == written and (
+        schema.dialect.folds_names or await schema.catalog.sequence(schema.transaction, name) is None
+    ):
         name = name.lower()
     put(schema, name, await own(schema, name))  # so that DROP SEQUENCE conflicts with this transaction
     return name

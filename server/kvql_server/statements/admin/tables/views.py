@@ -71,7 +71,7 @@ async def create(transaction: Transaction, call: Call) -> Result:
     fields = await fields_of(schema, request, command.columns, call.principal)
     if [field.name for field in fields[: len(record.fields)]] != [field.name for field in record.fields]:
         raise errors.error(INVALID_DEFINITION, "cannot drop or rename columns of a view", hint="drop the view first")
-    if (schema.postgres or record.readers) and any(
+    if (not schema.dialect.replaces_view_types or record.readers) and any(
         a.type != b.type for a, b in zip(record.fields, fields, strict=False)
     ):
         raise errors.error(INVALID_DEFINITION, "cannot change data type of view column", hint="drop the view first")

@@ -1,0 +1,157 @@
+"""Name each difference between KVQL's own rules and PostgreSQL's (ADR 45).
+
+Requests and stored definitions carry the flag ``postgres``. Only ``dialect_of`` tests it; all other code asks the
+dialect for one difference. To add a difference, give it KVQL's value in ``Dialect`` and the other one in ``_Postgres``.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Protocol
+
+from kvql import errors
+
+
+class Dialect:
+    """The rules of a statement or of a stored definition. The values here are KVQL's own."""
+
+    __slots__ = ()
+
+    name: str = "kvql"
+    """The name in ``PRAGMA rules``. It is part of the stored form of an index."""
+    postgres: bool = False
+    """The flag to write into a request or a stored definition. It is copied, never tested."""
+
+    # names
+    folds_names: bool = False
+    """A name inside a text, as in ``nextval('Ids')``, means its lower case unless it has double quotes."""
+    names_columns_internally: bool = False
+    """A result column without AS is called ``int4``, ``btrim`` or ``array``, whatever was written."""
+    fields_hide_keywords: bool = True
+    """A field of a document hides ``current_date`` and its like, and the word in ``array[1]``."""
+    columns_hide_pair: bool = False
+    """In every source, a column called ``key`` or ``value`` hides the key or the value of the pair."""
+    prefers_aliases: bool = True
+    """WHERE and HAVING know the aliases of the result, and an alias can hide a field."""
+    refuses_ambiguous_results: bool = False
+    """ORDER BY and GROUP BY fail for a name that two different result columns have."""
+    has_global_index_names: bool = False
+    """The name of an index is unique in the store, and not only in its namespace."""
+
+    # the types of expressions
+    infers_literal_types: bool = False
+    """A quoted constant gets the type that its place needs."""
+    resolves_overloads: bool = False
+    """The SQL types of the operands choose an operator or a function, its implicit casts and the type of its result."""
+    unifies_columns: bool = False
+    """Each column of VALUES, of a set operation and of a recursive query has one type."""
+    types_documents: bool = False
+    """The fields of documents are columns, with the types that were seen in them."""
+    casts_limits: bool = False
+    """LIMIT and OFFSET convert any value. Otherwise a parameter must be an integer."""
+
+    # values
+    has_exact_types: bool = False
+    """Types such as ``smallint``, ``real``, ``char`` and ``bytea`` have their own ranges and spellings."""
+    has_time_zones: bool = False
+    """Times are read and computed in the zone of the session. Otherwise all are in UTC."""
+    has_json_scalars: bool = False
+    """A number, a text or ``null`` in a JSON column stays JSON. Otherwise it is the plain value."""
+    nan_is_null: bool = True
+    """NaN is stored as NULL, as pandas means it."""
+    nulls_are_largest: bool = False
+    """NULL is sorted after all values, and so comes first with DESC."""
+    assigns_items_from_one: bool = False
+    """In ``SET a[1] = …``, the subscripts of an array column count from 1."""
+
+    # writes
+    casts_on_assignment: bool = False
+    """A value for a column is converted by the type of its expression, and a text column takes every type."""
+    assigns_bits: bool = True
+    """A boolean column takes 0 and 1, and an integer column takes TRUE and FALSE."""
+    trims_excess_spaces: bool = False
+    """A text that is too long only by spaces at its end is cut, and not refused."""
+    insert_creates_namespaces: bool = True
+    """INSERT creates a namespace that it names. Otherwise it creates only that of the session."""
+    conflicts_on_any_index: bool = False
+    """ON CONFLICT without a target covers the unique indexes, even in a namespace without constraints."""
+
+    # queries and definitions
+    has_implicit_from: bool = True
+    """A query without FROM can read the namespace of the session."""
+    nulls_missing_rows: bool = False
+    """The whole row of a subquery is NULL where an outer join finds no partner for it."""
+    numbers_integer_keys: bool = True
+    """A lone INTEGER PRIMARY KEY counts by itself, as in SQLite."""
+    replaces_view_types: bool = True
+    """CREATE OR REPLACE VIEW can change the type of a column, unless another view reads it."""
+    has_row_security_setting: bool = False
+    """With ``row_security = off``, a query fails if rights hide rows from it."""
+
+    # messages
+    suggests_undo: bool = True
+    """After DROP, a notice says how to restore the namespace."""
+    version_format: str = "{own}"
+    """The result of ``version()``."""
+    has_specific_codes: bool = False
+    """An error has PostgreSQL's SQLSTATE where KVQL has a more general one."""
+    row_width_code: str = errors.INVALID
+    """The SQLSTATE for a row of INSERT with too many or too few values."""
+
+
+class _Postgres(Dialect):
+    __slots__ = ()
+
+    name = "postgres"
+    postgres = True
+
+    folds_names = True
+    names_columns_internally = True
+    fields_hide_keywords = False
+    columns_hide_pair = True
+    prefers_aliases = False
+    refuses_ambiguous_results = True
+    has_global_index_names = True
+
+    infers_literal_types = True
+    resolves_overloads = True
+    unifies_columns = True
+    types_documents = True
+    casts_limits = True
+
+    has_exact_types = True
+    has_time_zones = True
+    has_json_scalars = True
+    nan_is_null = False
+    nulls_are_largest = True
+    assigns_items_from_one = True
+
+    casts_on_assignment = True
+    assigns_bits = False
+    trims_excess_spaces = True
+    insert_creates_namespaces = False
+    conflicts_on_any_index = True
+
+    has_implicit_from = False
+    nulls_missing_rows = True
+    numbers_integer_keys = False
+    replaces_view_types = False
+    has_row_security_setting = True
+
+    suggests_undo = False
+    version_format = "PostgreSQL {emulated} ({own})"
+    has_specific_codes = True
+    row_width_code = errors.SYNTAX
+
+
+KVQL: Final = Dialect()
+POSTGRES: Final[Dialect] = _Postgres()
+
+
+class _Flagged(Protocol):
+    @property
+    def postgres(self) -> bool: ...
+
+
+def dialect_of(flagged: _Flagged) -> Dialect:
+    """Return the dialect of a request, or of a stored column, index or constraint."""
+    return POSTGRES if flagged.postgres else KVQL
