@@ -13,18 +13,16 @@ import msgspec
 from kvql_server.engines import base
 from kvql_server.engines.disk.files import SEE, File, Files, Reader, write_all
 
-FORMAT: Final = 9
+FORMAT: Final = 10
 """The format of a store's files. It is increased when older releases would misread a new store. Since format 2, dropped
 namespaces keep their pairs under another name. Since format 3, data in the log may be escaped (``record.escape``).
 Since format 4, namespaces can have indexes: an older release would let pairs violate the unique ones. Since format 6,
 declared fields can have defaults: an older release would ignore them, and lose them when it changes the namespace.
 Since format 7, layers can take the place of the checkpoint. Since format 8, they can have the entries of indexes,
 which an older release would take for namespaces. Since format 9, the catalog can have constraints, sequences and views,
-which an older release would ignore."""
+which an older release would ignore. Since format 10, rows can have values that JSON lacks (``docs/format/rows.md``)."""
 COMPRESSED: Final = 5
 """The lowest format in etcd, where the log is compressed. It is otherwise the same as format 4."""
-WITHOUT_LAYERS: Final = 6
-"""The highest format in etcd, where a store has no layers."""
 NAME: Final = "MANIFEST"
 
 
@@ -171,7 +169,7 @@ def write(files: Files, folder: str, manifest: Manifest) -> None:
     path = os.path.join(folder, NAME)
     newest = manifest.format  # a copy keeps its format
     if files.compresses:
-        newest = min(max(newest, COMPRESSED), WITHOUT_LAYERS)
+        newest = max(newest, COMPRESSED)
     write_whole(files, path + ".tmp", encode(msgspec.structs.replace(manifest, format=newest)))
     files.rename(path + ".tmp", path)
     files.sync_folder(folder)

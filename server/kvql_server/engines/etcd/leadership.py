@@ -33,7 +33,7 @@ from kvql_server.engines.etcd.cluster import Cluster, delete, get, is_absent, is
 
 _log: Final = logging.getLogger(__name__)
 
-FORMAT: Final = b"4"
+FORMAT: Final = b"5"
 """Since format 2, extents may be compressed. Since format 3, MANIFEST has format 6. Since format 4, the catalog can
 have constraints, sequences and views."""
 LEADER: Final = b"leader"

@@ -15,8 +15,9 @@ import msgspec
 from kvql.values import Json
 from kvql_server.engines.base import Removed, WholeEntry
 
-FORMAT: Final = 2
-"""Since format 2, the catalog can have constraints, sequences and views."""
+FORMAT: Final = 3
+"""Since format 2, the catalog can have constraints, sequences and views. Since format 3, rows can have values that
+JSON lacks (``docs/format/rows.md``)."""
 NEVER: Final = 2**63 - 1
 RECORD_BYTES: Final = 15_000_000
 """The maximum size of a record. MongoDB allows a document 16 MiB."""

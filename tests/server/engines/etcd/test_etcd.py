@@ -419,7 +419,7 @@ def test_a_missing_certificate_is_named(monkeypatch: pytest.MonkeyPatch) -> None
 async def test_a_newer_store_is_refused() -> None:
     etcd = FakeEtcd()
     await opened(etcd).close()
-    etcd.keys[b"store/format"].value = b"5"
+    etcd.keys[b"store/format"].value = b"99"
     with pytest.raises(base.NewerFormat, match="use a newer release"):
         opened(etcd)
 

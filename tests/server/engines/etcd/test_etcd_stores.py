@@ -95,6 +95,7 @@ def test_a_copy_in_a_folder_is_not_compressed(etcd: FakeEtcd, tmp_path: Path) ->
     path = next((tmp_path / "copy").glob("checkpoint-*"))
     assert not checkpoint_file.read_header(OsFiles().open(str(path)), str(path))[0].compressed
     assert run("copy", "--from", tmp_path / "copy", "--to", "etcd://127.0.0.1/other").exit_code == 0
+    assert manifest.read(OsFiles(), str(tmp_path / "copy")).format == manifest.FORMAT  # older releases refuse it
     assert hash_of(tmp_path / "copy") == hash_of("etcd://127.0.0.1/other") == hash_of(URL)
 
 
@@ -230,7 +231,6 @@ def test_a_standby_of_an_older_release_goes_on_until_it_should_lead(
             errors.append(str(e))
 
     with monkeypatch.context() as newer:
-        newer.setattr(manifest, "WITHOUT_LAYERS", manifest.FORMAT + 1)
         newer.setattr(manifest, "COMPRESSED", manifest.FORMAT + 1)
         commit(engine, Put("a", "k", 1))
         engine.checkpoint()

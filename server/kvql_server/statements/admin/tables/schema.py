@@ -21,6 +21,7 @@ from kvql_server.catalog.auth import ADMIN, READ, is_of_catalog, rights_on
 from kvql_server.catalog.records import NAMESPACE, Constraint, Field, Index, Namespace, encode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
+from kvql_server.statements import formats
 from kvql_server.transaction import Transaction
 
 TABLE, VIEW, SEQUENCE, INDEX = "TABLE", "VIEW", "SEQUENCE", "INDEX"
@@ -28,7 +29,6 @@ WRONG_KIND: Final = "42809"
 INVALID_DEFINITION: Final = "42P16"
 WRONG_STATE: Final = "55000"
 _RESERVED: Final = "42939"
-_IN_USE: Final = "55006"
 NAME_LENGTH_MAX: Final = 64
 _Part = TypeVar("_Part", Field, Index, Constraint)
 
@@ -59,9 +59,7 @@ class Schema:
 
     def check_format(self) -> None:
         """Raise 55006 if an older release, which would ignore the new parts of the catalog, can write to the store."""
-        if getattr(self.call.engine, "has_old_format", False):
-            hint = "close all programs that use the folder, and open it again"
-            raise errors.error(_IN_USE, "the store still has the format of an older release", hint=hint)
+        formats.require(self.call.engine, formats.CONSTRAINTS)
 
     # ── records ───────────────────────────────────────────────────────────────────────────────────────────────────
 
