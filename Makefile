@@ -101,6 +101,7 @@ check-others: $(STAMP)
 	@$(RUN) tools/check_english.py
 	@$(RUN) tools/make_grammar.py --check
 	@$(RUN) tools/make_sync.py --check
+	@$(RUN) tools/make_types.py --check
 	@$(RUN) tools/make_reference.py --check
 	@$(RUN) tools/make_settings.py --check
 	@$(RUN) tools/golden_coverage.py
@@ -121,6 +122,7 @@ sync: $(STAMP) ## generate kvql/_sync from kvql/_async
 	@$(RUN) tools/make_sync.py
 
 reference: $(STAMP) ## write docs/reference from the grammar and by running its examples, and docs/settings.md
+	@$(RUN) tools/make_types.py
 	@$(RUN) tools/make_reference.py
 	@$(RUN) tools/make_settings.py
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import re
-from datetime import UTC, datetime, time, timedelta, timezone
+from datetime import UTC, datetime, timedelta, timezone
 from decimal import Decimal
-from typing import Any, Final
+from typing import Final
 
 from kvql import errors
 from kvql.errors import Error
@@ -90,37 +90,6 @@ def _day(text: str) -> datetime:
         return datetime(*numbers, tzinfo=UTC).replace(tzinfo=None)
     except ValueError:
         raise OutOfRangeError from None
-
-
-def clock_text(clock: time) -> str:
-    """Return a time of day in the spelling in which it is stored. These texts are sorted as the times are."""
-    return clock.isoformat().rstrip("0") if clock.microsecond else clock.isoformat()
-
-
-def to_clock(value: Any) -> str:
-    """Convert a text, a timestamp or an interval to a time of day. Raise ``ValueError`` for a wrong text."""
-    if type(value) is str:
-        if re.fullmatch(r"24:00(:00)?", value.strip()):
-            return "24:00:00"
-        value = read_time(re.sub(r"^(\d\d)(\d\d)(\d\d)$", r"\1:\2:\3", value), EPOCH)
-    elif isinstance(value, timedelta):
-        value = EPOCH + value % timedelta(days=1)
-    return clock_text(value.time())
-
-
-def to_uuid(text: str) -> str:
-    digits = text[1:-1] if text[:1] + text[-1:] == "{}" else text
-    if not re.fullmatch(r"[0-9a-fA-F]{4}(?:-?[0-9a-fA-F]{4}){7}", digits):
-        raise ValueError
-    digits = digits.replace("-", "").lower()
-    return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
-
-
-def to_inet(text: str) -> str:
-    from ipaddress import ip_interface
-
-    address = ip_interface(text)
-    return str(address.ip if address.network.prefixlen == address.max_prefixlen else address)
 
 
 _AMOUNT: Final = r"(?:([+-]?[\d.]+){})?"

@@ -1,16 +1,23 @@
 """List the types that a statement can name, each with its name and number in PostgreSQL.
 
 Several of them have values of the same ``Type``: a ``date`` is a TIMESTAMP at midnight, a ``uuid`` or ``time`` is a
-TEXT in one spelling, and an array is JSON.
+TEXT in one spelling, and an array is JSON. The list is generated from the records of the types, which the server has in
+``kvql_server.sql.expressions.library.types``.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple, TypeAlias
 
 from kvql import errors
+from kvql._gen.types import TYPES
 from kvql.values.types import Type
+
+Modifier: TypeAlias = Literal["", "length", "precision", "digits"]
+"""What the arguments of a type mean: nothing, characters, the digits of a second, or a precision and a scale."""
+Row: TypeAlias = tuple[str, int, int, int, str, int, str, Modifier, str]
+"""The name, the OIDs of the type, its arrays and its items, the stored type, size, category, modifier and spellings."""
 
 
 class SqlType(NamedTuple):
@@ -30,26 +37,33 @@ class SqlType(NamedTuple):
     array_oid: int = 0
     element_oid: int = 0
     arguments: tuple[int, ...] = ()
+    takes: Modifier = ""
+    fields: tuple[SqlType, ...] = ()
+    """The types of the fields of a record, or of the records in an array, if they are known."""
 
     @property
     def element(self) -> SqlType | None:
         """The type of the items, if this is an array."""
-        return BY_OID[self.element_oid].sized(self.arguments) if self.element_oid else None
+        return self._related(self.element_oid) if self.element_oid else None
 
     @property
     def array(self) -> SqlType:
         """The type of arrays of this type. An array of arrays has the type of its items."""
-        return BY_OID[self.array_oid].sized(self.arguments) if self.array_oid else self
+        return self._related(self.array_oid) if self.array_oid else self
+
+    def _related(self, oid: int) -> SqlType:
+        related = BY_OID[oid].sized(self.arguments)
+        return related._replace(fields=self.fields) if self.fields else related
 
     @property
     def modifier(self) -> int:
         """The arguments as one number, which PostgreSQL calls ``typmod``."""
-        name, sizes = self.name.lstrip("_"), (*self.arguments, 0)
-        if not self.arguments or name not in _SIZED:
+        if not self.arguments or not self.takes:
             return -1
-        if name == "numeric":
+        sizes = (*self.arguments, 0)
+        if self.takes == "digits":
             return (sizes[0] << 16 | sizes[1]) + 4
-        return sizes[0] + 4 if name in ("varchar", "bpchar") else sizes[0]
+        return sizes[0] + 4 if self.takes == "length" else sizes[0]
 
     @property
     def written(self) -> str:
@@ -58,7 +72,7 @@ class SqlType(NamedTuple):
             return self.title
         if (element := self.element) is not None:
             return f"{element.written}[]"
-        sizes = (*self.arguments, 0)[: 2 if self.name == "numeric" else 1]
+        sizes = (*self.arguments, 0)[: 2 if self.takes == "digits" else 1]
         head, word, tail = self.title.partition(" with")
         return f"{head}({','.join(map(str, sizes))}){word}{tail}"
 
@@ -68,70 +82,36 @@ class SqlType(NamedTuple):
         return self if sizes == self.arguments else self._replace(arguments=sizes)
 
 
-_SIZED: Final = ("numeric", "varchar", "bpchar", "time", "timestamp", "timestamptz")
-
-# the name, its number, that of its arrays, the stored type, size, category, and the names in SQL with the title first
-_TABLE: Final = (
-    ("bool", 16, 1000, Type.BOOLEAN, 1, "B", "boolean"),
-    ("int2", 21, 1005, Type.INTEGER, 2, "N", "smallint,tinyint"),
-    ("int4", 23, 1007, Type.INTEGER, 4, "N", "integer,int,mediumint"),
-    ("int8", 20, 1016, Type.INTEGER, 8, "N", "bigint,unsigned big int"),
-    ("numeric", 1700, 1231, Type.DECIMAL, -1, "N", "numeric,decimal,dec"),
-    ("float4", 700, 1021, Type.FLOAT, 4, "N", "real"),
-    ("float8", 701, 1022, Type.FLOAT, 8, "N", "double precision,float,double"),
-    ("text", 25, 1009, Type.TEXT, -1, "S", "text,string,clob,ntext,tinytext,mediumtext,longtext"),
-    ("varchar", 1043, 1015, Type.TEXT, -1, "S", "character varying,char varying,varying character,nvarchar,varchar2"),
-    ("char", 18, 1002, Type.TEXT, 1, "Z", '"char"'),
-    ("bpchar", 1042, 1014, Type.TEXT, -1, "S", "character,char,nchar,native character"),
-    ("name", 19, 1003, Type.TEXT, 64, "S", "name"),
-    ("bytea", 17, 1001, Type.BYTES, -1, "U", "bytea,bytes,blob,binary,varbinary"),
-    ("date", 1082, 1182, Type.TIMESTAMP, 4, "D", "date"),
-    ("time", 1083, 1183, Type.TEXT, 8, "D", "time without time zone"),
-    ("timestamp", 1114, 1115, Type.TIMESTAMP, 8, "D", "timestamp without time zone,datetime"),
-    ("timestamptz", 1184, 1185, Type.TIMESTAMP, 8, "D", "timestamp with time zone"),
-    ("interval", 1186, 1187, Type.INTERVAL, 16, "T", "interval"),
-    ("uuid", 2950, 2951, Type.TEXT, 16, "U", "uuid"),
-    ("inet", 869, 1041, Type.TEXT, -1, "I", "inet"),
-    ("json", 114, 199, Type.JSON, -1, "U", "json"),
-    ("jsonb", 3802, 3807, Type.JSON, -1, "U", "jsonb"),
-    ("jsonpath", 4072, 4073, Type.TEXT, -1, "U", "jsonpath"),
-    ("oid", 26, 1028, Type.INTEGER, 4, "N", "oid"),
-    ("xid", 28, 1011, Type.INTEGER, 4, "U", "xid"),
-    ("regproc", 24, 1008, Type.INTEGER, 4, "N", "regproc"),
-    ("regclass", 2205, 2210, Type.INTEGER, 4, "N", "regclass"),
-    ("regtype", 2206, 2211, Type.INTEGER, 4, "N", "regtype"),
-    ("regnamespace", 4089, 4090, Type.INTEGER, 4, "N", "regnamespace"),
-    ("regrole", 4096, 4097, Type.INTEGER, 4, "N", "regrole"),
-    ("int2vector", 22, 0, Type.JSON, -1, "A", "int2vector"),
-    ("oidvector", 30, 0, Type.JSON, -1, "A", "oidvector"),
-    ("aclitem", 1033, 1034, Type.TEXT, 12, "U", "aclitem"),
-    ("pg_node_tree", 194, 0, Type.TEXT, -1, "Z", "pg_node_tree"),
-    ("record", 2249, 2287, Type.JSON, -1, "P", "record"),
-    ("void", 2278, 0, Type.TEXT, 4, "P", "void"),
-    ("any", 2276, 0, Type.NULL, 4, "P", "any"),
-)
-VECTORS: Final = {"int2vector": 21, "oidvector": 26}
-"""The arrays of PostgreSQL's catalog that count from 0, each with the number of its items' type."""
-
-
-def _by_names() -> dict[str, SqlType]:
-    out: dict[str, SqlType] = {}
-    for name, oid, array_oid, stored, size, category, spellings in _TABLE:
-        names = [*spellings.split(","), name]
-        out |= dict.fromkeys(
-            names, SqlType(name, oid, stored, names[0], size, category, array_oid, VECTORS.get(name, 0))
-        )
-        if array_oid:
-            array = SqlType(f"_{name}", array_oid, Type.JSON, f"{names[0]}[]", -1, "A", 0, oid)
-            out |= dict.fromkeys([array.name, *[f"{one}[]" for one in names]], array)
-    return out
-
-
-SQL_TYPES: Final = _by_names()
+SQL_TYPES: Final[dict[str, SqlType]] = {}
 """The types by all their names in lower case, also ``text[]``."""
-BY_OID: Final = {one.oid: one for one in SQL_TYPES.values()}
-TYPE_NAMES: Final = {name: one.stored for name, one in SQL_TYPES.items()}
+BY_OID: Final[dict[int, SqlType]] = {}
+TYPE_NAMES: Final[dict[str, Type]] = {}
 """The type of the values for each name."""
+
+
+def add(row: Row) -> None:
+    """List a type and the type of its arrays."""
+    name, oid, array_oid, element_oid, stored, size, category, takes, spellings = row
+    names = [*spellings.split(","), name] if spellings else [name]
+    _list(SqlType(name, oid, Type[stored], names[0], size, category, array_oid, element_oid, (), takes), names)
+    if array_oid:
+        array = SqlType(f"_{name}", array_oid, Type.JSON, f"{names[0]}[]", -1, "A", 0, oid, (), takes)
+        _list(array, [array.name, *[f"{one}[]" for one in names]])
+
+
+def _list(sql: SqlType, names: list[str]) -> None:
+    if BY_OID.get(sql.oid) != sql:  # keep the object that is listed, because some code compares with ``is``
+        BY_OID[sql.oid] = sql
+    for name in names:
+        SQL_TYPES[name] = BY_OID[sql.oid]
+        TYPE_NAMES[name] = sql.stored
+
+
+for _row in TYPES:
+    add(_row)
+
+VECTORS: Final = frozenset({one.name for one in BY_OID.values() if one.element_oid and one.name[0] != "_"})
+"""The arrays of PostgreSQL's catalog, which count from 0."""
 OF_STORED: Final = {
     SQL_TYPES[name].stored: SQL_TYPES[name]
     for name in ("any", "bool", "int8", "numeric", "float8", "timestamptz", "text", "bytea", "jsonb", "interval")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from datetime import UTC, date, datetime, timedelta
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final
@@ -122,6 +122,11 @@ def shifted(time: datetime, interval: timedelta) -> datetime:
 def to_interval_micros(value: timedelta) -> int:
     """Return the length of an interval in microseconds."""
     return value // MICROSECOND
+
+
+def clock_text(clock: time) -> str:
+    """Return a time of day in the spelling in which it is stored. These texts are sorted as the times are."""
+    return clock.isoformat().rstrip("0") if clock.microsecond else clock.isoformat()
 
 
 def timestamp_text(value: datetime) -> str:

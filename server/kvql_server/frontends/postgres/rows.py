@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Sequence
-from datetime import datetime
-from decimal import Decimal
 from operator import itemgetter
 from typing import Any, Final
 
@@ -13,9 +11,9 @@ from kvql.result import Result
 from kvql.values import Json, Type, type_of
 from kvql.values.sql_types import OF_STORED, SqlType
 from kvql_server.frontends.postgres import wire
-from kvql_server.frontends.postgres.values import NULL, encoder, fitted, packing, sized
+from kvql_server.frontends.postgres.values import encoder, record_of
 from kvql_server.sql.describing import Column
-from kvql_server.sql.expressions.library.output import float_text
+from kvql_server.sql.expressions.library.types.base import NULL, sized
 
 Row = tuple[Any, ...]
 TEXT: Final = OF_STORED[Type.TEXT]
@@ -96,43 +94,7 @@ def _each(function: Callable[[int], bytes], sizes: list[int]) -> Sequence[bytes]
 
 def _together(values: Sequence[Any], sql: SqlType, is_binary: int, zone: str) -> list[bytes] | None:
     """Encode values of one Python type as ``encoder`` does, or return None if there is no faster way."""
-    kind = type(values[0])
     if type_of(values[0]) is not sql.stored:
         return None
-    if kind is int:
-        fitted(min(values), sql)
-        fitted(max(values), sql)
-    if is_binary and sql.name not in ("text", "varchar"):
-        form = packing(sql) if sql.name in _TEXTS else None
-        return None if form is None else list(map(form.pack, values))
-    if sql.name not in _TEXTS or (zone and sql.name == "timestamptz"):
-        return None
-    cells = _TEXTS[sql.name](values).encode().split(b"\0")
-    return cells if len(cells) == len(values) else None
-
-
-def _decimals(values: Sequence[Decimal]) -> str:
-    text = "\0".join(map(str, values))
-    return "\0".join([f"{value:f}" for value in values]) if "E" in text else text
-
-
-def _floats(values: Sequence[float]) -> str:
-    return "\0".join([repr(one).removesuffix(".0") if -1e15 < one < 1e15 else float_text(one) for one in values])
-
-
-def _times(values: Sequence[datetime], offset: str = "") -> str:
-    texts = [text[:26].rstrip("0") if text[19] == "." else text[:19] for text in map(datetime.isoformat, values)]
-    return f"{offset}\0".join(texts).replace("T", " ") + offset
-
-
-_TEXTS: Final[dict[str, Callable[[Sequence[Any]], str]]] = {
-    **dict.fromkeys(("text", "varchar", "uuid", "time"), "\0".join),
-    **dict.fromkeys(("int2", "int4", "int8"), lambda values: ("%d\0" * len(values) % tuple(values))[:-1]),
-    "bool": lambda values: "\0".join(map("ft".__getitem__, values)),
-    "numeric": _decimals,
-    "float8": _floats,
-    "date": lambda values: "\0".join([value.date().isoformat() for value in values]),
-    "timestamp": _times,
-    "timestamptz": lambda values: _times(values, "+00"),
-}
-"""For usual types, a function that returns the texts of many values, with a zero between them."""
+    record = record_of(sql, zone)
+    return record.pack_all(values) if is_binary else record.send_texts(values)

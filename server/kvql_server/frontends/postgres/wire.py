@@ -11,6 +11,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.result import Notice
 from kvql_server.sql.describing import Column
+from kvql_server.sql.expressions.library.types.base import decoded
 from kvql_server.sql.expressions.postgres.codes import code_of
 
 VIOLATION: Final = "08P01"
@@ -93,16 +94,6 @@ class Messages:
         while at < min(len(data), 256):
             yield chr(data[at])
             at += 1 + max(4, int.from_bytes(data[at + 1 : at + 5]))
-
-
-def decoded(data: bytes) -> str:
-    try:
-        if 0 not in data:
-            return data.decode()
-        wrong = 0
-    except UnicodeDecodeError as e:
-        wrong = data[e.start]
-    raise errors.error("22021", f'invalid byte sequence for encoding "UTF8": 0x{wrong:02x}')
 
 
 class Body:

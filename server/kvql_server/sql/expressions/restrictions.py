@@ -222,9 +222,7 @@ def _typed(
     if own.name.startswith("reg") or any(sql and sql.stored is not own.stored for sql in cast):
         return None
     converts = (
-        any(cast)
-        or own.name in casts.SPELT
-        or (rules.dialect.infers_literal_types and own.name not in ("text", "varchar"))
+        any(cast) or casts.is_spelt(own) or (rules.dialect.infers_literal_types and own.name not in ("text", "varchar"))
     )
     return Written(op, field, places, cast if converts else (), rules)
 

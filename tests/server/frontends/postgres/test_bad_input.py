@@ -11,6 +11,7 @@ from kvql_server.frontends.postgres import copy_formats, session, values, wire
 from kvql_server.frontends.postgres.server import PostgresServer
 from kvql_server.frontends.postgres.wire import message, texts
 from kvql_server.frontends.shared import listener
+from kvql_server.sql.expressions.library.types.base import NULL, sized
 from msgspec.structs import replace
 
 from kvql.errors import Error
@@ -31,7 +32,7 @@ def parse(text, name=""):
 
 
 def bind(*given, portal=""):
-    cells = b"".join(map(values.sized, given))
+    cells = b"".join(NULL if cell is None else sized(cell) for cell in given)
     return message(b"B", texts(portal, "") + struct.pack("!hh", 0, len(given)) + cells + bytes(2))
 
 
@@ -123,13 +124,13 @@ def test_the_reader_does_not_depend_on_how_bytes_arrive(seed):
 def test_damaged_values_and_rows_raise_only_known_errors():
     rng, classes = random.Random(1), set()
     for sql in BY_OID.values():
-        array = struct.pack("!iiIii", 1, 0, sql.element_oid, 1, 1) + values.sized(bytes(8))
+        array = struct.pack("!iiIii", 1, 0, sql.element_oid, 1, 1) + sized(bytes(8))
         for data in (array, bytes(4), bytes(8), bytes(16), b"{1}", b"2020-01-01", b"1") * 10:
             try:
                 values.decoder(sql.oid, rng.randrange(2), "")(damaged(rng, data))
             except Error as e:
                 classes.add(e.sqlstate[:2])
-    assert classes == {"08", "0A", "22"}
+    assert classes == {"0A", "22"}
     samples = {"text": b"a\\n\\1\n", "csv": b'"a""\n"\n', "binary": copy_formats.BINARY_HEAD + b"\0\1" + bytes(4)}
     for name, data in [*samples.items()] * 200:
         rows = copy_formats.Rows(copy_formats.Format({"format": name}, ["a"]))

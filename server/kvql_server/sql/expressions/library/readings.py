@@ -31,7 +31,6 @@ OF_VALUE: Final[Types] = ANY - {Type.INTERVAL}
 OF_FIELD: Final[Types] = frozenset({Type.BOOLEAN, Type.INTEGER, Type.DECIMAL, Type.TEXT, Type.JSON})
 TIME: Final[Types] = frozenset({Type.TIMESTAMP})
 _CASTS: Final = {kind: casts.caster(kind.name, ()) for kind in ANY}
-_CAST_ALWAYS: Final = casts.SPELT | {f"_{name}" for name in casts.SPELT}
 DAYS_FROM_NOW: Final = {"now": None, "today": 0, "tomorrow": 1, "yesterday": -1}
 """The words that are times under PostgreSQL's rules."""
 _TIME_LENGTH_MAX: Final = 64
@@ -74,7 +73,7 @@ def read(value: Any, types: Types) -> Any:
     and the constant is a text that cannot be converted."""
     kind = type(value)
     if kind is str and types:
-        if (sql := declared(types)) is not None and sql.name in _CAST_ALWAYS:
+        if (sql := declared(types)) is not None and casts.is_spelt(sql.element or sql):
             return casts.caster(sql.name)(value)
         if isinstance(types, Member) and (json := as_member(value)) is not value:
             return json
@@ -99,7 +98,7 @@ def read_all(constants: Sequence[Any], types: Types) -> list[Any]:
 def may_change(kind: type | None, types: Types) -> bool:
     """Return whether ``read`` can change a constant of this Python type."""
     if kind is str:
-        if (sql := declared(types)) is not None and sql.name in _CAST_ALWAYS:
+        if (sql := declared(types)) is not None and casts.is_spelt(sql.element or sql):
             return True
         return bool(types) and (Type.TEXT not in types or Type.JSON in types or Type.TIMESTAMP in types)
     return types & NUMBERS == {Type.FLOAT} if kind is Decimal else kind is float and Type.FLOAT not in types

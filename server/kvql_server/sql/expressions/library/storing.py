@@ -12,9 +12,9 @@ from kvql import errors
 from kvql.values import Type, display, timestamp_text, type_of
 from kvql.values.sql_types import SqlType, named
 from kvql_server.sql.expressions.fields import plain
-from kvql_server.sql.expressions.library import arrays, casts
+from kvql_server.sql.expressions.library import arrays, casts, types
 from kvql_server.sql.expressions.library.environment import OWN, Rules
-from kvql_server.sql.expressions.library.readings import ANY, NUMBERS, OF_FIELD
+from kvql_server.sql.expressions.library.readings import ANY, OF_FIELD
 
 _ONLY_NESTED: Final = "a field of this type holds an object or an array"
 
@@ -28,11 +28,7 @@ def storer(column: str, name: str, arguments: tuple[int, ...] = (), rules: Rules
     cast, taken = casts.caster(name, () if has_length else arguments, rules), _taken(sql, rules)
     if rules.dialect.has_json_scalars and sql.name in ("json", "jsonb"):
         cast, taken = casts.json_value, OF_FIELD
-    is_plain = (
-        not arguments
-        and sql.name not in casts.SPELT
-        and not (rules.dialect.has_exact_types and sql.name in (*casts.RANGES, "bpchar"))
-    )
+    is_plain = not arguments and not types.of(sql, rules).narrows
     as_it_is = {Type.TEXT: str, Type.INTEGER: int, Type.BOOLEAN: bool}.get(target) if is_plain else None
 
     def stored(value: Any) -> Any:
@@ -41,7 +37,7 @@ def storer(column: str, name: str, arguments: tuple[int, ...] = (), rules: Rules
         found = type_of(value)
         is_bit = {found, target} == {Type.BOOLEAN, Type.INTEGER} and value in (0, 1) and rules.dialect.assigns_bits
         if found not in taken and not is_bit:
-            shown = sql.title if sql.name in casts.SPELT or sql.element_oid or target is Type.NULL else target.name
+            shown = sql.title if casts.is_spelt(sql) or sql.element_oid or target is Type.NULL else target.name
             hint = _ONLY_NESTED if shown == "JSON" else f"a cast may help: CAST(… AS {shown})"
             hint = "declare the column as bytea" if target is Type.NULL else hint
             message = f"column {column} is of type {shown} but the value is {found.name}"
@@ -62,8 +58,7 @@ def _taken(sql: SqlType, rules: Rules) -> frozenset[Type]:
         return ANY - {Type.BYTES}  # they would come back as a text
     if rules.dialect.casts_on_assignment and sql.category == "S":
         return ANY
-    others = NUMBERS if sql.stored in NUMBERS else (Type.TIMESTAMP, Type.INTERVAL) if sql.name == "time" else ()
-    return frozenset({sql.stored, Type.TEXT, *others})
+    return types.of(sql).assignable | {sql.stored, Type.TEXT}
 
 
 def _fitted(value: Any, name: str, length: int, rules: Rules) -> Any:

@@ -14,8 +14,9 @@ from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType
 from kvql_server.sql.expressions import values
 from kvql_server.sql.expressions.comparands import converted
 from kvql_server.sql.expressions.items import Item, deepest, only
-from kvql_server.sql.expressions.library import arrays, casts, origins, output
+from kvql_server.sql.expressions.library import arrays, casts, origins
 from kvql_server.sql.expressions.library.readings import DAYS_FROM_NOW
+from kvql_server.sql.expressions.library.types import of as record_of
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
@@ -125,9 +126,11 @@ def assigned(builder: Builder, item: Item, sql: SqlType) -> Item:
 
 
 def cast(builder: Builder, item: Item, sql: SqlType) -> Item:
-    own, zone = sql_of(item), builder.rules.zone
     builder.settle(item)
-    _check_cast(own, sql)
+    _check_cast(sql_of(item), sql)
+    item = _with_words_read(builder, item) if sql.category == "D" else item
+    own = sql_of(item)
+    target = record_of(sql, builder.rules)
     if sql.name.startswith("reg") and item.types == {Type.TEXT}:
         is_number = (
             item.known is not None and item.kind is str and builder.constants.derive(str.isdigit, item.known).value
@@ -135,33 +138,28 @@ def cast(builder: Builder, item: Item, sql: SqlType) -> Item:
         item = item if is_number else _called(builder, f"{sql.name}in", item)
     elif sql.category == "S":
         item = item if own is BOOL else shown(builder, item)
-    elif sql.category == "D":
-        if item.known is not None and item.kind is str and builder.constants.derive(_is_relative, item.known).value:
-            item, own = (
-                builder.known(builder.constants.derive(partial(_relative, zone), item.known, builder.constants.now)),
-                MOMENT,
-            )
-        if zone and own.stored is Type.TIMESTAMP and (own.name == "timestamptz") != (sql.name == "timestamptz"):
-            convert = zones.on_clocks_of if own.name == "timestamptz" else zones.moment_of
-            item = computed(builder, partial(convert, zone), TIMESTAMP, item)
     elif sql.name in JSONS and own.name in JSONS:
         builder.is_special = True
         return marked(replace(item, is_given=False, parts=[]), sql)
-    elif own.element is not None and sql.element is not None and sql.element.category == "S":
-        item = (
-            computed(builder, partial(output.text_of, sql=own.element.array, zone=zone), TEXT, item)
-            if own.element.category == "D"
-            else item
-        )
-    elif (own.name, sql.name) == ("float4", "float8"):
-        item = computed(builder, casts.single, FLOAT8, item)
-    elif own.stored is Type.FLOAT and sql.stored is Type.DECIMAL:
-        item = computed(builder, ("{:.6g}" if own.name == "float4" else "{:.15g}").format, TEXT, item)
-    # the kernels for vectors know neither the smaller integers nor the zone
-    is_other = sql.name in casts.RANGES or (sql.category == "D" and (own.category != "D" or bool(sql.arguments)))
-    is_other |= sql.name in ("bpchar", "char", "float4")
+    elif target.adapter(record_of(own, builder.rules)) and not _is_untyped_list(item):
+        return computed(builder, target.cast_from(own), sql, item)
+    # the kernels for vectors know neither the smaller types nor the zone
+    is_other = (own.category != "D" or bool(sql.arguments)) if sql.category == "D" else target.narrows
     builder.is_special |= is_other and not item.is_constant
     return marked(values.cast(builder, sql.title, [item, *map(builder.constant, sql.arguments)]), sql)
+
+
+def _is_untyped_list(item: Item) -> bool:
+    """Return whether an operand is a list from the client, whose type is only a guess from its items."""
+    return item.is_given and item.kind is Json and sql_of(item).name in ("_text", "_jsonb")
+
+
+def _with_words_read(builder: Builder, item: Item) -> Item:
+    """Replace a constant such as ``'tomorrow'`` with its moment."""
+    if item.known is None or item.kind is not str or not builder.constants.derive(_is_relative, item.known).value:
+        return item
+    moment = builder.constants.derive(partial(_relative, builder.rules.zone), item.known, builder.constants.now)
+    return marked(builder.known(moment), MOMENT)
 
 
 def _check_cast(own: SqlType, sql: SqlType) -> None:
@@ -196,7 +194,7 @@ def shown(builder: Builder, item: Item) -> Item:
         return item
     if isinstance(item.may_be, origins.JsonNull):
         return builder.constant("null")
-    text = computed(builder, partial(output.text_of, sql=sql, zone=builder.rules.zone), TEXT, item)
+    text = computed(builder, record_of(sql, builder.rules).text, TEXT, item)
     if type(item.may_be) is origins.Member and item.raw and not item.is_constant:
         text.code, builder.needs_rows = f"('null' if {item.raw} is None else {text.code})", True
     return text
@@ -205,20 +203,10 @@ def shown(builder: Builder, item: Item) -> Item:
 def for_json(builder: Builder, item: Item) -> Item:
     """Return an operand that becomes a part of a JSON value, so that times get PostgreSQL's spelling."""
     sql = sql_of(item)
-    if (sql.element or sql).stored not in (Type.TIMESTAMP, Type.INTERVAL, Type.BYTES):
+    record = record_of(sql, builder.rules)
+    if not record.has_json_spelling:
         return item
-    return computed(
-        builder, partial(_in_json, sql.element or sql, builder.rules.zone), JSONB if sql.element else TEXT, item
-    )
-
-
-def _in_json(sql: SqlType, zone: str, value: Any) -> Any:
-    if type(value) is Json:
-        return arrays.array_of_values([one and _in_json(sql, zone, one) for one in arrays.items_of(value) or ()])
-    text = output.text_of(casts.reader(sql.stored)(value), sql, zone)
-    if sql.stored is not Type.TIMESTAMP:
-        return text
-    return text.replace(" ", "T") + (":00" if sql.name == "timestamptz" and text[-3] in "+-" else "")
+    return computed(builder, record.json_text, JSONB if sql.element else TEXT, item)
 
 
 def alike(builder: Builder, items: Sequence[Item], what: str) -> tuple[list[Item], SqlType]:

@@ -328,7 +328,7 @@ COMPARING: Final = frozenset({*comparisons.TESTS, pb.OP_BETWEEN, pb.OP_DISTINCT,
 
 def of_cast(name: str) -> Kernel | None:
     sql = named(name)
-    return _FUNCTIONS["date"] if sql.name == "date" else None if sql.name in casts.SPELT else _CASTS.get(sql.stored)
+    return _FUNCTIONS["date"] if sql.name == "date" else None if casts.is_spelt(sql) else _CASTS.get(sql.stored)
 
 
 def of_alternative(*, keeps_numbers: bool) -> Kernel:

@@ -1,0 +1,158 @@
+"""Define the arrays of all types. A value is a JSON array, and the record of the element handles each item."""
+
+from __future__ import annotations
+
+import math
+import re
+import struct
+from functools import partial
+from typing import Any, Final
+
+from kvql.values import Json, Type
+from kvql.values.sql_types import BY_OID, SqlType
+from kvql_server.sql.expressions.library import arrays
+from kvql_server.sql.expressions.library.environment import Rules
+from kvql_server.sql.expressions.library.types.base import (
+    CLASSES,
+    INT32,
+    NULL,
+    Conversion,
+    DataType,
+    invalid,
+    of,
+    plain_text,
+    refused,
+    sized,
+)
+
+_QUOTED: Final = re.compile(r'[{},"\\\s]|^(?:null)?$', re.IGNORECASE | re.ASCII)
+_HEAD: Final = struct.Struct("!iiI")
+"""The number of dimensions, whether there is a NULL, and the OID of the element."""
+_DIMENSIONS_MAX: Final = 6
+
+
+class Array(DataType):
+    stored = Type.JSON
+    category = "A"
+    lower_bound = 1
+
+    def __init__(self, sql: SqlType, rules: Rules) -> None:
+        super().__init__(sql, rules)
+        assert sql.element is not None
+        self.element = of(sql.element, rules)
+
+    def _is_dimension(self, item: Any) -> bool:
+        return self.element.stored is not Type.JSON and arrays.is_array(item)
+
+    def _items(self, value: Any) -> list[Any]:
+        items = arrays.items_of(value)
+        if items is None:
+            raise invalid("array", value) if type(value) is str else refused(value, "an array")
+        return items
+
+    def _map(self, function: Conversion, value: Any) -> Json:
+        """Apply a function to the items of all dimensions that are not NULL."""
+        results = []
+        for item in self._items(value):
+            if item is not None:
+                item = self._map(function, item) if self._is_dimension(item) else function(item)
+            results.append(item)
+        return arrays.array_of_values(results)
+
+    def _stored(self, cast: Conversion, item: Any) -> Any:
+        value = cast(item)
+        return None if value is None else self.element.to_item(value)
+
+    # ── casts ─────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def parse(self, text: str) -> Json:
+        texts = arrays.texts_in(text)
+        if texts is None:
+            return self.convert(text)
+        return self._map(partial(self._stored, self.element.expression_cast), texts)
+
+    def convert(self, value: Any) -> Json:
+        element = self.element
+        if element.stored is Type.JSON:
+            return arrays.array_of_values(self._items(value))
+        cast = element.from_item if element.stored is Type.BYTES else element.cast
+        return self._map(partial(self._stored, cast), value)
+
+    def adapter(self, source: DataType) -> Conversion | None:
+        if not isinstance(source, Array) or source.element.sql.name == self.element.sql.name:
+            return None
+        cast = self.element.cast_from(source.element.sql)
+        read = source.element.from_item
+        return partial(source._map, lambda item: self._stored(cast, read(item)))
+
+    @property
+    def has_json_spelling(self) -> bool:
+        return self.element.has_json_spelling
+
+    def json_text(self, value: Any) -> Json:
+        return self._map(lambda item: self.element.json_text(self.element.from_item(item)), value)
+
+    # ── text ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def format(self, value: Any) -> str:
+        return f"{{{','.join(map(self._item_text, self._items(value)))}}}"
+
+    def text(self, value: Any) -> str:
+        return plain_text(value, self.rules) if arrays.array_in(value) is None else self.format(value)
+
+    def _item_text(self, item: Any) -> str:
+        if item is None:
+            return "NULL"
+        if self._is_dimension(item):
+            return self.format(item)
+        text = self.element.text(self.element.from_item(item))
+        return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"' if _QUOTED.search(text) else text
+
+    # ── PostgreSQL's protocol ─────────────────────────────────────────────────────────────────────────────────────
+
+    def exact(self, value: Any) -> Any:
+        if not arrays.is_array(value):
+            raise self.mismatch(value)
+        return value
+
+    def pack(self, value: Json) -> bytes:
+        element = self.element
+        items = self._items(value)
+        sizes = [len(items)]
+        while items and all(map(self._is_dimension, items)):
+            inner = [self._items(item) for item in items]
+            (size,) = set(map(len, inner))
+            sizes.append(size)
+            items = [item for some in inner for item in some]
+        bounds = [struct.pack("!ii", size, self.lower_bound) for size in sizes if items]
+        cells = [NULL if one is None else sized(element.pack(element.exact(element.from_item(one)))) for one in items]
+        return b"".join([_HEAD.pack(len(bounds), None in items, element.sql.oid), *bounds, *cells])
+
+    def unpack(self, data: bytes) -> Json:
+        count, _, oid = _HEAD.unpack_from(data)
+        if not 0 <= count <= _DIMENSIONS_MAX or oid not in BY_OID or BY_OID[oid].stored is not self.element.stored:
+            raise ValueError
+        sizes = struct.unpack_from(f"!{2 * count}i", data, _HEAD.size)[::2]
+        cells = _cells(data, _HEAD.size + 8 * count)
+        if len(cells) != (math.prod(sizes) if sizes else 0) or min(sizes, default=0) < 0:
+            raise ValueError
+        items = [None if cell is None else self._stored(self.element.unpack, cell) for cell in cells]
+        for size in sizes[:0:-1] if items else ():
+            items = [arrays.array_of_values(items[at : at + size]) for at in range(0, len(items), size)]
+        return arrays.array_of_values(items)
+
+
+CLASSES["[]"] = Array
+
+
+def _cells(data: bytes, at: int) -> list[bytes | None]:
+    """Split the rest of the data into binary forms, each of which follows its length."""
+    cells: list[bytes | None] = []
+    while at < len(data):
+        (size,) = INT32.unpack_from(data, at)
+        at += INT32.size
+        if not -1 <= size <= len(data) - at:
+            raise ValueError
+        cells.append(None if size < 0 else data[at : at + size])
+        at += max(size, 0)
+    return cells

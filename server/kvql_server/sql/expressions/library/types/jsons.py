@@ -1,0 +1,100 @@
+"""Define ``json``, ``jsonb`` and ``jsonpath``.
+
+A value of the type JSON is an object or an array. In an expression, a cast to JSON can also give a number, a text or a
+truth value.
+"""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from typing import Any
+
+from kvql.values import Json, Type, as_json
+from kvql_server.sql.expressions.library import arrays
+from kvql_server.sql.expressions.library.types.base import Conversion, DataType, decoded, define, invalid, refused
+
+
+def json_value(value: Any) -> Any:
+    """Read a text as JSON of any kind. A value that a field of a document can have stays as it is."""
+    if value is None or type(value) in (bool, int, Decimal, Json):
+        return value
+    if type(value) is not str:
+        raise refused(value, "JSON")
+    if value.lstrip()[:1] in ("{", "["):
+        return Json.parse(value)
+    items = arrays.items_of(f"[{value}]")
+    if items is None or len(items) != 1:
+        error = invalid("json", value)
+        error.hint = "a text in JSON needs double quotes: '\"a\"'; to_jsonb(…) takes a text as it is"
+        raise error
+    return items[0]
+
+
+class Nested(DataType):
+    """A type whose values are JSON objects or arrays."""
+
+    stored = Type.JSON
+
+    def parse(self, text: str) -> Any:
+        return Json.parse(text)
+
+    def convert(self, value: Any) -> Any:
+        if type(value) is not Json:
+            raise refused(value, "JSON")
+        return value
+
+
+@define("json", oid=114, array_oid=199)
+class PlainJson(Nested):
+    @property
+    def expression_cast(self) -> Conversion:
+        return json_value
+
+    def adapter(self, source: DataType) -> Conversion | None:
+        # write a JSON string with its quotes, or the cast would read its content as JSON
+        return arrays.piece_of if isinstance(source, PlainJson) else None
+
+    def format(self, value: Any) -> str:
+        return arrays.piece_of(value)
+
+    def text(self, value: Any) -> str:
+        return self.format(value)
+
+    def exact(self, value: Any) -> Any:
+        return value
+
+    def unpack(self, data: bytes) -> Any:
+        return json_value(decoded(data))
+
+    def as_parameter(self, value: Any) -> Any:
+        """Leave JSON that is not an array or object as a text, for a cast to read."""
+        return value if type(value) is Json else arrays.piece_of(value)
+
+
+@define("jsonb", oid=3802, array_oid=3807)
+class Jsonb(PlainJson):
+    def format(self, value: Any) -> str:
+        return _sorted(arrays.piece_of(value))
+
+    def pack(self, value: Any) -> bytes:
+        return b"\1" + self.format(value).encode()
+
+    def unpack(self, data: bytes) -> Any:
+        if data[:1] != b"\1":
+            raise ValueError
+        return super().unpack(data[1:])
+
+
+@define("jsonpath", oid=4072, array_oid=4073)
+class JsonPath(DataType):
+    """A path is a text until a function reads it."""
+
+
+def _sorted(piece: str) -> str:
+    """Return JSON with the members of each object in the order of ``jsonb``: the shorter names first."""
+    if piece[0] not in "{[" or "{" not in piece:
+        return piece
+    if piece[0] == "[":
+        return f"[{', '.join(map(_sorted, arrays.item_pieces(Json(piece))))}]"
+    members = sorted(arrays.member_pieces(Json(piece)).items(), key=lambda one: (len(one[0].encode()), one[0]))
+    return f"{{{', '.join([f'{as_json(name)}: {_sorted(member)}' for name, member in members])}}}"

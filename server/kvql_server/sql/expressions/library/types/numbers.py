@@ -1,0 +1,317 @@
+"""Define the integers, ``numeric`` and the floats. The smaller types are smaller only under PostgreSQL's rules."""
+
+from __future__ import annotations
+
+import math
+import re
+import struct
+from array import array
+from collections.abc import Sequence
+from decimal import ROUND_HALF_EVEN, ROUND_HALF_UP, Decimal, InvalidOperation
+from typing import Any, ClassVar, Final
+
+from kvql import errors
+from kvql.values import DECIMAL_DIGITS_MAX, EXACT, INTEGER_MAX, INTEGER_MIN, Type, check_decimal
+from kvql_server.sql.expressions.library.types.base import Conversion, DataType, define, invalid, refused
+
+_LONG: Final = 1_100
+"""The maximum length, in characters, of a text that can be cast to DECIMAL: 1,000 digits, a sign, a point and an
+exponent."""
+_LONG_NUMBER: Final = re.compile(rf"(?=.{{{_LONG + 1}}})[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]+)?")
+_NUMERIC_HEAD: Final = struct.Struct("!HhHH")
+
+
+class Number(DataType):
+    category = "N"
+    assignable = frozenset({Type.INTEGER, Type.DECIMAL, Type.FLOAT})
+
+
+class Packed(Number):
+    """A number whose binary form has a fixed size."""
+
+    form: ClassVar[struct.Struct]
+    function_infix = ""
+
+    def pack(self, value: Any) -> bytes:
+        return self.form.pack(value)
+
+    def pack_all(self, values: Sequence[Any]) -> list[bytes] | None:
+        return list(map(self.form.pack, values))
+
+    def unpack(self, data: bytes) -> Any:
+        return self.form.unpack(data)[0]
+
+
+# ── integers ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+class Integer(Packed):
+    stored = Type.INTEGER
+    limits: ClassVar[range | None] = None
+    """The values, if they are fewer than those of INTEGER."""
+
+    def parse(self, text: str) -> int:
+        number = text.strip()
+        digits = number[1:] if number[:1] in ("+", "-") else number
+        if not (digits.isascii() and digits.isdigit()):
+            raise invalid("integer", text)
+        if len(digits) > 1000:
+            raise errors.error(errors.OVERFLOW, "INTEGER out of range")
+        return self._bounded(int(number))
+
+    def convert(self, value: Any) -> int:
+        kind = type(value)
+        if kind is int or kind is bool:
+            return self._bounded(int(value))
+        if kind is Decimal:
+            return self._bounded(int(value.to_integral_value(ROUND_HALF_UP)))
+        if kind is not float:
+            raise refused(value, "INTEGER")
+        if not math.isfinite(value):
+            raise errors.error(errors.OVERFLOW, "INTEGER out of range")
+        return self._bounded(int(Decimal(value).to_integral_value(ROUND_HALF_EVEN)))
+
+    def _bounded(self, value: int) -> int:
+        if not INTEGER_MIN <= value <= INTEGER_MAX:
+            raise errors.error(errors.OVERFLOW, "INTEGER out of range")
+        return self._within_limits(value) if self.rules.dialect.has_exact_types else value
+
+    def _within_limits(self, value: int) -> int:
+        if self.limits is not None and value not in self.limits:
+            raise errors.error(errors.OVERFLOW, f"{self.sql.title} out of range")
+        return value
+
+    @property
+    def narrows(self) -> bool:
+        return self.limits is not None and self.rules.dialect.has_exact_types
+
+    def exact(self, value: Any) -> Any:
+        if type(value) is not int:
+            raise self.mismatch(value)
+        return self._within_limits(value)
+
+    def send_text(self, value: Any) -> bytes:
+        return b"%d" % self.exact(value)
+
+
+class Signed(Integer):
+    def format_all(self, values: Sequence[int]) -> str:
+        self._check_all(values)
+        return ("%d\0" * len(values) % tuple(values))[:-1]
+
+    def pack_all(self, values: Sequence[int]) -> list[bytes] | None:
+        self._check_all(values)
+        return super().pack_all(values)
+
+    def _check_all(self, values: Sequence[int]) -> None:
+        if self.limits is not None:
+            self._within_limits(min(values))
+            self._within_limits(max(values))
+
+    def parse_parameter(self, data: bytes) -> Any:
+        if len(data) <= 2 * min(self.sql.size, 4) and data.isdigit():  # two digits always fit into a byte
+            return int(data)
+        return super().parse_parameter(data)
+
+    def described(self) -> dict[str, int | None]:
+        return {"numeric_precision": 8 * self.sql.size, "numeric_precision_radix": 2, "numeric_scale": 0}
+
+
+@define("int2", oid=21, array_oid=1005, size=2, spellings="smallint,tinyint")
+class Int2(Signed):
+    form = struct.Struct("!h")
+    limits = range(-(2**15), 2**15)
+
+
+@define("int4", oid=23, array_oid=1007, size=4, spellings="integer,int,mediumint")
+class Int4(Signed):
+    form = struct.Struct("!i")
+    limits = range(-(2**31), 2**31)
+
+
+@define("int8", oid=20, array_oid=1016, size=8, spellings="bigint,unsigned big int")
+class Int8(Signed):
+    form = struct.Struct("!q")
+
+
+# ── decimals ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+@define("numeric", oid=1700, array_oid=1231, spellings="numeric,decimal,dec")
+class Numeric(Number):
+    stored = Type.DECIMAL
+    takes = "digits"
+
+    def parse(self, text: str) -> Decimal:
+        digits = text.strip()
+        if _LONG_NUMBER.fullmatch(digits):
+            raise errors.error(errors.OVERFLOW, f"a decimal has at most {DECIMAL_DIGITS_MAX:,} digits")
+        if len(digits) > _LONG or not digits.isascii() or "_" in digits:
+            raise invalid("decimal", text)
+        try:
+            number = Decimal(digits)
+        except InvalidOperation:
+            raise invalid("decimal", text) from None
+        check_decimal(number)
+        return Decimal(format(number, "f"))
+
+    def convert(self, value: Any) -> Decimal:
+        if type(value) is Decimal:
+            return value
+        if type(value) is int:
+            return Decimal(value)
+        if type(value) is float:
+            # convert a float as it is displayed, not its exact binary value: 0.1 becomes 0.1, as in PostgreSQL
+            return check_decimal(Decimal(repr(value)))
+        raise refused(value, "DECIMAL")
+
+    def fit(self, value: Decimal) -> Decimal:
+        precision, scale = (*self.sql.arguments, 0)[:2]
+        if not 1 <= precision <= 1000 or not 0 <= scale <= precision:
+            raise errors.error(
+                errors.INVALID,
+                f"invalid precision or scale: numeric({precision}, {scale})",
+                hint="numeric(10, 2) has 10 digits, 2 of them after the point",
+            )
+        rounded = value.quantize(Decimal(1).scaleb(-scale), rounding=ROUND_HALF_UP, context=EXACT)
+        if rounded and rounded.adjusted() >= precision - scale:
+            raise errors.error(
+                errors.OVERFLOW, f"numeric field overflow: more than {precision - scale} digits before the point"
+            )
+        return rounded
+
+    def adapter(self, source: DataType) -> Conversion | None:
+        return f"{{:.{source.digits}g}}".format if isinstance(source, Float) else None
+
+    def format_all(self, values: Sequence[Decimal]) -> str:
+        text = "\0".join(map(str, values))
+        return "\0".join([f"{value:f}" for value in values]) if "E" in text else text
+
+    def exact(self, value: Any) -> Any:
+        return Decimal(value) if type(value) is int else super().exact(value)
+
+    def pack(self, value: Decimal) -> bytes:
+        whole, _, fraction = f"{EXACT.abs(value):f}".partition(".")
+        text = (whole + fraction + "0" * (-len(fraction) % 4)).lstrip("0")
+        text = "0" * (-len(text) % 4) + text
+        digits = [int(text[at : at + 4]) for at in range(0, len(text.rstrip("0")), 4)]
+        weight = (len(text) - len(fraction)) // 4 - 1 if digits else 0
+        sign = 0x4000 if value < 0 else 0
+        return struct.pack(f"!HhHH{len(digits)}H", len(digits), weight, sign, len(fraction), *digits)
+
+    def unpack(self, data: bytes) -> Decimal:
+        count, weight, sign, scale = _NUMERIC_HEAD.unpack_from(data)
+        digits = struct.unpack(f"!{count}H", data[8:])
+        if sign in (0xC000, 0xD000, 0xF000):
+            raise errors.error(errors.NOT_SUPPORTED, "NaN and Infinity are not supported for numeric")
+        if sign not in (0, 0x4000) or max(digits, default=0) > 9999:
+            raise ValueError
+        whole = Decimal(f"{'-' if sign else ''}0{'%04d' * count % digits}e{4 * (weight + 1 - count)}")
+        return check_decimal(Decimal(f"{whole:.{scale}f}"))
+
+    def described(self) -> dict[str, int | None]:
+        precision, scale = (*self.sql.arguments, 0)[:2] if self.sql.arguments else (None, None)
+        return {"numeric_precision": precision, "numeric_precision_radix": 10, "numeric_scale": scale}
+
+
+# ── floats ────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+class Float(Packed):
+    stored = Type.FLOAT
+    bits: ClassVar[int]
+    digits: ClassVar[int]
+    """The number of decimal digits that are always exact."""
+
+    def parse(self, text: str) -> float:
+        digits = text.strip()
+        if not digits.isascii() or "_" in digits or (len(digits) > _LONG and not _LONG_NUMBER.fullmatch(digits)):
+            raise invalid("float", text)
+        try:
+            number = float(digits)
+        except ValueError:
+            raise invalid("float", text) from None
+        if math.isinf(number) and "inf" not in digits.lower():
+            raise errors.error(errors.OVERFLOW, "FLOAT out of range: overflow")
+        return number
+
+    def convert(self, value: Any) -> float:
+        if type(value) is float:
+            return value
+        if type(value) is not int and type(value) is not Decimal:
+            raise refused(value, "FLOAT")
+        try:
+            return float(value)
+        except OverflowError:
+            raise errors.error(errors.OVERFLOW, "FLOAT out of range: overflow") from None
+
+    def format(self, value: float) -> str:
+        """Return the shortest text that is read as the same number."""
+        if math.isnan(value):
+            return "NaN"
+        if math.isinf(value):
+            return "Infinity" if value > 0 else "-Infinity"
+        number = Decimal(repr(value)).normalize()
+        if -4 <= number.adjusted() < self.digits:
+            return f"{number:f}"
+        return f"{number.scaleb(-number.adjusted()):f}e{number.adjusted():+03}"
+
+    def exact(self, value: Any) -> Any:
+        if type(value) in (int, Decimal) and Decimal(repr(float(value))) == value:
+            return float(value)
+        return super().exact(value)
+
+    def described(self) -> dict[str, int | None]:
+        return {"numeric_precision": self.bits, "numeric_precision_radix": 2}
+
+
+@define("float4", oid=700, array_oid=1021, size=4, spellings="real")
+class Float4(Float):
+    """A value is the float of 64 bits that has the fewest digits among those that round to the same 32 bits."""
+
+    form = struct.Struct("!f")
+    bits = 24
+    digits = 6
+
+    def cast(self, value: Any) -> Any:
+        number = super().cast(value)
+        return _shortest_single(number) if self.narrows and number is not None else number
+
+    @property
+    def narrows(self) -> bool:
+        return self.rules.dialect.has_exact_types
+
+    def format(self, value: float) -> str:
+        return super().format(_shortest_single(value) if 1e-37 < abs(value) < 3.4e38 else value)
+
+    def pack_all(self, values: Sequence[float]) -> None:
+        return None  # a value may be too large
+
+    def unpack(self, data: bytes) -> float:
+        return float(self.format(super().unpack(data)))
+
+
+@define("float8", oid=701, array_oid=1022, size=8, spellings="double precision,float,double")
+class Float8(Float):
+    form = struct.Struct("!d")
+    bits = 53
+    digits = 15
+
+    def adapter(self, source: DataType) -> Conversion | None:
+        return _single if isinstance(source, Float4) else None
+
+    def format_all(self, values: Sequence[float]) -> str:
+        return "\0".join([repr(one).removesuffix(".0") if -1e15 < one < 1e15 else self.format(one) for one in values])
+
+
+def _single(value: float) -> float:
+    """Return the nearest float of 32 bits. It is infinite for a value that is too large."""
+    return array("f", [value])[0]
+
+
+def _shortest_single(value: float) -> float:
+    """Return the number with the fewest digits that is the same float of 32 bits."""
+    exact = _single(value)
+    if math.isinf(exact) != math.isinf(value) or (value and not exact):
+        raise errors.error(errors.OVERFLOW, "value out of range for type real")
+    return next((near for digits in range(5, 9) if _single(near := float(f"{exact:.{digits}e}")) == exact), exact)

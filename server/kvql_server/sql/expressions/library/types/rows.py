@@ -1,0 +1,52 @@
+"""Define the type ``record``. A value is a JSON object or array, and ``SqlType.fields`` may have its types."""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final
+
+from kvql import errors
+from kvql.values import Json, Type, type_of
+from kvql.values.sql_types import OF_STORED, SQL_TYPES
+from kvql_server.sql.expressions.library import arrays
+from kvql_server.sql.expressions.library.types.base import INT32, NULL, DataType, define, of, sized
+from kvql_server.sql.expressions.library.types.jsons import Nested
+
+_QUOTED: Final = re.compile(r'[(),"\\\s]|^$', re.ASCII)
+
+
+@define("record", oid=2249, array_oid=2287)
+class Record(Nested):
+    category = "P"
+
+    def _fields(self, value: Json) -> list[tuple[DataType, Any]]:
+        """Return the type and the value of each field. A field of an unknown type has that of its value."""
+        pieces = arrays.item_pieces(value) if arrays.is_array(value) else arrays.member_pieces(value).values()
+        known = dict(enumerate(self.sql.fields)) if len(self.sql.fields) == len(pieces) else {}
+        fields = []
+        for at, item in enumerate(map(arrays.value_of, pieces)):
+            sql = known.get(at)
+            if sql is None or sql.stored is Type.NULL:
+                sql = SQL_TYPES["json"] if type(item) is Json else OF_STORED[type_of(item) or Type.TEXT]
+            field = of(sql, self.rules)
+            fields.append((field, field.from_item(item)))
+        return fields
+
+    def format(self, value: Json) -> str:
+        texts = ["" if item is None else _quoted(field.text(item)) for field, item in self._fields(value)]
+        return f"({','.join(texts)})"
+
+    def pack(self, value: Json) -> bytes:
+        fields = self._fields(value)
+        parts = [INT32.pack(len(fields))]
+        for field, item in fields:
+            parts.append(INT32.pack(field.sql.oid))
+            parts.append(NULL if item is None else sized(field.pack(field.exact(item))))
+        return b"".join(parts)
+
+    def unpack(self, data: bytes) -> Any:
+        raise errors.error(errors.NOT_SUPPORTED, "a record as a parameter is not supported")
+
+
+def _quoted(text: str) -> str:
+    return '"' + text.replace("\\", "\\\\").replace('"', '""') + '"' if _QUOTED.search(text) else text

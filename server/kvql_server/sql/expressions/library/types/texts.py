@@ -1,0 +1,138 @@
+"""Define the types of texts, and ``bytea``."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Any, Final
+
+from kvql.values import Type, display
+from kvql_server.sql.expressions.library.types.base import Conversion, DataType, decoded, define, invalid, refused
+
+_DISPLAYED: Final = (Type.NULL, Type.BOOLEAN, Type.INTEGER, Type.DECIMAL, Type.TEXT)
+"""The types whose values become the same text under all rules."""
+
+
+@define("text", oid=25, array_oid=1009, spellings="text,string,clob,ntext,tinytext,mediumtext,longtext")
+@define("name", oid=19, array_oid=1003, size=64)
+class Text(DataType):
+    category = "S"
+    function_infix = ""
+
+    def fit(self, value: str) -> str:
+        return value[: max(self.sql.arguments[0], 0)]
+
+    def adapter(self, source: DataType) -> Conversion | None:
+        return None if source.stored in _DISPLAYED else source.text
+
+    def format_all(self, values: Sequence[str]) -> str | None:
+        return "\0".join(values)
+
+    def text(self, value: Any) -> str:
+        if type(value) is str:
+            return value
+        return display(value) if type(value) is bool else super().text(value)
+
+    def exact(self, value: Any) -> Any:
+        return value
+
+    def pack_all(self, values: Sequence[str]) -> list[bytes] | None:
+        return self.send_texts(values)
+
+    def parse_parameter(self, data: bytes) -> str:
+        return decoded(data)
+
+    def described(self) -> dict[str, int | None]:
+        length = self.sql.arguments[0] if self.sql.modifier >= 0 else None
+        return {"character_maximum_length": length, "character_octet_length": 4 * length if length else 2**30}
+
+
+@define(
+    "varchar", oid=1043, array_oid=1015, spellings="character varying,char varying,varying character,nvarchar,varchar2"
+)
+class Varchar(Text):
+    takes = "length"
+
+
+@define("bpchar", oid=1042, array_oid=1014, spellings="character,char,nchar,native character")
+class Padded(Varchar):
+    """Under PostgreSQL's rules, spaces at the end have no meaning. They are not stored, and clients get them back."""
+
+    def parse(self, text: str) -> str:
+        return text.rstrip(" ") if self.narrows else text
+
+    def convert(self, value: Any) -> str:
+        return self.parse(display(value))
+
+    @property
+    def narrows(self) -> bool:
+        return self.rules.dialect.has_exact_types
+
+    def format_all(self, values: Sequence[str]) -> None:
+        return None
+
+    def send_text(self, value: Any) -> bytes:
+        width = self.sql.arguments[0] if self.sql.arguments else 0
+        return super().send_text(self.text(value).ljust(width))
+
+
+@define("char", oid=18, array_oid=1002, size=1, spellings='"char"')
+class Letter(DataType):
+    """One character, as PostgreSQL's catalog uses it."""
+
+    category = "Z"
+    function_infix = ""
+
+    def parse(self, text: str) -> str:
+        return text[:1].rstrip(" ") if self.narrows else text
+
+    def convert(self, value: Any) -> str:
+        return self.parse(display(value))
+
+    @property
+    def narrows(self) -> bool:
+        return self.rules.dialect.has_exact_types
+
+
+@define("bytea", oid=17, array_oid=1001, spellings="bytea,bytes,blob,binary,varbinary")
+class Bytea(DataType):
+    stored = Type.BYTES
+    function_infix = ""
+
+    def parse(self, text: str) -> bytes:
+        if text.startswith("\\x"):
+            try:
+                return bytes.fromhex(text[2:])
+            except ValueError:
+                raise invalid("bytes", text) from None
+        if not self.rules.dialect.has_exact_types:
+            return text.encode()
+        from kvql.values.spellings import unescaped_bytes
+
+        return unescaped_bytes(text)
+
+    def convert(self, value: Any) -> bytes:
+        if type(value) is not bytes:
+            raise refused(value, "BYTES")
+        return value
+
+    def to_item(self, value: bytes) -> str:
+        return self.format(value)
+
+    def from_item(self, item: Any) -> Any:
+        if type(item) is str:  # functions such as array_agg write bytes as literals
+            item = re.sub(r"^x'(.*)'$", r"\\x\1", item)
+        return super().from_item(item)
+
+    @property
+    def has_json_spelling(self) -> bool:
+        return True
+
+    def format(self, value: bytes) -> str:
+        return "\\x" + value.hex()
+
+    def pack(self, value: bytes) -> bytes:
+        return value
+
+    def unpack(self, data: bytes) -> bytes:
+        return bytes(data)

@@ -1,0 +1,215 @@
+"""Define ``date``, ``timestamp``, ``timestamptz`` and ``time``.
+
+The values of the first three are datetimes in UTC. That of a ``timestamptz`` is a moment, and the others are what a
+clock shows. A ``time`` is a text. ``spellings`` and ``zones`` are imported late, because few statements need them.
+"""
+
+from __future__ import annotations
+
+import re
+import struct
+from collections.abc import Sequence
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from typing import Any, ClassVar, Final
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.values import Type, from_micros, quote, to_micros, utc
+from kvql.values.times import clock_text, spelt_timestamp
+from kvql_server.sql.expressions.library.types.base import INT32, Conversion, DataType, Spelt, define, invalid, refused
+
+_EPOCH: Final = datetime(2000, 1, 1, tzinfo=UTC)
+"""The binary forms count from this time."""
+_MICRO: Final = timedelta(microseconds=1)
+_DAY: Final = timedelta(days=1)
+_END_OF_DAY: Final = "24:00:00"
+_INT64: Final = struct.Struct("!q")
+_ISO: Final = re.compile(r"\d{4}-\d\d-\d\d(?:[T ](?!24)\d\d:\d\d:[0-5]\d(?:\.\d{1,6})?(?:Z|[+-]\d\d(?::\d\d)?)?)?")
+
+
+class Temporal(DataType):
+    """A type of the category of times."""
+
+    category = "D"
+    takes = "precision"
+    is_moment: ClassVar[bool] = False
+
+    def adapter(self, source: DataType) -> Conversion | None:
+        if not self.rules.zone or not isinstance(source, Dated) or source.is_moment == self.is_moment:
+            return None
+        from kvql.values import zones
+
+        return partial(zones.moment_of if self.is_moment else zones.on_clocks_of, self.rules.zone)
+
+    def described(self) -> dict[str, int | None]:
+        return {"datetime_precision": self.sql.arguments[0] if self.sql.arguments else 6}
+
+    def _round(self, time: datetime) -> datetime:
+        if self.sql.arguments[0] not in range(6):
+            return time
+        step = 10 ** (6 - self.sql.arguments[0])
+        return from_micros((to_micros(time) + step // 2) // step * step)
+
+
+class Dated(Temporal):
+    """A type whose values have a date."""
+
+    stored = Type.TIMESTAMP
+
+    def parse(self, text: str) -> datetime:
+        if not self.rules.dialect.has_exact_types:
+            return spelt_timestamp(text)
+        from kvql.values import spellings, zones
+
+        is_iso = _ISO.fullmatch(text)
+        try:
+            time = datetime.fromisoformat(text) if is_iso else spellings.read_time(text)
+        except ValueError as e:
+            raise _wrong_time(self.sql.title, text, spellings.OutOfRangeError() if is_iso else e) from None
+        if not self.is_moment:  # only a moment heeds the zone in a text
+            return time.replace(tzinfo=UTC)
+        return zones.moment_of(self.rules.zone, time) if time.tzinfo is None and self.rules.zone else utc(time)
+
+    def convert(self, value: Any) -> datetime:
+        if type(value) is not datetime:
+            raise refused(value, "TIMESTAMP")
+        return value
+
+    def fit(self, value: datetime) -> datetime:
+        return self._round(value) if self.rules.dialect.has_exact_types else value
+
+    @property
+    def has_json_spelling(self) -> bool:
+        return True
+
+    def json_text(self, value: Any) -> str:
+        return self.text(value).replace(" ", "T")
+
+    def pack(self, value: datetime) -> bytes:
+        return _INT64.pack((value - _EPOCH) // _MICRO)
+
+    def unpack(self, data: bytes) -> datetime:
+        return _EPOCH + timedelta(microseconds=_INT64.unpack(data)[0])
+
+    def as_parameter(self, value: datetime) -> Any:
+        # a datetime would count as a moment, and be moved into the zone
+        return self.format(value) if self.rules.zone and not self.is_moment else value
+
+
+@define("date", oid=1082, array_oid=1182, size=4)
+class Date(Dated):
+    takes = ""
+
+    def cast(self, value: Any) -> Any:
+        time = super().cast(value)
+        return None if time is None else time.replace(hour=0, minute=0, second=0, microsecond=0)
+
+    @property
+    def narrows(self) -> bool:
+        return True
+
+    def format(self, value: datetime) -> str:
+        return value.date().isoformat()
+
+    def format_all(self, values: Sequence[datetime]) -> str:
+        return "\0".join([value.date().isoformat() for value in values])
+
+    def pack(self, value: datetime) -> bytes:
+        return INT32.pack((value - _EPOCH).days)
+
+    def unpack(self, data: bytes) -> datetime:
+        return _EPOCH + timedelta(days=INT32.unpack(data)[0])
+
+    def described(self) -> dict[str, int | None]:
+        return {"datetime_precision": 0}
+
+
+@define("timestamp", oid=1114, array_oid=1115, size=8, spellings="timestamp without time zone,datetime")
+class Timestamp(Dated):
+    def format(self, value: datetime) -> str:
+        return f"{value.date().isoformat()} {clock_text(value.time())}"
+
+    def format_all(self, values: Sequence[datetime]) -> str:
+        return _joined(values, "")
+
+
+@define("timestamptz", oid=1184, array_oid=1185, size=8, spellings="timestamp with time zone")
+class Moment(Dated):
+    is_moment = True
+
+    def json_text(self, value: Any) -> str:
+        text = super().json_text(value)
+        return f"{text}:00" if text[-3] in "+-" else text
+
+    def format(self, value: datetime) -> str:
+        if self.rules.zone:
+            from kvql.values import zones
+
+            value = zones.in_zone(self.rules.zone, value)
+        offset = value.isoformat(timespec="seconds")[19:].removesuffix(":00")
+        return f"{value.date().isoformat()} {clock_text(value.time())}{offset}"
+
+    def format_all(self, values: Sequence[datetime]) -> str | None:
+        return None if self.rules.zone else _joined(values, "+00")
+
+
+@define("time", oid=1083, array_oid=1183, size=8, spellings="time without time zone")
+class Time(Temporal, Spelt):
+    """A time of day. Its texts are sorted as the times are."""
+
+    assignable = frozenset({Type.TIMESTAMP, Type.INTERVAL})
+
+    def spell(self, text: str) -> str:
+        if re.fullmatch(r"24:00(:00)?", text.strip()):
+            return _END_OF_DAY
+        from kvql.values import spellings
+
+        try:
+            time = spellings.read_time(re.sub(r"^(\d\d)(\d\d)(\d\d)$", r"\1:\2:\3", text), _EPOCH)
+        except ValueError as e:
+            if self.rules.dialect.has_specific_codes:
+                raise _wrong_time("time", text, e) from None
+            raise
+        return clock_text(time.time())
+
+    def convert(self, value: Any) -> str:
+        if isinstance(value, timedelta):
+            value = _EPOCH + value % _DAY
+        if type(value) is not datetime:
+            raise refused(value, "time")
+        return clock_text(value.time())
+
+    def fit(self, value: str) -> str:
+        return _clock_of(self._round(_on_first_day(value)))
+
+    def pack(self, value: str) -> bytes:
+        return _INT64.pack((_on_first_day(value) - _EPOCH) // _MICRO)
+
+    def unpack(self, data: bytes) -> str:
+        since = timedelta(microseconds=_INT64.unpack(data)[0])
+        if not timedelta() <= since <= _DAY:
+            raise OverflowError
+        return _clock_of(_EPOCH + since)
+
+
+def _on_first_day(clock: str) -> datetime:
+    return _EPOCH + _DAY if clock == _END_OF_DAY else datetime.fromisoformat(f"2000-01-01 {clock}Z")
+
+
+def _clock_of(time: datetime) -> str:
+    return _END_OF_DAY if time == _EPOCH + _DAY else clock_text(time.time())
+
+
+def _joined(values: Sequence[datetime], offset: str) -> str:
+    texts = [text[:26].rstrip("0") if text[19] == "." else text[:19] for text in map(datetime.isoformat, values)]
+    return f"{offset}\0".join(texts).replace("T", " ") + offset
+
+
+def _wrong_time(name: str, text: str, cause: ValueError) -> Error:
+    """Return PostgreSQL's error for a text that is not a time."""
+    from kvql.values.spellings import OutOfRangeError
+
+    if isinstance(cause, OutOfRangeError):
+        return errors.error("22008", f"date/time field value out of range: {quote(text)}")
+    return errors.error("22007", invalid(name, text).message)

@@ -1,0 +1,23 @@
+"""Define the type ``uuid``."""
+
+from __future__ import annotations
+
+import re
+
+from kvql_server.sql.expressions.library.types.base import Spelt, define
+
+
+@define("uuid", oid=2950, array_oid=2951, size=16)
+class Uuid(Spelt):
+    def spell(self, text: str) -> str:
+        digits = text[1:-1] if text[:1] + text[-1:] == "{}" else text
+        if not re.fullmatch(r"[0-9a-fA-F]{4}(?:-?[0-9a-fA-F]{4}){7}", digits):
+            raise ValueError
+        digits = digits.replace("-", "").lower()
+        return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
+
+    def pack(self, value: str) -> bytes:
+        return bytes.fromhex(self.spell(value).replace("-", ""))
+
+    def unpack(self, data: bytes) -> str:
+        return self.spell(data.hex())
