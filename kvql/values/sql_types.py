@@ -76,6 +76,12 @@ class SqlType(NamedTuple):
         head, word, tail = self.title.partition(" with")
         return f"{head}({','.join(map(str, sizes))}){word}{tail}"
 
+    def with_modifier(self, modifier: int) -> SqlType:
+        """Return this type with the arguments that a ``typmod`` stands for."""
+        if self.takes == "digits":
+            return self.sized(divmod(modifier - 4, 1 << 16))
+        return self.sized([modifier - 4 if self.takes == "length" else modifier])
+
     def sized(self, arguments: Iterable[int]) -> SqlType:
         """Return this type with other arguments."""
         sizes = tuple(arguments)
@@ -92,7 +98,9 @@ TYPE_NAMES: Final[dict[str, Type]] = {}
 def add(row: Row) -> None:
     """List a type and the type of its arrays."""
     name, oid, array_oid, element_oid, stored, size, category, takes, spellings = row
-    names = [*spellings.split(","), name] if spellings else [name]
+    names = spellings.split(",") if spellings else []
+    if f'"{name}"' not in names:  # without quotes, ``char`` means another type
+        names.append(name)
     _list(SqlType(name, oid, Type[stored], names[0], size, category, array_oid, element_oid, (), takes), names)
     if array_oid:
         array = SqlType(f"_{name}", array_oid, Type.JSON, f"{names[0]}[]", -1, "A", 0, oid, (), takes)

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from kvql.values.sql_types import BY_OID, SqlType
 from kvql_server.catalog.auth import LOCAL_USER
+from kvql_server.sql.expressions.library import types
 from kvql_server.sql.schemas import pg_catalog
 from kvql_server.sql.schemas.layouts import LAYOUTS
 from kvql_server.sql.schemas.objects import BUILT_IN, FIRST_USER, OWNER, OWNER_OID, PG_CATALOG, SCHEMAS, Rows
@@ -18,25 +19,13 @@ UTF8: Final = 6
 _TABLESPACE: Final = 1663
 _HOME, _PUBLIC = SCHEMAS[PG_CATALOG], SCHEMAS[PUBLIC]
 _ENDINGS: Final = {"typinput": "in", "typoutput": "out", "typreceive": "recv", "typsend": "send"}
-_WITH_UNDERSCORE: Final = (
-    "any",
-    "date",
-    "inet",
-    "interval",
-    "json",
-    "numeric",
-    "pg_",
-    "record",
-    "time",
-    "uuid",
-    "void",
-)
 
 
 def _converters(sql: SqlType) -> dict[str, str]:
     """Return the names of PostgreSQL's functions that read and write a type. Clients choose their decoders by them."""
-    stem = "array_" if sql.name.startswith("_") else sql.name + "_" * sql.name.startswith(_WITH_UNDERSCORE)
-    return {column: stem + _ENDINGS[column] for column in [*_ENDINGS][: 2 if sql.name in ("any", "aclitem") else 4]}
+    record = types.of(sql)
+    stem = "array_" if sql.name.startswith("_") else sql.name + record.function_infix
+    return {column: stem + _ENDINGS[column] for column in [*_ENDINGS][: 4 if record.has_binary_form else 2]}
 
 
 PROCEDURES: Final = dict(

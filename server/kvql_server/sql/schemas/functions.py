@@ -114,9 +114,7 @@ def format_type(call: Call, oid: int, modifier: int | None) -> str:
         return "???" if oid else "-"
     if modifier is None or modifier < 0:
         return sql.title
-    item = sql.element or sql
-    size = modifier - 4 * (item.category in "NS")
-    return sql.sized(divmod(size, 1 << 16) if item.name == "numeric" else (size,)).written
+    return sql.with_modifier(modifier).written
 
 
 @define("pg_get_userbyid", "name", _OID)

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any
 
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import CHECK, UNIQUE, Sequence
+from kvql_server.sql.expressions.library import types
 from kvql_server.sql.schemas import definitions
 from kvql_server.sql.schemas.objects import PG_CATALOG, TABLE, VIEW, Rows, Schema, rows_of, type_of
 from kvql_server.sql.session_functions import PUBLIC
 from kvql_server.sql.session_settings import DATABASE
-
-_BITS: Final = {"int2": (16, 0), "int4": (32, 0), "int8": (64, 0), "float4": (24, None), "float8": (53, None)}
 
 
 def _names(**names: str) -> dict[str, Any]:
@@ -29,15 +28,7 @@ def _yes(**truths: object) -> dict[str, Any]:
 
 def _type(sql: SqlType) -> dict[str, Any]:
     row = _names(udt=sql.name) | {"udt_schema": PG_CATALOG, "data_type": "ARRAY" if sql.element else sql.title}
-    size, scale = (*sql.arguments, 0)[:2] if sql.modifier >= 0 else _BITS.get(sql.name, (None, None))
-    if sql.category == "S":
-        row |= {"character_maximum_length": size, "character_octet_length": 4 * size if size else 2**30}
-    elif sql.category == "N":
-        row |= {"numeric_precision": size, "numeric_scale": scale}
-        row["numeric_precision_radix"] = 2 if sql.name in _BITS else 10
-    elif sql.category in "DT":
-        row["datetime_precision"] = 0 if sql.name == "date" else 6 if size is None else size
-    return row
+    return row | types.of(sql).described()
 
 
 def _numbers(one: Sequence, *columns: str) -> dict[str, str]:
