@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from zlib import crc32
 
 from kvql.values.sql_types import SQL_TYPES, SqlType
-from kvql_server.sql.expressions.library.origins import sql_type
-from kvql_server.sql.expressions.library.readings import OF_FIELD, Types
+from kvql_server.sql.expressions.library.operand_types import OperandType
+from kvql_server.sql.expressions.library.readings import OF_FIELD
 
 if TYPE_CHECKING:
     from kvql import ast
@@ -33,9 +33,9 @@ class Column(NamedTuple):
     number: int = 0
 
     @classmethod
-    def of(cls, name: str, types: Types) -> Column:
-        sql = sql_type(types)
-        is_mixed = bool(types) and types <= OF_FIELD and types != OF_FIELD
+    def of(cls, name: str, own: OperandType) -> Column:
+        sql = own.sql
+        is_mixed = bool(own.stored) and own.stored < OF_FIELD
         return cls(name, sql or SQL_TYPES["jsonb" if is_mixed else "text"], sql is not None)
 
 

@@ -15,8 +15,7 @@ from kvql_server.sql.describing import Column
 from kvql_server.sql.expressions.items import FILTER, HAS_OPERAND, Item
 from kvql_server.sql.expressions.library import signatures
 from kvql_server.sql.expressions.library.functions import FUNCTIONS
-from kvql_server.sql.expressions.library.origins import common, of_type
-from kvql_server.sql.expressions.library.readings import Types
+from kvql_server.sql.expressions.library.operand_types import OperandType, common, of_type
 from kvql_server.sql.expressions.trees import SUBQUERY, Node, Nodes, of_slot, reduced
 from kvql_server.sql.expressions.weights import COMPARISONS
 from kvql_server.sql.operators.base import Context
@@ -93,13 +92,13 @@ class Parameters:
 
         def item_of(node: Node, items: list[Item]) -> Item:
             if items and None in self.types:
-                for child, sql in zip(node.children, _wanted(node, [type_of(i.types) for i in items]), strict=False):
+                for child, sql in zip(node.children, _wanted(node, [type_of(i.type) for i in items]), strict=False):
                     self.expect(child, sql)
                 both = zip(node.children, items, strict=True)
                 items = [self._item(context, child, []) if child.identity < 0 else item for child, item in both]
             return self._item(context, node, items)
 
-        return type_of(reduced(root, item_of, lambda one: not one.kind & SUBQUERY).types)
+        return type_of(reduced(root, item_of, lambda one: not one.kind & SUBQUERY).type)
 
     def _item(self, context: Context, node: Node, operands: list[Item]) -> Item:
         builder, slot = context.builder, context.results.get(node.identity)
@@ -115,8 +114,8 @@ class Parameters:
             return Item("None")
 
 
-def type_of(types: Types) -> SqlType | None:
-    column = Column.of("", types)
+def type_of(own: OperandType) -> SqlType | None:
+    column = Column.of("", own)
     return column.type if column.is_known or column.type == JSONB else None
 
 
@@ -134,7 +133,7 @@ def _wanted(node: Node, operands: Operands) -> Operands:
     if op in (pb.OP_AND, pb.OP_OR, pb.OP_NOT):
         return [BOOL] * count
     if op == pb.OP_ANY and node.children[-1].op == pb.OP_ROWS:
-        return [type_of(slot.types) for slot in node.children[-1].value.columns]
+        return [type_of(slot.type) for slot in node.children[-1].value.columns]
     if op == pb.OP_ANY:
         return [operands[-1] and operands[-1].element, (_common(operands[:1]) or TEXT).array]
     if op == pb.OP_CASE:

@@ -25,8 +25,8 @@ from kvql_server.engines.base import Compacted, Page, Put
 from kvql_server.request.context import PIECE_ROWS, Call, Work
 from kvql_server.sql.expressions.access_path import FULL
 from kvql_server.sql.expressions.fields import reach
+from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, OperandType, Origin
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.sql.expressions.library.origins import Fractional, typed
 from kvql_server.sql.expressions.library.readings import OF_FIELD, Types
 from kvql_server.sql.history.as_of import History
 from kvql_server.sql.history.commits import Commits
@@ -54,12 +54,14 @@ class Members:
         self.types: dict[str, Types] = {}
         self._is_complete = True
 
-    def of(self, name: str) -> Types | None:
-        """Return the types of a member apart from NULL, or None if no object has it."""
+    def of(self, name: str) -> OperandType | None:
+        """Return the type of a member, or None if no object has it."""
         types = self.types.get(name, None if self._is_complete else OF_FIELD)
+        if types is None:
+            return None
         if types == OF_FIELD:
-            return typed(OF_FIELD, named("jsonb"))
-        return Fractional(types) if types and types == frozenset({Type.INTEGER, Type.DECIMAL}) else types
+            return FIELD_TYPE.with_sql(named("jsonb"))
+        return OperandType(types, Origin.FRACTIONAL if types == {Type.INTEGER, Type.DECIMAL} else Origin.PLAIN)
 
     def copy(self) -> Members:
         made = Members(self._parent)
@@ -165,7 +167,7 @@ class Relied(NamedTuple):
 
     namespace: str
     with_history: bool
-    types: Mapping[tuple[Parent, str], Types | None]
+    types: Mapping[tuple[Parent, str], OperandType | None]
 
     async def holds(self, transaction: Transaction, call: Call) -> bool:
         record = await call.access.find(transaction, call.principal, self.namespace)

@@ -11,19 +11,10 @@ from typing import TYPE_CHECKING, Any
 from kvql.errors import Error
 from kvql.values import Type
 from kvql_server.sql.expressions import comparands, doubts
-from kvql_server.sql.expressions.items import Item, only
+from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library import arrays, casts, readings
-from kvql_server.sql.expressions.library.origins import (
-    FRACTIONS,
-    AsJson,
-    Blank,
-    JsonItem,
-    JsonNull,
-    Member,
-    SqlArray,
-    united,
-)
-from kvql_server.sql.expressions.library.readings import Quoted, Types
+from kvql_server.sql.expressions.library.operand_types import FRACTIONS, JSON_NULL_TYPE, OperandType, Origin, united
+from kvql_server.sql.expressions.library.readings import Quoted
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
@@ -33,21 +24,21 @@ def _is_text(item: Item) -> bool:
     return item.is_given and item.kind is str
 
 
-def _read(text: str, types: Types) -> Any:
-    """Return what a text means as an alternative to values of these types. If it spells none of them, it is a text."""
+def _read(text: str, beside: OperandType) -> Any:
+    """Return what a text means as an alternative to values of this type. If it spells no such value, it is a text."""
     with suppress(Error):
-        if isinstance(types, Member) or (types == {Type.JSON} and not isinstance(types, SqlArray)):
+        if beside.is_member or (beside.stored == {Type.JSON} and not beside.is_sql_array):
             return casts.json_value(text)
-        if Type.TEXT not in types:
-            value = readings.read(text, types)
+        if Type.TEXT not in beside.stored:
+            value = readings.read(text, beside)
             return value.other if type(value) is Quoted else value
     return arrays.json_in(text) or text
 
 
-def _are_read(types: Types, *texts: str) -> bool:
+def _are_read(beside: OperandType, *texts: str) -> bool:
     """Return whether the texts are converted. Beside values that are never texts, all or none are."""
-    changed = [_read(text, types) is not text for text in texts]
-    return any(changed) if Type.TEXT in types else all(changed)
+    changed = [_read(text, beside) is not text for text in texts]
+    return any(changed) if Type.TEXT in beside.stored else all(changed)
 
 
 def _is_blank(*texts: str) -> bool:
@@ -59,23 +50,24 @@ def converted(builder: Builder, items: Sequence[Item]) -> list[Item]:
     texts = [item.known for item in items if _is_text(item) and item.known is not None]
     if not texts:
         return [*items]
-    types = comparands.wanted_by([item for item in items if not _is_text(item)])
+    wanted = comparands.wanted_by([item for item in items if not _is_text(item)])
+    types = wanted.stored
     if not types or (Type.TEXT in types and Type.JSON not in types):
         return [*items]
     derive = builder.constants.derive
-    if not derive(partial(_are_read, types), *texts).value:
+    if not derive(partial(_are_read, wanted), *texts).value:
         return [*items]
     out = [
-        comparands.converted(builder, item, partial(_read, types=types)) if _is_text(item) else item for item in items
+        comparands.converted(builder, item, partial(_read, beside=wanted)) if _is_text(item) else item for item in items
     ]
-    is_open = Type.TEXT in types and not isinstance(types, AsJson | Member | SqlArray)
+    is_open = Type.TEXT in types and not (wanted.is_as_json or wanted.is_member or wanted.is_sql_array)
     for old, new in zip(items, out, strict=True):
         if new is not old and old.known is not None:
-            new.is_given = new.kind is str and Type.TEXT in types and not isinstance(types, Member)
+            new.is_given = new.kind is str and Type.TEXT in types and not wanted.is_member
             if new.kind is type(None):
-                new.may_be = JsonNull()
+                new.type = JSON_NULL_TYPE
             elif is_open and derive(_is_blank, old.known).value:
-                new.may_be = Blank(new.types)
+                new.type = new.type.with_origin(Origin.BLANK)
     return out
 
 
@@ -92,12 +84,12 @@ def checked(builder: Builder, items: Sequence[Item]) -> Sequence[Item]:
 def one_of(builder: Builder, code: str, depth: int, results: Sequence[Item]) -> Item:
     """Return an operand whose value is that of one of ``results``. If one always has a fraction, integers get its type,
     so that a division does not depend on the branch."""
-    types = united([result.types for result in results])
-    if isinstance(results[-1].may_be, JsonNull):
-        types = JsonItem(types)
-    item = Item(code, depth, only(types), may_be=types, is_glued=any(result.is_glued for result in results))
+    either = united([result.type for result in results])
+    if results[-1].type.origin is Origin.JSON_NULL:
+        either = either.with_origin(Origin.JSON_ITEM)
+    item = Item(code, depth, either, is_glued=any(result.is_glued for result in results))
     fractions = [result.types for result in results if result.types and result.types <= FRACTIONS]
-    if not fractions or Type.INTEGER not in types:
+    if not fractions or Type.INTEGER not in either.stored:
         return item
     return widened(builder, item, Type.FLOAT if {Type.FLOAT} in fractions else Type.DECIMAL)
 
@@ -107,4 +99,4 @@ def widened(builder: Builder, item: Item, target: Type) -> Item:
     value, types = builder.name("t"), item.types - {Type.INTEGER} | {target}
     convert = builder.bind(float if target is Type.FLOAT else Decimal)
     code = f"({convert}({value}) if type({value} := {item.code}) is int else {value})"
-    return Item(code, item.depth + 2, only(types), may_be=types, is_glued=item.is_glued, widens=target)
+    return Item(code, item.depth + 2, OperandType(types), is_glued=item.is_glued, widens=target)

@@ -44,8 +44,17 @@ from kvql_server.sql.expressions.items import (
 from kvql_server.sql.expressions.library import functions, glue, operators
 from kvql_server.sql.expressions.library.aggregates import AGGREGATES
 from kvql_server.sql.expressions.library.environment import OWN, Rules, rules_of
-from kvql_server.sql.expressions.library.origins import Date, JsonNull, Listed, Local, Member, Origin, of_type
-from kvql_server.sql.expressions.library.readings import OF_FIELD, OF_VALUE
+from kvql_server.sql.expressions.library.operand_types import (
+    ANY_TYPE,
+    FIELD_TYPE,
+    JSON_NULL_TYPE,
+    VALUE_TYPE,
+    OperandType,
+    Origin,
+    exactly,
+    of_type,
+)
+from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.scope import ARRAY, Columns, Found, Scope, source_of
 from kvql_server.sql.expressions.steps import QUERIES, WINDOW_FUNCTIONS
 from kvql_server.sql.expressions.trees import Node, Reference, Slot, blamed, mark_negated, nodes_of, of_slot, reduced
@@ -171,7 +180,7 @@ class Builder:
         self.given: dict[Hashable, Item] = {}
         """Operands that a plan computes: subqueries, by their operator and index, and columns of other sources, by
         their names."""
-        self.seen: dict[tuple[str, ...], frozenset[Type] | None] = {}
+        self.seen: dict[tuple[str, ...], OperandType | None] = {}
         """For SET under PostgreSQL's rules: the types of the fields in the documents, by their paths."""
         self._decode: dict[str, Decoder] = {}
         self.now = now
@@ -216,8 +225,8 @@ class Builder:
         """Return the Python code for a literal or parameter of the statement."""
         item = self.known(self.constants.given(step.arity, value))
         item.is_given = True
-        if step.flags & AS_WRITTEN and item.type is Type.JSON:
-            item.may_be = Listed(item.types)
+        if step.flags & AS_WRITTEN and item.type.only is Type.JSON:
+            item.type = item.type.with_origin(Origin.LISTED)
         if not self.rules.dialect.infers_literal_types:
             return item
         from kvql_server.sql.expressions.postgres import conversions
@@ -243,7 +252,8 @@ class Builder:
     def known(self, known: Known[Any], kind: Type | None = None) -> Item:
         """Return the Python code for a value that was computed from constants."""
         value = known.peek()
-        return Item(self.variable(known), known=known, type=kind if value is None else type_of(value))
+        stored = (kind or Type.NULL) if value is None else type_of(value)
+        return Item(self.variable(known), known=known, type=exactly(stored))
 
     def variable(self, known: Known[Any]) -> str:
         """Return the name of a variable of the generated Python code that holds this value."""
@@ -376,7 +386,7 @@ class Builder:
             self.places[item.code] = step
         if item.raw:
             self.places[item.raw] = step
-        if item.type is not Type.BOOLEAN:
+        if item.type.only is not Type.BOOLEAN:
             test = f"boolean({item.code})"
             if test not in self.places or (self.clause in _CONDITIONS and test not in self._in_conditions):
                 self.places[test] = step
@@ -479,13 +489,16 @@ class Builder:
             for child in children:
                 # free the memory of the operands, because only their result is needed now
                 self.variables.pop(child.code, None)
-            folded = self.constant(present(value), item.type)
+            folded = self.constant(present(value), item.type.only)
             self.notes += [notice for notice in self.skipped.doubts.values() if notice and notice not in self.notes]
         else:
             self.constants.is_reusable &= value is not MISSING
-            folded = self.known(self.constants.computed(item.raw or item.code, present(value)), item.type)
+            folded = self.known(self.constants.computed(item.raw or item.code, present(value)), item.type.only)
         self._foldable -= long(folded)
-        folded.may_be = JsonNull() if value is None and item.raw and type(item.may_be) is Member else item.may_be
+        if value is None and item.raw and item.type.origin is Origin.MEMBER:
+            folded.type = JSON_NULL_TYPE
+        elif item.type is not ANY_TYPE:
+            folded.type = item.type.with_actual(folded.type.only)
         folded.raw = "MISSING" if value is MISSING else ""
         return folded
 
@@ -561,10 +574,10 @@ class Builder:
             if found.declared is not None:
                 item = values.declared(self, item, found.declared)
         else:
-            item = Item(code, code.count("("), kind, is_key=code == "k", column=found.column)
-            item.may_be = OF_VALUE if kind is None else None
-        if found.seen and found.declared is None:
-            item.may_be = found.seen
+            own = VALUE_TYPE if kind is None else exactly(kind)
+            item = Item(code, code.count("("), own, is_key=code == "k", column=found.column)
+        if found.seen is not None and found.seen.stored and found.declared is None:
+            item.type = found.seen
         item.is_bare = is_bare and bool(found.path)
         return item
 
@@ -583,22 +596,22 @@ class Builder:
         if name in SESSION_NAMES:
             if not self.user:
                 raise errors.error(errors.NOT_SUPPORTED, f"{name} is not supported in {self.clause}")
-            return replace(self.constant(SESSION_NAMES[name] or self.user), may_be=of_type(named("name")))
+            return replace(self.constant(SESSION_NAMES[name] or self.user), type=of_type(named("name")))
         now = self.constants.derive(from_micros, self.constants.now)
         if self.rules.dialect.has_time_zones or _CLOCK_TYPES[name] == "time":
             from kvql_server.sql.expressions.postgres import conversions
 
             return conversions.cast(self, self.known(now), named(_CLOCK_TYPES[name]))
         time = self.known(self.constants.derive(_midnight, now) if name == "current_date" else now)
-        time.may_be = Date(time.types) if name == "current_date" else None
-        return time
+        return replace(time, type=time.type.with_origin(Origin.DATE)) if name == "current_date" else time
 
     def field_or(self, value: str, found: Found, own: Item) -> Item:
         """Return the Python code that reads a field which hardly any ``value`` has, or else gives ``own``."""
         name = self.bind(found.path[0])
-        code, types = f"field_or({value}, {name}, {own.code})", type(own.types)(OF_FIELD | own.types)
+        code = f"field_or({value}, {name}, {own.code})"
+        either = OperandType(OF_FIELD | own.types, own.type.origin)
         column = ARRAY if found.clock == ARRAY else ""
-        return Item(code, code.count("("), raw=f"field_or({value}, {name}, MISSING)", may_be=types, column=column)
+        return Item(code, code.count("("), either, raw=f"field_or({value}, {name}, MISSING)", column=column)
 
     def path_item(self, value: str, steps: tuple[str | int, ...]) -> Item:
         """Return the Python code that reads a field of a JSON value. ``value`` is the code that computes the JSON
@@ -614,7 +627,7 @@ class Builder:
             path = self.paths[value, steps] = FieldPath(steps, decode, looks=looks)
             path.name = self.bind(path)
         raw = f"{path.name}({value})"
-        return Item(f"present({raw})", value.count("(") + 2, raw=raw, location=(value, steps), may_be=OF_FIELD)
+        return Item(f"present({raw})", value.count("(") + 2, raw=raw, location=(value, steps), type=FIELD_TYPE)
 
     # ── calls ─────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -646,13 +659,13 @@ class Builder:
             return self.known(self.constants.derive(from_micros, self.constants.now))
         arguments = children
         if name == "timezone" and step.flags & AS_WRITTEN and children:
-            arguments = [*children[:-1], replace(children[-1], may_be=Local(children[-1].types))]
+            arguments = [*children[:-1], replace(children[-1], type=children[-1].type.with_origin(Origin.LOCAL))]
         item = values.call(self, name, arguments)
         return self.folded(item, children) if children and name not in functions.VOLATILE else item
 
 
 def _is_foreign(item: Item) -> bool:
-    sql = item.may_be.sql if isinstance(item.may_be, Origin) else None
+    sql = item.type.declared
     return sql is not None and sql.name in _FOREIGN
 
 

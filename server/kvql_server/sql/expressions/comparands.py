@@ -18,14 +18,13 @@ from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.fields import exact, shown
 from kvql_server.sql.expressions.items import Item, types_of
 from kvql_server.sql.expressions.library import arrays, casts, operators, readings
-from kvql_server.sql.expressions.library.origins import (
-    AsJson,
-    Days,
-    Jsonb,
-    JsonItem,
-    JsonNull,
-    MeanDays,
-    Member,
+from kvql_server.sql.expressions.library.operand_types import (
+    FIELD_TYPE,
+    JSON_NULL_TYPE,
+    NULL_TYPE,
+    OperandType,
+    Origin,
+    exactly,
     united,
 )
 from kvql_server.sql.expressions.library.readings import JSON_NULL, NUMBERS, Quoted, Types
@@ -40,7 +39,7 @@ _NOTES_MAX: Final = 20
 def meet(builder: Builder, operands: Sequence[Item], *, is_ordered: bool = False) -> list[Item]:
     """Convert the constants of an operator that compares its first operand with each of the others. ``is_ordered`` is
     true for ``<``, ``>`` and BETWEEN."""
-    if any(isinstance(item.may_be, AsJson) for item in operands):
+    if any(item.type.is_as_json for item in operands):
         return _beside_null(builder, [as_json(builder, item) for item in operands], is_ordered)
     subject, *others = _beside_times(builder, in_days(builder, operands))
     as_key = partial(readings.as_key, is_ordered=is_ordered)
@@ -60,21 +59,21 @@ def _beside_null(builder: Builder, operands: list[Item], is_ordered: bool) -> li
     def is_null(item: Item) -> bool:
         if item.kind is Quoted and item.known is not None and Type.JSON in item.types:
             return builder.constants.derive(readings.is_null, item.known).value
-        return isinstance(item.may_be, JsonNull)
+        return item.type.origin is Origin.JSON_NULL
 
     def is_json(item: Item) -> bool:
         return item.is_constant and (not item.is_given or item.kind is Quoted)
 
-    is_item = not is_ordered and type(operands[0].may_be) is JsonItem and all(map(is_json, operands[1:]))
+    is_item = not is_ordered and operands[0].type.origin is Origin.JSON_ITEM and all(map(is_json, operands[1:]))
     if not any(map(is_null, operands)) and not is_item:
         return operands
     builder.needs_rows = True
     null = builder.bind(JSON_NULL)
 
     def with_null(item: Item) -> Item:
-        if isinstance(item.may_be, JsonNull):
-            return replace(builder.constant(JSON_NULL), may_be=readings.OF_FIELD)
-        if item.is_constant or not (item.raw or isinstance(item.may_be, JsonItem)):
+        if item.type.origin is Origin.JSON_NULL:
+            return replace(builder.constant(JSON_NULL), type=FIELD_TYPE)
+        if item.is_constant or not (item.raw or item.type.origin is Origin.JSON_ITEM):
             return item
         code = f"{builder.bind(exact)}({item.raw or item.code}, {null})"
         return replace(item, code=code, depth=item.depth + 1, raw="")
@@ -84,9 +83,9 @@ def _beside_null(builder: Builder, operands: list[Item], is_ordered: bool) -> li
 
 def in_days(builder: Builder, operands: Sequence[Item]) -> Sequence[Item]:
     """Return operands in which a difference of dates is a number of days, if the others are numbers."""
-    if not any(isinstance(item.may_be, Days) for item in operands):
+    if not any(item.type.is_days for item in operands):
         return operands
-    others = [item for item in operands if not isinstance(item.may_be, Days) and item.types]
+    others = [item for item in operands if not item.type.is_days and item.types]
     if not others or not all(_is_number(builder, item) for item in others):
         return operands
     return [as_days(builder, item) for item in operands]
@@ -104,16 +103,18 @@ def _is_digits(text: str) -> bool:
 
 def as_days(builder: Builder, item: Item) -> Item:
     """Return a difference of dates as a number of days. Return other operands unchanged."""
-    if not isinstance(item.may_be, Days):
+    if not item.type.is_days:
         return item
     if item.parts:
         builder.settle(item)
     count, kind = (
-        (operators.mean_days, Type.DECIMAL) if type(item.may_be) is MeanDays else (operators.days, Type.INTEGER)
+        (operators.mean_days, Type.DECIMAL) if item.type.origin is Origin.MEAN_DAYS else (operators.days, Type.INTEGER)
     )
     if item.known is not None:
         return builder.known(builder.constants.derive(count, item.known), kind)
-    return Item(f"{builder.bind(count)}({item.code})", item.depth + 1, may_be=item.types | {kind}, column=item.column)
+    return Item(
+        f"{builder.bind(count)}({item.code})", item.depth + 1, OperandType(item.types | {kind}), column=item.column
+    )
 
 
 def meet_all(builder: Builder, operands: Sequence[Item]) -> list[Item]:
@@ -124,25 +125,25 @@ def meet_all(builder: Builder, operands: Sequence[Item]) -> list[Item]:
 
 def _beside_times(builder: Builder, operands: Sequence[Item]) -> Sequence[Item]:
     """If one operand is a time, convert all constant texts, whichever operand they are compared with."""
-    if not any(item.type is Type.TIMESTAMP for item in operands):
+    if not any(item.type.only is Type.TIMESTAMP for item in operands):
         return operands
-    as_time = partial(readings.read, types=readings.TIME)
+    as_time = partial(readings.read, beside=exactly(Type.TIMESTAMP))
     return [converted(builder, item, as_time) if item.kind is str else item for item in operands]
 
 
-def wanted_by(operands: Sequence[Item]) -> Types:
-    """Return the types to which these operands convert a constant. A plain number or BOOLEAN converts nothing."""
-    typed = [item for item in operands if not item.is_given or item.type is Type.INTERVAL]
+def wanted_by(operands: Sequence[Item]) -> OperandType:
+    """Return the type to which these operands convert a constant. A plain number or BOOLEAN converts nothing."""
+    typed = [item for item in operands if not item.is_given or item.type.only is Type.INTERVAL]
     if typed:
-        return united([item.types for item in typed])
-    return _JSON_OR_TEXT if any(item.type is Type.JSON for item in operands) else frozenset()
+        return united([item.type for item in typed])
+    return OperandType(_JSON_OR_TEXT) if any(item.type.only is Type.JSON for item in operands) else NULL_TYPE
 
 
-def _read(builder: Builder, item: Item, types: Types) -> Item:
-    if not item.is_given or not readings.may_change(item.kind, types):
+def _read(builder: Builder, item: Item, beside: OperandType) -> Item:
+    if not item.is_given or not readings.may_change(item.kind, beside):
         return item
-    out = converted(builder, item, partial(readings.read, types=types))
-    if isinstance(types, Member) and item.known is not None and item.kind is str:
+    out = converted(builder, item, partial(readings.read, beside=beside))
+    if beside.is_member and item.known is not None and item.kind is str:
         # a text in the quotes of JSON has no other meaning
         return replace(out, is_given=not builder.constants.derive(readings.has_quotes, item.known).value)
     return out
@@ -151,7 +152,7 @@ def _read(builder: Builder, item: Item, types: Types) -> Item:
 def quoted(builder: Builder, item: Item, beside: Item) -> Item:
     """Give a text constant in ``||`` its meaning as JSON, if the other operand can be JSON."""
     if item.is_given and item.kind is str and Type.JSON in beside.types:
-        is_json = isinstance(beside.may_be, Member | Jsonb)
+        is_json = beside.type.is_member or beside.type.origin is Origin.JSONB
         return converted(builder, item, partial(_joined_constant, is_json=is_json))
     return item
 
@@ -177,7 +178,7 @@ def as_json(builder: Builder, item: Item) -> Item:
     if not item.is_given or item.kind is not str:
         return item
     json = converted(builder, item, _json_constant)
-    return replace(json, is_given=json.kind is not str, may_be=JsonNull() if json.kind is type(None) else json.may_be)
+    return replace(json, is_given=json.kind is not str, type=JSON_NULL_TYPE if json.kind is type(None) else json.type)
 
 
 def beside_array(builder: Builder, item: Item, other: Item) -> str | None:
@@ -214,7 +215,7 @@ def _json_constant(text: str) -> Any:
 
 def item_of(builder: Builder, item: Item) -> Item:
     """Convert a constant that is searched among the items of a JSON array."""
-    return _read(builder, item, readings.OF_FIELD)
+    return _read(builder, item, FIELD_TYPE)
 
 
 def converted(builder: Builder, item: Item, convert: Callable[[Any], Any]) -> Item:
@@ -229,7 +230,7 @@ def converted(builder: Builder, item: Item, convert: Callable[[Any], Any]) -> It
         return item
     if known.is_fixed and known.peek() is item.known.peek():
         return item
-    return given(builder, known, item.type) if item.is_given else builder.known(known, item.type)
+    return given(builder, known, item.type.only) if item.is_given else builder.known(known, item.type.only)
 
 
 def given(builder: Builder, known: Known[Any], kind: Type | None = None) -> Item:
@@ -238,7 +239,7 @@ def given(builder: Builder, known: Known[Any], kind: Type | None = None) -> Item
         return replace(builder.known(known, kind), is_given=True)
     # the code is used again only if the next constant has a second meaning of the same type
     other = builder.constants.derive(readings.second_type, known).value
-    return Item(builder.variable(known), known=known, may_be=frozenset({Type.TEXT, other}), is_given=True)
+    return Item(builder.variable(known), known=known, type=OperandType(frozenset({Type.TEXT, other})), is_given=True)
 
 
 def depends_on_row(operands: Sequence[Item]) -> bool:
@@ -287,7 +288,7 @@ def mismatch(builder: Builder, subject: Item, others: Sequence[Item]) -> Error |
         name, kinds = name_of(left), _kinds(right)
         what = f"{name} cannot be {kinds}" if name else f"{_kinds(left)} cannot be compared with {kinds}"
         hint = "convert one side with a cast, such as ::text"
-        if left.type is Type.TEXT and right.is_given and right.types <= NUMBERS:
+        if left.type.only is Type.TEXT and right.is_given and right.types <= NUMBERS:
             hint = "text needs single quotes"
         note(builder, f"a comparison never matches: {what}", hint)
         return errors.error(errors.UNKNOWN_FUNCTION, f"a comparison never matches: {what}", hint=hint)

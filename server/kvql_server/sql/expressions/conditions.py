@@ -29,6 +29,7 @@ from kvql_server.sql.expressions.items import negated as _negated
 from kvql_server.sql.expressions.library import operators
 from kvql_server.sql.expressions.library.like import Like
 from kvql_server.sql.expressions.library.match import compiled_regex
+from kvql_server.sql.expressions.library.operand_types import TRUTH_TYPE
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.library.readings import Quoted, meanings
 from kvql_server.sql.expressions.runtime import compiled_like
@@ -69,10 +70,10 @@ def logic(builder: Builder, step: pb.Step, items: list[Item]) -> Item:
     unknown = " or ".join(f"{n} is None" for n in names)
     if len(items) <= WIDE:
         code = f"({decisive} if {tests} else None if {unknown} else {other})"
-        return Item(code, deepest(items, 3), Type.BOOLEAN, path, test=f"({test})", mismatch=never)
+        return Item(code, deepest(items, 3), TRUTH_TYPE, path, test=f"({test})", mismatch=never)
     code = builder.function(f" if {tests}: return {decisive}\n return None if {unknown} else {other}")
     # WHERE only needs to know whether the condition is TRUE, so create a second, simpler function for it
-    return Item(code, 1, Type.BOOLEAN, path, test=builder.function(f" return {test}"), mismatch=never)
+    return Item(code, 1, TRUTH_TYPE, path, test=builder.function(f" return {test}"), mismatch=never)
 
 
 def compare(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
@@ -84,7 +85,7 @@ def compare(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         a, b, op = b, a, _MIRRORED[op]
     operator = _ORDERINGS[op][0] if op in _ORDERINGS else "="
     path = EVERYWHERE
-    if op != pb.OP_NE and a.is_key and b.known is not None and b.type is not Type.TIMESTAMP:
+    if op != pb.OP_NE and a.is_key and b.known is not None and b.type.only is not Type.TIMESTAMP:
         path = builder.constants.derive(partial(access_path.compared, operator), b.known)
     # the notice about skipped rows reports a wrong ordering, unless that is computed before any row is read
     is_reported = op in _ORDERINGS and not a.is_constant and builder.shows_notices
@@ -109,14 +110,14 @@ def compare(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
 
     depth, same = deepest((a, b), 5), str if b.kind is Quoted else b.kind
     if (same is not int and same is not str) or (op not in _ORDERINGS and doubts.reads_times(builder, a, [b])):
-        return Item(call(a.code), depth, Type.BOOLEAN, path, mismatch=wrong)
+        return Item(call(a.code), depth, TRUTH_TYPE, path, mismatch=wrong)
     # compare values of the same type directly in Python, because this is faster than a function call
     python = "!=" if op == pb.OP_NE else "==" if op == pb.OP_EQ else operator
     is_timed = op in _ORDERINGS and check != "{0}"
     left = builder.name("t")
     direct = check.format(f"{left} {python} {b.code}", left) if is_timed else f"{left} {python} {b.code}"
     both = f"{direct} if type({left} := {a.code}) is {same.__name__} else {call(left)}"
-    return Item(f"({both})", depth, Type.BOOLEAN, path, test=f"({both} is True)", mismatch=wrong)
+    return Item(f"({both})", depth, TRUTH_TYPE, path, test=f"({both} is True)", mismatch=wrong)
 
 
 def _kept(builder: Builder, check: str, code: str) -> tuple[str, str]:
@@ -152,9 +153,9 @@ def distinct(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     wrong = mismatch(builder, a, [b])
     code = equality(builder, "same", (a, b), negated=not step.flags & NEGATED)
     if step.flags & NEGATED:
-        return Item(code, deepest((a, b), 4), Type.BOOLEAN, mismatch=wrong)
+        return Item(code, deepest((a, b), 4), TRUTH_TYPE, mismatch=wrong)
     refuse(builder, wrong)
-    return Item(f"(not {code})", deepest((a, b), 5), Type.BOOLEAN)
+    return Item(f"(not {code})", deepest((a, b), 5), TRUTH_TYPE)
 
 
 def between(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
@@ -167,7 +168,7 @@ def between(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     check = doubts.ordering(builder, pb.OP_BETWEEN, operands, is_negated=bool(step.flags & NEGATED))
     first, variable = _kept(builder, check, value.code)
     code = check.format(f"between({arguments(builder, operands, first)}, skipped, {row_of(builder, value)})", variable)
-    return _negated(step, Item(code, deepest(operands, 4), Type.BOOLEAN, path, mismatch=wrong))
+    return _negated(step, Item(code, deepest(operands, 4), TRUTH_TYPE, path, mismatch=wrong))
 
 
 def _group_keys(*values: Any) -> frozenset[Hashable]:
@@ -183,22 +184,22 @@ def in_(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         refuse(builder, wrong)
     elif any(can_be_equal(operand, item) for item in items):
         wrong = None
-    if len(items) == 1 and items[0].is_given and items[0].kind is Json and operand.type is not Type.JSON:
+    if len(items) == 1 and items[0].is_given and items[0].kind is Json and operand.type.only is not Type.JSON:
         note(builder, "IN has only one item, which is JSON", "to search a list, write json_contains(list, item)")
     depth, is_negated = deepest(operands, 5), bool(step.flags & NEGATED)
     constants = [i.known for i in items if i.known is not None]
     if len(constants) < len(items) or operand.kind is Quoted:
         code = equality(builder, "among", operands, negated=is_negated)
-        return _negated(step, Item(code, depth, Type.BOOLEAN, mismatch=wrong))
+        return _negated(step, Item(code, depth, TRUTH_TYPE, mismatch=wrong))
     keys = builder.variable(builder.constants.derive(_group_keys, *constants))
     check, path = doubts.equality(builder, operands, is_negated=is_negated), EVERYWHERE
     searched, variable = _kept(builder, check, operand.code)
-    if Type.TEXT in operand.types and any(i.type is Type.TIMESTAMP for i in items):
+    if Type.TEXT in operand.types and any(i.type.only is Type.TIMESTAMP for i in items):
         searched, builder.reads_times = f"as_time({searched}, skipped, {row_of(builder, operand)})", True
     elif operand.is_key:
         path = builder.constants.derive(access_path.texts, *constants)
     code = check.format(f"among_keys({searched}, {keys}, {any(i.kind is type(None) for i in items)})", variable)
-    return _negated(step, Item(code, depth, Type.BOOLEAN, path, mismatch=wrong))
+    return _negated(step, Item(code, depth, TRUTH_TYPE, path, mismatch=wrong))
 
 
 def starts_with(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
@@ -208,7 +209,7 @@ def starts_with(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     if a.is_key and b.known is not None and b.kind is str:
         path = builder.constants.derive(partial(access_path.prefix, exact=True), b.known)
     code = f"starts_with({a.code}, {b.code}, skipped, {row_of(builder, a)})"
-    return _negated(step, Item(code, deepest(operands), Type.BOOLEAN, path))
+    return _negated(step, Item(code, deepest(operands), TRUTH_TYPE, path))
 
 
 def _searched(builder: Builder, operand: Item, operator: str, pattern: Item) -> None:
@@ -231,7 +232,7 @@ def like(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         code = (
             f"like({operand.code}, {pattern.code}, {escape.code}, {insensitive}, skipped, {row_of(builder, operand)})"
         )
-        return _negated(step, Item(code, depth, Type.BOOLEAN))
+        return _negated(step, Item(code, depth, TRUTH_TYPE))
     if type(None) in (pattern.kind, escape.kind):
         return builder.constant(None, Type.BOOLEAN)
     if pattern.kind is not str or escape.kind is not str:
@@ -242,7 +243,7 @@ def like(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     path = constants.derive(like_path, compiled, pattern.known) if operand.is_key and not insensitive else EVERYWHERE
     test = builder.variable(constants.derive(attrgetter("matches"), compiled))
     code = f"matches({operand.code}, {test}, skipped, {row_of(builder, operand)})"
-    return _negated(step, Item(code, depth, Type.BOOLEAN, path))
+    return _negated(step, Item(code, depth, TRUTH_TYPE, path))
 
 
 def _like(pattern: str, escape: str) -> Like:
@@ -262,7 +263,7 @@ def match(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     operand, pattern = operands = list(traps.regex(builder, operand, pattern))
     if not pattern.is_constant:
         code = f"match({operand.code}, {pattern.code}, {insensitive}, skipped, {row_of(builder, operand)})"
-        return _negated(step, Item(code, deepest(operands), Type.BOOLEAN))
+        return _negated(step, Item(code, deepest(operands), TRUTH_TYPE))
     if pattern.value is None:
         return builder.constant(None, Type.BOOLEAN)
     if type(pattern.value) is not str:
@@ -271,20 +272,20 @@ def match(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     builder.extra += compiled.size // 10
     test = builder.bind(compiled)
     code = f"matches({operand.code}, {test}, skipped, {row_of(builder, operand)})"
-    return _negated(step, Item(code, deepest(operands), Type.BOOLEAN))
+    return _negated(step, Item(code, deepest(operands), TRUTH_TYPE))
 
 
 def not_(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     (a,) = operands
     refuse(builder, a.mismatch)
-    test = f"({a.code} is False)" if a.type is Type.BOOLEAN else ""
-    return Item(f"negation({a.code})", a.depth + 1, Type.BOOLEAN, test=test)
+    test = f"({a.code} is False)" if a.type.only is Type.BOOLEAN else ""
+    return Item(f"negation({a.code})", a.depth + 1, TRUTH_TYPE, test=test)
 
 
 def is_null(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     (a,) = operands
     code = f"({a.code} is {'not ' if step.flags & NEGATED else ''}None)"
-    return Item(code, a.depth + 1, Type.BOOLEAN, test=code)
+    return Item(code, a.depth + 1, TRUTH_TYPE, test=code)
 
 
 def is_missing(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
@@ -292,7 +293,7 @@ def is_missing(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     it is NULL."""
     (a,) = operands
     code = f"({a.raw or 'None'} is {'not ' if step.flags & NEGATED else ''}MISSING)"
-    return Item(code, a.depth + 1, Type.BOOLEAN, test=code)
+    return Item(code, a.depth + 1, TRUTH_TYPE, test=code)
 
 
 def condition_of(builder: Builder, where: pb.Expression, base: int) -> tuple[Path, str]:

@@ -14,7 +14,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.sql.expressions.access_path import Path
 from kvql_server.sql.expressions.constants import EVERYWHERE, Known
-from kvql_server.sql.expressions.library.readings import ANY, Types
+from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, TRUTH_TYPE, OperandType
+from kvql_server.sql.expressions.library.readings import Types
 
 NEGATED, INSENSITIVE, DISTINCT, FILTER, HAS_OPERAND, HAS_ELSE, HAS_ESCAPE, PLACE = (1 << bit for bit in range(8))
 EVERY, DESCENDING, NULLS_FIRST, NULLS_LAST, WITHIN_GROUP = (1 << bit for bit in range(8, 13))
@@ -35,7 +36,6 @@ of an operand is copied into that of each operator around it."""
 CALLS_MAX: Final = 400
 """The maximum number of generated Python functions that are active at the same time because each has called the next
 one. Python allows 1,000."""
-_ONLY: Final = {kind: frozenset({kind}) - {Type.NULL} for kind in Type}
 
 
 @dataclass(slots=True)
@@ -45,7 +45,7 @@ class Item:
 
     code: str
     depth: int = 0
-    type: Type | None = None
+    type: OperandType = ANY_TYPE
     path: Known[Path] = EVERYWHERE
     """For a condition: the keys for which it can be TRUE."""
     is_key: bool = False
@@ -72,8 +72,6 @@ class Item:
     """Whether the operand is a single name that refers to a field. The user may have meant a text and forgotten the
     quotes."""
     is_star: bool = False
-    may_be: Types | None = None
-    """The types that the operand can have, if ``type`` does not say it."""
     is_given: bool = False
     """Whether the operand is a literal or a parameter. Only these are converted to the type of another operand."""
     column: str = ""
@@ -99,12 +97,8 @@ class Item:
 
     @property
     def types(self) -> Types:
-        """The types that the operand can have in any row. For the constant NULL, there are no such types."""
-        if self.may_be is not None:
-            return self.may_be
-        if self.type is not None:
-            return _ONLY[self.type]
-        return frozenset() if self.is_constant else ANY
+        """The stored types that the operand can have in any row. The constant NULL has none."""
+        return self.type.stored
 
     @property
     def names_key(self) -> bool:
@@ -131,13 +125,13 @@ class Item:
         neither BOOLEAN nor NULL."""
         if self.test:
             return self.test
-        return f"{self.code} is True" if self.type is Type.BOOLEAN else f"boolean({self.code}) is True"
+        return f"{self.code} is True" if self.type.only is Type.BOOLEAN else f"boolean({self.code}) is True"
 
     @property
     def logical(self) -> str:
         """Python code for the value of an operand of AND or OR. It raises error 42804 if the value is neither BOOLEAN
         nor NULL."""
-        return self.code if self.type is Type.BOOLEAN else f"boolean({self.code})"
+        return self.code if self.type.only is Type.BOOLEAN else f"boolean({self.code})"
 
 
 def deepest(items: Sequence[Item], more: int = 1) -> int:
@@ -149,17 +143,12 @@ def types_of(items: Iterable[Item]) -> Types:
     return frozenset[Type]().union(*{item.types for item in items})
 
 
-def only(types: Types) -> Type | None:
-    """Return the type of an operand that can have just one."""
-    return next(iter(types)) if len(types) == 1 else None
-
-
 def negated(step: pb.Step, item: Item) -> Item:
     """Return the opposite of a condition if its operator is written with NOT, as in NOT LIKE. Otherwise return the
     condition unchanged."""
     if not step.flags & NEGATED:
         return item
-    return Item(f"negation({item.code})", item.depth + 1, Type.BOOLEAN)
+    return Item(f"negation({item.code})", item.depth + 1, TRUTH_TYPE)
 
 
 def malformed(why: str) -> Error:

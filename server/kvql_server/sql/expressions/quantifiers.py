@@ -11,8 +11,9 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.sql.expressions import comparands, conditions
 from kvql_server.sql.expressions.constants import Known
-from kvql_server.sql.expressions.items import EVERY, Item, deepest, malformed, only
-from kvql_server.sql.expressions.library import casts, origins, readings
+from kvql_server.sql.expressions.items import EVERY, Item, deepest, malformed
+from kvql_server.sql.expressions.library import casts, readings
+from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, TRUTH_TYPE, exactly
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.subquery_results import array_items
@@ -57,19 +58,19 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     if listed and is_membership and len(listed) > _LISTED_MAX and _are_exact(builder, values[0], listed):
         builder.is_special, keys = True, builder.bind(frozenset(map(group_key, listed)))
         code = f"among_keys({values[0].code}, {keys}, {None in listed})"
-        return Item(f"negation({code})" if every else code, values[0].depth + 2, Type.BOOLEAN)
+        return Item(f"negation({code})" if every else code, values[0].depth + 2, TRUTH_TYPE)
     if listed and (is_membership or len(listed) <= _WRITTEN_OUT_MAX):
         return _written_out(builder, comparison, values[0], listed, every, is_membership)
     if among.is_constant and among.value is not None and listed is None:
         hint = "write ARRAY[1, 2] or '{1,2}', or pass a list"
         raise errors.error(errors.TYPE_MISMATCH, "ANY and ALL need an array or a subquery", hint=hint)
     items = f"{builder.bind(array_items)}({among.code}, skipped, {comparands.row_of(builder, among)})"
-    element = (sql := origins.declared(among.types)) and sql.element
+    element = (sql := among.type.declared) and sql.element
     if builder.rules.dialect.resolves_overloads and element and element.stored not in OF_FIELD:
         read, builder.is_special = casts.reader(element.stored), True
         items = f"{builder.bind(lambda found: found and [*map(read, found)])}({items})"
-        return _loop(builder, comparison, values[0], items, Item("", type=element.stored), every)
-    return _loop(builder, comparison, values[0], items, Item("", may_be=OF_FIELD), every)
+        return _loop(builder, comparison, values[0], items, Item("", type=exactly(element.stored)), every)
+    return _loop(builder, comparison, values[0], items, Item("", type=FIELD_TYPE), every)
 
 
 def _changing(builder: Builder, array: Known[Any] | None, types: readings.Types) -> list[Item]:
@@ -91,7 +92,7 @@ def _padded(types: readings.Types, array: Any) -> list[Any]:
 
 def _are_exact(builder: Builder, value: Item, listed: list[Any]) -> bool:
     """Return whether PostgreSQL's rules have given all items the type of the value, so that none needs a conversion."""
-    kind = {Type.INTEGER: int, Type.TEXT: str}.get(only(value.types) or Type.NULL)
+    kind = {Type.INTEGER: int, Type.TEXT: str}.get(value.type.only or Type.NULL)
     return (
         builder.rules.dialect.resolves_overloads and not value.names_key and {*map(type, listed)} <= {kind, type(None)}
     )
@@ -120,16 +121,14 @@ def _membership(builder: Builder, values: list[Item], among: Item, every: bool) 
         code = f"{among.code}.{method}"
     if every:
         conditions.refuse(builder, never)
-        return Item(f"negation({code})", deepest(met, 4), Type.BOOLEAN)
-    return Item(code, deepest(met, 3), Type.BOOLEAN, mismatch=never)
+        return Item(f"negation({code})", deepest(met, 4), TRUTH_TYPE)
+    return Item(code, deepest(met, 3), TRUTH_TYPE, mismatch=never)
 
 
 def _loop(builder: Builder, comparison: pb.Step, value: Item, items: str, item: Item, every: bool) -> Item:
     """Compare a value with each of ``items``, which is the code of a list or of None."""
-    left = (
-        value if value.is_constant else Item("x", 0, value.type, may_be=value.types, column=comparands.name_of(value))
-    )
-    test = conditions.HANDLERS[comparison.op](builder, comparison, [left, Item("y", 0, item.type, may_be=item.types)])
+    left = value if value.is_constant else Item("x", 0, value.type, column=comparands.name_of(value))
+    test = conditions.HANDLERS[comparison.op](builder, comparison, [left, Item("y", 0, item.type)])
     builder.extra += 100
     lines = [
         f" x, items, result = {value.code}, {items}, {every}",
@@ -139,4 +138,4 @@ def _loop(builder: Builder, comparison: pb.Step, value: Item, items: str, item: 
         "  if v is None: result = None",
         " return result",
     ]
-    return Item(builder.function("\n".join(lines)), 1, Type.BOOLEAN)
+    return Item(builder.function("\n".join(lines)), 1, TRUTH_TYPE)

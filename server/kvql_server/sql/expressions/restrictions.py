@@ -19,10 +19,11 @@ from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import formula_in
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import EVERY, HAS_ESCAPE, INSENSITIVE, NEGATED, Item
-from kvql_server.sql.expressions.library import arrays, casts, origins, readings, twins
+from kvql_server.sql.expressions.library import arrays, casts, readings, twins
 from kvql_server.sql.expressions.library.environment import OWN, Rules
+from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, OperandType
 from kvql_server.sql.expressions.library.operators import compare
-from kvql_server.sql.expressions.library.readings import Quoted, Types
+from kvql_server.sql.expressions.library.readings import Quoted
 from kvql_server.sql.expressions.runtime import compiled_like
 from kvql_server.sql.expressions.trees import Node, terms_of, walk
 
@@ -72,7 +73,7 @@ class Restriction(NamedTuple):
 
 class _Field(NamedTuple):
     path: tuple[str, ...]
-    types: Types = readings.OF_FIELD
+    type: OperandType = FIELD_TYPE
     as_text: bool = False
     """Whether ``->>`` turns the value into a text."""
 
@@ -157,20 +158,20 @@ class _Reader:
 
     def _field(self, node: Node) -> _Field | None:
         if node in self._indexed:
-            return _Field(self._indexed[node], self._items[node].types, not formula_in(self._indexed[node]))
+            return _Field(self._indexed[node], self._items[node].type, not formula_in(self._indexed[node]))
         inside: list[str] = []
         while node.op == pb.OP_FIELD:
             inside.append(node.name)
             [node] = node.children
         found = node.field
-        return found and _Field((*found.path, *reversed(inside)), readings.OF_FIELD if inside else found.types)
+        return found and _Field((*found.path, *reversed(inside)), FIELD_TYPE if inside else found.type)
 
     def _operand(self, node: Node, field: _Field | None) -> tuple[Node, SqlType | None]:
         """Return the constant that a field is compared with, or without a field the array after ANY, and its cast."""
         item = None if node.op == pb.OP_CONSTANT else self._items.get(node)
         if item is None or item.known is None:
             return _uncast(node)
-        if not (_needs_no_conversion(item, field.types, self._rules) if field else node.op == pb.OP_JSON_ARRAY):
+        if not (_needs_no_conversion(item, field.type, self._rules) if field else node.op == pb.OP_JSON_ARRAY):
             return _uncast(node)
         result = copy(node)  # an alias can be the same node beside another field
         self.computed[result] = item.known
@@ -178,15 +179,16 @@ class _Reader:
         return result, None
 
 
-def _needs_no_conversion(item: Item, types: Types, rules: Rules) -> bool:
-    """Return whether a computed constant finds the same pairs as a literal of its value, in a field of these types."""
-    sql, own = origins.sql_type(item.types), origins.sql_type(types)
+def _needs_no_conversion(item: Item, field: OperandType, rules: Rules) -> bool:
+    """Return whether a computed constant finds the same pairs as a literal of its value, in a field of this type."""
+    sql = item.type.sql
+    types = field.stored
     if sql is None or sql.name in ("json", "jsonb"):
         return False
     if item.kind is datetime:
         return bool(types & {Type.TIMESTAMP, Type.TEXT}) and (not rules.zone or sql.name == "timestamptz")
     if item.kind is str:
-        return Type.TEXT in types and (own is None or own.name in ("text", "varchar"))
+        return Type.TEXT in types and (field.sql is None or field.sql.name in ("text", "varchar"))
     return item.kind in (int, Decimal) and item.types <= _EXACT and bool(types & _EXACT)
 
 
@@ -205,7 +207,7 @@ def _typed(
     step: pb.Step, op: int, field: _Field, places: Sequence[int], cast: Sequence[SqlType | None], rules: Rules
 ) -> Written | None:
     """Return a comparison with the conversions that its constants need, or None if an index cannot follow them."""
-    own = origins.sql_type(field.types)
+    own = field.type.sql
     if op == pb.OP_ANY:
         if (
             step.argument != pb.OP_EQ
@@ -232,10 +234,12 @@ def values_of(written: Written, constants: Sequence[Any]) -> list[Any]:
     values, rules = [constants[at] for at in written.places], written.rules
     if written.operator == pb.OP_ANY and not rules.dialect.resolves_overloads:
         items = (type(values[0]) is Json and arrays.items_of(values[0])) or []
-        kinds = [{kind} for kind, stored in ((int, Type.INTEGER), (str, Type.TEXT)) if stored in written.field.types]
+        kinds = [
+            {kind} for kind, stored in ((int, Type.INTEGER), (str, Type.TEXT)) if stored in written.field.type.stored
+        ]
         return items if len(items) <= _ITEMS_MAX and {*map(type, items)} in kinds else []
     if written.operator == pb.OP_ANY:
-        sql = written.casts[0] or origins.sql_type(written.field.types)
+        sql = written.casts[0] or written.field.type.sql
         items = arrays.items_of(values[0]) or []
         is_plain = len(items) <= _ITEMS_MAX and {*map(type, items)} <= {int, str}
         if sql and is_plain and (written.casts[0] or str in map(type, [*values, *items])):
@@ -245,7 +249,7 @@ def values_of(written: Written, constants: Sequence[Any]) -> list[Any]:
         value = values[at]
         if type(value) is int and cast is None:
             continue
-        own = origins.sql_type(written.field.types)
+        own = written.field.type.sql
         assert own is not None
         if own.category == "D" and type(value) is str and value.lower() in readings.DAYS_FROM_NOW:
             return []
@@ -277,7 +281,7 @@ def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
     if field.as_text:
         return _of_texts(written, values) if op in (pb.OP_EQ, pb.OP_IN) else []
     if op in _COMPARISONS:
-        values = readings.read_all(values, field.types)
+        values = readings.read_all(values, field.type)
     kinds = {type(value) for value in values if value is not None}
     if not kinds <= _COMPARABLE or (None in values and op != pb.OP_IN):
         return []
@@ -286,11 +290,11 @@ def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
         return []  # the ends have different types
     if op == pb.OP_IN:
         op, values = pb.OP_EQ, [value for value in values if value is not None]
-    if datetime in kinds and Type.TEXT in field.types:
+    if datetime in kinds and Type.TEXT in field.type.stored:
         if op == pb.OP_EQ and kinds == {datetime}:
             op, values = pb.OP_BETWEEN, [min(values), max(values)]
         return [Restriction(field.path, op, tuple(values), written, True)] if op in _RANGES else []
-    has_twins = len(field.types) > 1
+    has_twins = len(field.type.stored) > 1
     if Quoted in kinds and op in _RANGES:
         return [Restriction(field.path, op, tuple(plain), written, True)]
     if op == pb.OP_LIKE and type(values[0]) is str:

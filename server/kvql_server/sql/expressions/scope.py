@@ -22,8 +22,7 @@ from kvql.values import Type
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions.items import names_of
-from kvql_server.sql.expressions.library.origins import of_type
-from kvql_server.sql.expressions.library.readings import OF_FIELD, OF_VALUE, Types
+from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, VALUE_TYPE, OperandType, of_type
 from kvql_server.sql.expressions.steps import STARS
 
 T = TypeVar("T")
@@ -86,8 +85,8 @@ def is_meant(parts: Sequence[str], path: Sequence[str]) -> bool:
     return len(parts) > len(path) and parts[-len(path) - 1].lower() == names.VALUE
 
 
-def types_of_field(declared: Field) -> Types:
-    """Return the types of a declared field, marked with its type of SQL."""
+def type_of_field(declared: Field) -> OperandType:
+    """Return the type of a declared field, which includes its type of SQL."""
     return of_type(named(declared.type, declared.arguments))
 
 
@@ -106,17 +105,17 @@ class Found(NamedTuple):
     """The Python code of the pair's key."""
     clock: str = ""
     """For a name such as ``current_date``, this name. It means the field ``path`` in a pair that has it."""
-    seen: Types | None = None
-    """Under PostgreSQL's rules: the types that the value or field has in the pairs of its namespace."""
+    seen: OperandType | None = None
+    """Under PostgreSQL's rules: the type that the value or field has in the pairs of its namespace."""
 
     @property
-    def types(self) -> Types:
-        """The types that the value or the field can have."""
+    def type(self) -> OperandType:
+        """The type of the value or the field."""
         if self.declared is not None:
-            return types_of_field(self.declared)
-        if self.seen:
+            return type_of_field(self.declared)
+        if self.seen is not None and self.seen.stored:
             return self.seen
-        return OF_FIELD if self.path else OF_VALUE
+        return FIELD_TYPE if self.path else VALUE_TYPE
 
 
 @dataclass(slots=True)

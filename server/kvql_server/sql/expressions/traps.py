@@ -13,7 +13,7 @@ from kvql_server.sql.expressions.comparands import note
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library.arrays import is_array
 from kvql_server.sql.expressions.library.match import UNICODE
-from kvql_server.sql.expressions.library.origins import Blank, Date, Local, SqlArray
+from kvql_server.sql.expressions.library.operand_types import Origin
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
@@ -74,7 +74,7 @@ def regex(builder: Builder, text: Item, pattern: Item) -> tuple[Item, Item]:
 
 
 def _wrapped(item: Item, code: str) -> Item:
-    return replace(item, code=code, depth=item.depth + 3, known=None, parts=[], raw="", may_be=item.types)
+    return replace(item, code=code, depth=item.depth + 3, known=None, parts=[], raw="")
 
 
 def _without_zone(value: Any, skipped: Skipped) -> Any:
@@ -98,7 +98,7 @@ def of_call(builder: Builder, name: str, operands: Sequence[Item]) -> list[Item]
         as_text(builder, operands)
     elif name == "timezone" and (first.known is None or not builder.constants.derive(_is_utc, first.known).value):
         [time] = rest
-        if isinstance(time.may_be, Local):
+        if time.type.origin is Origin.LOCAL:
             note(builder, _ZONE.message, _ZONE.hint or "")
         elif Type.TEXT in time.types and not time.is_constant:
             return [first, _wrapped(time, f"{builder.bind(_without_zone)}({time.code}, skipped)")]
@@ -113,13 +113,13 @@ def _beside_blank(value: Any, skipped: Skipped) -> Any:
 
 def stored(builder: Builder, item: Item) -> Item:
     """Return a new value, with a check for arrays if its default is ``'{}'``."""
-    is_blank = isinstance(item.may_be, Blank)
+    is_blank = item.type.origin is Origin.BLANK
     return _wrapped(item, f"{builder.bind(_beside_blank)}({item.code}, skipped)") if is_blank else item
 
 
 def as_text(builder: Builder, operands: Sequence[Item]) -> None:
     """Add a notice if one of the operands that become texts is a date."""
-    if any(isinstance(item.may_be, Date) for item in operands):
+    if any(item.type.origin is Origin.DATE for item in operands):
         hint = "for the date alone, write to_char(…, 'YYYY-MM-DD')"
         note(builder, "a date is its midnight, so its text ends with T00:00:00Z", hint)
 
@@ -127,6 +127,6 @@ def as_text(builder: Builder, operands: Sequence[Item]) -> None:
 def subscript(builder: Builder, array: Item, position: Item) -> None:
     """Add a notice if PostgreSQL would count this position from 1."""
     is_counted = position.kind is int and position.value > 0 if position.is_constant else Type.INTEGER in position.types
-    if isinstance(array.may_be, SqlArray) and is_counted:
+    if array.type.is_sql_array and is_counted:
         hint = "write [0] for the first item; to_jsonb(…) -> 1 is the second one, also in PostgreSQL"
         note(builder, "subscripts count from 0, so [1] is the second item", hint)

@@ -16,18 +16,8 @@ from kvql.codec import decode_values
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
-from kvql_server.sql.expressions.items import (
-    EVERY,
-    HAS_ELSE,
-    HAS_OPERAND,
-    NEGATED,
-    OR_FIELD,
-    Item,
-    malformed,
-    names_of,
-    only,
-)
-from kvql_server.sql.expressions.library.readings import ANY, Types
+from kvql_server.sql.expressions.items import EVERY, HAS_ELSE, HAS_OPERAND, NEGATED, OR_FIELD, Item, malformed, names_of
+from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, OperandType
 from kvql_server.sql.expressions.scope import ARRAY, Columns, Found, source_of
 from kvql_server.sql.expressions.steps import NAMED, QUERIES, operands
 from kvql_server.sql.expressions.subquery_results import single
@@ -47,9 +37,7 @@ class Slot:
     """A column of a batch. ``variable`` holds it in generated code."""
 
     variable: str
-    types: Types = ANY
-    type: Type | None = None
-    """The type that a result reports for the column."""
+    type: OperandType = ANY_TYPE
     name: str = ""
     """The name of the column in notices."""
     is_checked: bool = False
@@ -287,10 +275,10 @@ def terms_of(node: Node, op: int = pb.OP_AND) -> list[Node]:
 
 def of_slot(builder: Builder, slot: Slot, code: str) -> Item:
     """Return the operand for a value of a slot that ``code`` reads."""
-    name = slot.name if slot.name != "key" or slot.type is Type.TEXT else ""
+    name = slot.name if slot.name != "key" or slot.type.only is Type.TEXT else ""
     code = f"{builder.bind(single)}({code})" if slot.is_checked else code
     rows = [of_slot(builder, column, "") for column in slot.columns]
-    return Item(code, 1, slot.type or only(slot.types), may_be=slot.types, column=name, rows=rows)
+    return Item(code, 1, slot.type, column=name, rows=rows)
 
 
 def blamed(error: Error, node: Node) -> Error:

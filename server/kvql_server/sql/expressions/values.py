@@ -15,7 +15,7 @@ from kvql import errors
 from kvql.names import nearest, short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, from_micros
-from kvql.values.sql_types import named
+from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions import branches, comparands, conditions, traps
 from kvql_server.sql.expressions.items import (
@@ -28,7 +28,6 @@ from kvql_server.sql.expressions.items import (
     Item,
     deepest,
     malformed,
-    only,
 )
 from kvql_server.sql.expressions.library import (
     aggregates,
@@ -41,19 +40,19 @@ from kvql_server.sql.expressions.library import (
     row_functions,
 )
 from kvql_server.sql.expressions.library.glue import glue
-from kvql_server.sql.expressions.library.origins import (
-    AsJson,
-    Blank,
-    Days,
-    JsonItem,
-    JsonNull,
-    Listed,
-    Local,
-    Member,
-    SqlArray,
+from kvql_server.sql.expressions.library.operand_types import (
+    ANY_TYPE,
+    AS_JSON_TYPE,
+    FIELD_TYPE,
+    MEMBER_TYPE,
+    OperandType,
+    Origin,
+    exactly,
+    of_type,
+    united,
 )
-from kvql_server.sql.expressions.library.readings import ANY, NUMBERS, OF_FIELD, Types, time_in
-from kvql_server.sql.expressions.scope import types_of_field
+from kvql_server.sql.expressions.library.readings import ANY, NUMBERS, Types, time_in
+from kvql_server.sql.expressions.scope import type_of_field
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
@@ -66,12 +65,12 @@ ARITHMETIC: Final[dict[int, str]] = {
 
 def _listed(builder: Builder, item: Item, beside: Item) -> Item:
     """Let ``||`` append a number or a text that was converted to JSON, as in ``tags || to_jsonb(name)``."""
-    if not isinstance(item.may_be, AsJson):
+    if not item.type.is_as_json:
         return item
-    array = Item(f"{builder.bind(arrays.listed)}({item.code})", item.depth + 1, Type.JSON)
-    if isinstance(item.may_be, JsonNull):
+    array = Item(f"{builder.bind(arrays.listed)}({item.code})", item.depth + 1, exactly(Type.JSON))
+    if item.type.origin is Origin.JSON_NULL:
         array = builder.constant(Json("[null]"))
-    is_json = Type.JSON in beside.types or isinstance(beside.may_be, AsJson)
+    is_json = Type.JSON in beside.types or beside.type.is_as_json
     return array if is_json or comparands.is_quoted_json(builder, beside, array) else item
 
 
@@ -85,18 +84,18 @@ def arithmetic(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         traps.as_text(builder, operands)
     elif function in ("add", "subtract", "modulo") and any(item.types and item.types <= NUMBERS for item in operands):
         a, b = comparands.as_days(builder, a), comparands.as_days(builder, b)
-    elif function == "divide" and origins.Fractional in (type(a.may_be), type(b.may_be)):
+    elif function == "divide" and Origin.FRACTIONAL in (a.type.origin, b.type.origin):
         builder.needs_rows, b = True, branches.widened(builder, b, Type.DECIMAL)
     types = _result_types(function, a.types or ANY, b.types or ANY)
     may_glue = Type.TEXT in types and any(item.is_glued or Type.JSON in item.types for item in operands)
     if function == "concat":
-        function, types = _concatenation(a, b, types)
+        function, result = _concatenation(a, b, types)
         builder.has_glue |= may_glue and not builder.is_new_value
     elif (at := _quoted_number(builder, a, b)) is not None:
-        types |= _result_types(function, (b, a)[at].types & NUMBERS, NUMBERS - {Type.FLOAT})
+        result = OperandType(types | _result_types(function, (b, a)[at].types & NUMBERS, NUMBERS - {Type.FLOAT}))
         function = builder.bind(partial(operators.with_quoted, getattr(operators, function), at))
     else:
-        types = _with_origin(builder, function, a, b, types)
+        result = OperandType(types, _origin(builder, function, a, b, types))
     if is_glued := may_glue and builder.is_new_value:
         function = "glue" if function == "concat" else builder.bind(partial(glue, join=getattr(operators, function)))
     depth = max(a.depth if not a.parts else a.depth - 1, b.depth) + 1
@@ -110,7 +109,7 @@ def arithmetic(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         code = f"concat_all(({', '.join([code for _, code, _ in parts])}))"
     else:
         code = f"chain({', '.join([parts[0][1], *[piece for name, code, _ in parts[1:] for piece in (name, code)]])})"
-    return Item(code, depth, only(types), parts=parts, may_be=types, is_glued=is_glued)
+    return Item(code, depth, result, parts=parts, is_glued=is_glued)
 
 
 def _quoted_number(builder: Builder, a: Item, b: Item) -> int | None:
@@ -121,32 +120,31 @@ def _quoted_number(builder: Builder, a: Item, b: Item) -> int | None:
     return None
 
 
-def _concatenation(a: Item, b: Item, types: Types) -> tuple[str, Types]:
-    """Return the function that computes ``a || b``, and the types of its result."""
-    both = {type(a.may_be), type(b.may_be)}
-    if Listed in both:
-        return "concat_arrays", Listed(types | {Type.JSON})
-    if Blank in both:
-        return "concat_blank", types
-    if Type.JSON in types and both & {Member, JsonItem, origins.Jsonb}:
-        return "concat", Member(types)
-    return "concat", SqlArray(types) if SqlArray in both and Type.JSON in types else types
+def _concatenation(a: Item, b: Item, types: Types) -> tuple[str, OperandType]:
+    """Return the function that computes ``a || b``, and the type of its result."""
+    both = {a.type.origin, b.type.origin}
+    if Origin.LISTED in both:
+        return "concat_arrays", OperandType(types | {Type.JSON}, Origin.LISTED)
+    if Origin.BLANK in both:
+        return "concat_blank", OperandType(types)
+    if Type.JSON in types and both & {Origin.MEMBER, Origin.JSON_ITEM, Origin.JSONB}:
+        return "concat", OperandType(types, Origin.MEMBER)
+    if Type.JSON in types and Origin.SQL_ARRAY in both:
+        return "concat", OperandType(types, Origin.SQL_ARRAY)
+    return "concat", OperandType(types)
 
 
-def _with_origin(builder: Builder, function: str, a: Item, b: Item, types: Types) -> Types:
-    """Return the types of the result of an arithmetic operator, with their origin."""
-    if (
-        Type.JSON in types
-        and isinstance(a.may_be, Member | origins.Jsonb)
-        and b.is_given
-        and not _may_be_date(builder, b)
-    ):
-        return type(origins.united([a.types]))(types)
+def _origin(builder: Builder, function: str, a: Item, b: Item, types: Types) -> Origin:
+    """Return the origin of the result of an arithmetic operator, which can have these types."""
+    left = a.type.origin
+    is_json = a.type.is_member or left is Origin.JSONB
+    if Type.JSON in types and is_json and b.is_given and not _may_be_date(builder, b):
+        return Origin.MEMBER if a.type.is_member else left
     if function == "subtract" and Type.INTERVAL in types and all(_may_be_date(builder, item) for item in (a, b)):
-        return Days(types)
-    if Type.TIMESTAMP in types and isinstance(a.may_be, origins.Date) and b.types <= {Type.INTEGER}:
-        return origins.Date(types)
-    return Local(types) if Type.TIMESTAMP in types and isinstance(a.may_be, Local | origins.Date) else types
+        return Origin.DAYS
+    if Type.TIMESTAMP in types and left is Origin.DATE and b.types <= {Type.INTEGER}:
+        return Origin.DATE
+    return Origin.LOCAL if Type.TIMESTAMP in types and left in (Origin.LOCAL, Origin.DATE) else Origin.PLAIN
 
 
 def _may_be_date(builder: Builder, item: Item) -> bool:
@@ -195,7 +193,7 @@ _OTHER_RESULTS: Final[dict[tuple[str, Type], set[tuple[Type, Type]]]] = {
 def sign(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     (a,) = operands
     code = f"{'negate' if step.op == pb.OP_NEGATE else 'plus'}({a.code})"
-    return Item(code, a.depth + 1, a.type, may_be=a.types & (NUMBERS | {Type.INTERVAL}))
+    return Item(code, a.depth + 1, OperandType(a.types & (NUMBERS | {Type.INTERVAL})))
 
 
 def cast(builder: Builder, name: str, operands: list[Item]) -> Item:
@@ -213,36 +211,38 @@ def cast(builder: Builder, name: str, operands: list[Item]) -> Item:
     if operand.known is not None:
         item = builder.known(builder.constants.derive(convert, operand.known), target)
     else:
-        item = Item(f"{builder.bind(convert)}({operand.code})", operand.depth + 1, target)
-    if sql.name in ("json", "jsonb"):
-        if item.kind is type(None) and operand.kind is str:
-            item.may_be = JsonNull(item.types)
-        elif item.is_constant and item.type is not Type.JSON:
-            item.may_be = AsJson(item.types)
-        elif not item.is_constant and operand.type is not Type.JSON:
-            item.type, item.may_be = None, AsJson(OF_FIELD)
-    elif sql.element_oid:
-        item.may_be = (Listed if isinstance(operand.may_be, Listed) else SqlArray)({Type.JSON})
-    else:
-        item.may_be = origins.of_type(sql)
-    item.may_be = origins.typed(item.types, sql)
+        item = Item(f"{builder.bind(convert)}({operand.code})", operand.depth + 1, exactly(target))
+    item.type = _type_after_cast(operand, item, sql).with_sql(sql)
     return item
+
+
+def _type_after_cast(operand: Item, result: Item, sql: SqlType) -> OperandType:
+    if sql.element_oid:
+        origin = Origin.LISTED if operand.type.origin is Origin.LISTED else Origin.SQL_ARRAY
+        return exactly(Type.JSON).with_origin(origin)
+    if sql.name not in ("json", "jsonb"):
+        return of_type(sql)
+    if result.kind is type(None) and operand.kind is str:
+        return result.type.with_origin(Origin.JSON_NULL)
+    if result.is_constant:
+        return result.type if result.type.only is Type.JSON else result.type.with_origin(Origin.AS_JSON)
+    return result.type if operand.type.only is Type.JSON else AS_JSON_TYPE
 
 
 def declared(builder: Builder, item: Item, field: Field) -> Item:
     """Return the Python code that reads a declared field and converts it to the declared type. This is needed because
     JSON stores times and bytes as text, and some decimals as integers."""
-    target, types = casts.ALIASES[field.type], types_of_field(field)
-    if builder.rules.dialect.has_json_scalars and isinstance(
-        types, origins.Jsonb
-    ):  # it can be a number or a text, and null is NULL
-        return replace(item, raw="", may_be=origins.typed(Member(OF_FIELD), origins.declared(types)))
+    target = casts.ALIASES[field.type]
+    own = type_of_field(field)
+    if builder.rules.dialect.has_json_scalars and own.origin is Origin.JSONB:
+        # it can be a number or a text, and null is NULL
+        return replace(item, raw="", type=MEMBER_TYPE.with_sql(own.declared))
     if target in (Type.NULL, Type.TEXT, Type.INTEGER, Type.BOOLEAN, Type.JSON):
-        item.type, item.may_be = target or None, types
+        item.type = own
         return item
     convert = builder.bind(casts.caster(field.type, ()))
     path = None if item.location is None or item.location[0] != "e.value" else item.location[1]
-    return Item(f"{convert}({item.code})", item.depth + 1, target, raw=item.raw, declared=path, may_be=types)
+    return Item(f"{convert}({item.code})", item.depth + 1, own, raw=item.raw, declared=path)
 
 
 # ── functions ─────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -279,20 +279,20 @@ def call(builder: Builder, name: str, operands: list[Item]) -> Item:
         plural = "" if wanted == "1" else "s"
         raise errors.error(errors.UNKNOWN_FUNCTION, f"function {name} takes {wanted} argument{plural}, not {count}")
     if name in _ARRAYS_AT and len(operands) == 2 and (code := _with_fitted_array(builder, name, operands)):
-        result = origins.of_call(name, function.types([ANY, ANY]), [])
-        return Item(code, 1, only(result), may_be=result)
+        result = origins.of_call(name, function.types([ANY_TYPE, ANY_TYPE]), [])
+        return Item(code, 1, result)
     if name == "abs":
         operands = [comparands.as_days(builder, operands[0])]
     operands = traps.of_call(builder, name, operands)
     operands = [comparands.as_json(builder, o) if at in function.json_at else o for at, o in enumerate(operands)]
-    if name == "pg_typeof" and (sql := origins.sql_type(operands[0].types)) is not None:
+    if name == "pg_typeof" and (sql := operands[0].type.sql) is not None:
         return builder.constant(sql.title)
     if name == "->":
-        return replace(index(builder, *operands), may_be=Member(OF_FIELD))
+        return replace(index(builder, *operands), type=MEMBER_TYPE)
     if name == "->>":
         # read the field as ``->`` does, so that a document is decoded once, and a misspelt name gets its notice
         field = index(builder, *operands)
-        return Item(f"{builder.bind(arrays.text_of)}({field.code})", field.depth + 1, Type.TEXT)
+        return Item(f"{builder.bind(arrays.text_of)}({field.code})", field.depth + 1, exactly(Type.TEXT))
     if name == "coalesce":
         return _coalesce(builder, branches.prepared(builder, operands))
     if name == "nullif":
@@ -304,12 +304,14 @@ def call(builder: Builder, name: str, operands: list[Item]) -> Item:
     if name == "json_contains":
         operands = [operands[0], comparands.item_of(builder, operands[1])]
     arguments = builder.spread([o.code for o in operands])
-    types = [operand.types for operand in operands]
+    types = [operand.type for operand in operands]
     result = origins.of_call(name, function.types(types), types)
-    item = Item(f"{compute}({arguments})", deepest(operands, 3), only(result), may_be=result)
-    if type(result) is Member and name != "jsonb_path_query_first":
+    item = Item(f"{compute}({arguments})", deepest(operands, 3), result)
+    if result.origin is Origin.MEMBER and name != "jsonb_path_query_first":
         item.raw = f"{builder.bind(documents.member_at)}({builder.bind(function.call)}, {arguments})"
-    elif name in ("json_typeof", "jsonb_typeof") and (operands[0].raw or type(types[0]) in (JsonItem, JsonNull)):
+    elif name in ("json_typeof", "jsonb_typeof") and (
+        operands[0].raw or types[0].origin in (Origin.JSON_ITEM, Origin.JSON_NULL)
+    ):
         # only these show the difference between JSON's null and an absent value
         value = builder.name("t")
         of_value = f"{builder.bind(function.call)}(present({value}))"
@@ -370,7 +372,7 @@ def _nullif(builder: Builder, value: Item, other: Item) -> Item:
     left = builder.name("t")
     first = "" if both[0].code != value.code else f"({left} := {value.code})"
     code = f"(None if {conditions.equality(builder, 'equal', both, first)} else {left if first else value.code})"
-    return Item(code, deepest(both, 6), value.type, may_be=origins.united([value.types]))
+    return Item(code, deepest(both, 6), united([value.type]))
 
 
 def _coalesce(builder: Builder, operands: Sequence[Item]) -> Item:
@@ -486,7 +488,7 @@ def index(builder: Builder, base: Item, step: Item) -> Item:
         value, steps = base.location if base.location is not None else (base.code, ())
         return builder.path_item(value, (*steps, step.value))
     raw = f"index({base.raw or base.code}, {step.raw or step.code})"
-    return Item(f"present({raw})", max(base.depth, step.depth) + 2, raw=raw, may_be=OF_FIELD)
+    return Item(f"present({raw})", max(base.depth, step.depth) + 2, raw=raw, type=FIELD_TYPE)
 
 
 def _subscript(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
@@ -495,7 +497,7 @@ def _subscript(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         return array_or_item(builder, base, position)
     traps.subscript(builder, base, position)
     item = index(builder, base, position)
-    item.may_be = OF_FIELD if isinstance(base.may_be, SqlArray) else Member(OF_FIELD)
+    item.type = FIELD_TYPE if base.type.is_sql_array else MEMBER_TYPE
     return item
 
 
@@ -504,18 +506,21 @@ def array_or_item(builder: Builder, field: Item, item: Item) -> Item:
     value = builder.name("t")
     base = field.raw or f"(MISSING if ({value} := {field.code}) is None else {value})"
     raw = f"array_or_item({base}, {item.code})"
-    return Item(f"present({raw})", deepest((field, item), 4), raw=raw, may_be=Listed(OF_FIELD))
+    return Item(f"present({raw})", deepest((field, item), 4), FIELD_TYPE.with_origin(Origin.LISTED), raw=raw)
 
 
 def json_object(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     if not all(o.kind is str for o in operands[::2]):
         raise malformed("the names of a JSON object must be texts")
-    return Item(f"json_object(({builder.spread([o.code for o in operands])}))", deepest(operands, 2), Type.JSON)
+    return Item(
+        f"json_object(({builder.spread([o.code for o in operands])}))", deepest(operands, 2), exactly(Type.JSON)
+    )
 
 
 def json_array(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     code = f"json_array(({builder.spread([o.code for o in operands])}))"
-    return Item(code, deepest(operands, 2), Type.JSON, may_be=Listed({Type.JSON}) if step.flags & AS_WRITTEN else None)
+    origin = Origin.LISTED if step.flags & AS_WRITTEN else Origin.PLAIN
+    return Item(code, deepest(operands, 2), exactly(Type.JSON).with_origin(origin))
 
 
 HANDLERS: Final[dict[int, Callable[[Any, pb.Step, list[Item]], Item]]] = {

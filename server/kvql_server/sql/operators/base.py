@@ -22,10 +22,8 @@ from kvql_server.request.memory import Memory, Overflow
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.comparands import name_of
-from kvql_server.sql.expressions.items import only
 from kvql_server.sql.expressions.library.environment import Rules
-from kvql_server.sql.expressions.library.origins import united
-from kvql_server.sql.expressions.library.readings import ANY, Types
+from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, OperandType, united
 from kvql_server.sql.expressions.trees import Node, Nodes, Slot
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.reading.explain import Stage
@@ -131,13 +129,12 @@ class Context:
         while self.files and not self.users:
             self.files.pop().close()
 
-    def slot(self, types: Types = ANY, kind: Type | None = None, name: str = "") -> Slot:
-        return Slot(self.builder.name("s"), types, kind or only(types), name)
+    def slot(self, type: OperandType = ANY_TYPE, name: str = "") -> Slot:
+        return Slot(self.builder.name("s"), type, name)
 
     def like(self, *slots: Slot) -> Slot:
         """Return a new slot that can hold the values of all these."""
-        types = united([slot.types for slot in slots])
-        made = self.slot(types, slots[0].type if len(slots) == 1 else None, slots[0].name)
+        made = self.slot(united([slot.type for slot in slots]), slots[0].name)
         if self.describes:
             self.made_of[made] = [*dict.fromkeys([node for slot in slots for node in self.made_of.get(slot, ())])]
         return made
@@ -145,7 +142,7 @@ class Context:
     def slot_for(self, node: Node) -> Slot:
         """Return a new slot for the values of a column."""
         item = self.builder.translate(node)
-        return self.slot(item.types, item.type, name_of(item))
+        return self.slot(item.type, name_of(item))
 
     def fields_of(self, slot: Slot, head: str) -> list[tuple[Any, ...]]:
         """Return the paths to the fields that the statement reads in a slot, each after ``head``."""

@@ -13,7 +13,7 @@ from kvql import codec, errors
 from kvql.inputs import PIECE_BYTES_MAX, PIECE_ROWS_MAX, Input, Piece
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import WholeEntry
-from kvql_server.sql.expressions.library.readings import OF_FIELD
+from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Batches, Context, Operator
 from kvql_server.sql.operators.batches import BATCH_ROWS, Batch
@@ -43,7 +43,7 @@ class InputRows(_Reader):
     def __init__(self, context: Context, given: pb.Input, lent: Input | None) -> None:
         super().__init__(context, given)
         self._lent = lent
-        self.added = [context.slot(OF_FIELD, name=name) for name in given.columns]
+        self.added = [context.slot(FIELD_TYPE, name=name) for name in given.columns]
 
     def run(self) -> Batches:
         names = {slot: name for slot, name in zip(self.added, self.given.columns, strict=True) if slot in self.wanted}

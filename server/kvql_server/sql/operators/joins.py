@@ -554,7 +554,7 @@ class Expand(Join):
     async def _by_vectors(self, batch: Batch) -> Iterable[tuple[Any, Batch]] | None:
         [function], joining, work = self.functions, columnar().joining, self.work
         columns, item = [batch[slot] for slot in function.arguments], function.added[0]
-        is_converted = Type.JSON not in item.types  # the items of an array of SQL get its type
+        is_converted = Type.JSON not in item.type.stored  # the items of an array of SQL get its type
         if function.node.name in ("unnest", "json_array_elements", "jsonb_array_elements") and not is_converted:
             wishes = self.context.fields_of(item, "") or [("",)] * (item in self.carried)
             if (found := await joining.items_of(columns[0], item, self.ordinality, wishes, work)) is not None:

@@ -49,7 +49,7 @@ class Compute(Operator):
     def __init__(self, source: Operator, nodes: Sequence[Node]) -> None:
         super().__init__(source.context, [source])
         self.nodes, self.evaluator = nodes, Evaluator(self.context, nodes)
-        self.added = [self.context.slot(item.types, item.type, name_of(item)) for item in self.evaluator.items]
+        self.added = [self.context.slot(item.type, name_of(item)) for item in self.evaluator.items]
         self.computed: list[Slot] = []
         self.slow = self.evaluator.slow
 

@@ -15,6 +15,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql_server.request.context import Work
 from kvql_server.sql.expressions.library.aggregates import make
+from kvql_server.sql.expressions.library.operand_types import TRUTH_TYPE, exactly
 from kvql_server.sql.expressions.library.origins import of_call
 from kvql_server.sql.expressions.subquery_results import Failure, Members
 from kvql_server.sql.expressions.trees import Slot
@@ -56,8 +57,8 @@ class Subquery:
         """Return a new slot for the results."""
         context = self.last.context
         if self.use in (pb.OP_EXISTS, pb.OP_ARRAY_OF):
-            array = of_call("array_agg", frozenset({Type.JSON}), [one.types for one in self.columns])
-            return context.slot(frozenset({Type.BOOLEAN}) if self.use == pb.OP_EXISTS else array)
+            array = of_call("array_agg", exactly(Type.JSON), [one.type for one in self.columns])
+            return context.slot(TRUTH_TYPE if self.use == pb.OP_EXISTS else array)
         slot = context.like(self.columns[0])
         slot.is_checked, slot.columns = self.use == pb.OP_SUBQUERY, self.columns if self.use == pb.OP_ROWS else ()
         slot.name = ""

@@ -7,6 +7,7 @@ from decimal import Decimal
 from typing import Any, Final
 
 from kvql.values import Type, type_of
+from kvql_server.sql.expressions.library.operand_types import exactly
 from kvql_server.sql.expressions.library.ordering import order_key
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Batches, Operator, columnar, peeked
@@ -64,7 +65,7 @@ class Summary(Operator):
     def __init__(self, source: Operator, slots: Sequence[Slot], names: Sequence[str]) -> None:
         super().__init__(source.context, [source], slots)
         self._slots, self._names, self.size, self.detail = slots, names, len(slots), f"{len(slots):,} columns"
-        self.added = [self.context.slot(frozenset({one})) if one else self.context.slot() for one in COLUMNS.values()]
+        self.added = [self.context.slot(exactly(one)) if one else self.context.slot() for one in COLUMNS.values()]
 
     def need(self, wanted: frozenset[Slot]) -> None:
         self.wanted = wanted

@@ -19,7 +19,6 @@ from kvql_server.sql.expressions import Builder, Item
 from kvql_server.sql.expressions.access_path import EMPTY, FULL, Path, compared, intersect
 from kvql_server.sql.expressions.constants import EVERYWHERE, Known
 from kvql_server.sql.expressions.items import EVERY, NEGATED
-from kvql_server.sql.expressions.library.origins import sql_type
 from kvql_server.sql.expressions.restrictions import Condition
 from kvql_server.sql.expressions.scope import Found
 from kvql_server.sql.expressions.trees import SUBQUERY, Node, walk
@@ -219,7 +218,7 @@ def _by_primary_key(scan: Scan, builder: Builder, conditions: Sequence[Node]) ->
             field = column.reference.found.declared if column.reference else None
             if field is not None and field.name in columns and not other.slots:
                 item, kind = builder.translate(other), index_choice.PLAIN.get(named(field.type).name)
-                sql = sql_type(item.types)
+                sql = item.type.sql
                 if item.known is not None and item.kind is kind and sql is not None and sql.name in index_choice.PLAIN:
                     found[field.name] = item.known, one
     if not found or len(found) < len(columns):
@@ -250,7 +249,7 @@ def read_in_order(scan: Scan, ordering: Ordering, lookup: Lookup, sort: Sort) ->
 
 def has_one_spelling(field: Found | None) -> bool:
     """Return whether equal values of a field look the same. For 1 and 1.0, a result has the one with the first key."""
-    return bool(field and field.declared and field.types in ({Type.INTEGER}, {Type.TEXT}, {Type.TIMESTAMP}))
+    return bool(field and field.declared and field.type.stored in ({Type.INTEGER}, {Type.TEXT}, {Type.TIMESTAMP}))
 
 
 def is_never_null(scan: Scan, node: Node) -> bool:
@@ -263,7 +262,11 @@ def is_never_null(scan: Scan, node: Node) -> bool:
 def index_for(scan: Scan, node: Node) -> Index | None:
     """Return an index that finds the pairs of a scan by their value of an expression, for a join."""
     field = scan.field_of(node)
-    if field is None or not scan.table.is_current or (field.declared is not None and not field.types <= _AS_STORED):
+    if (
+        field is None
+        or not scan.table.is_current
+        or (field.declared is not None and not field.type.stored <= _AS_STORED)
+    ):
         return None
     usable = [index for index in scan.table.record.indexes if index.paths[0] == field.path and not index.condition]
     return min(usable, key=lambda index: len(index.paths), default=None)

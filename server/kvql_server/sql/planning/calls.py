@@ -26,6 +26,7 @@ from kvql_server.sql.expressions.items import (
 )
 from kvql_server.sql.expressions.library import casts, origins
 from kvql_server.sql.expressions.library.aggregates import AGGREGATES, SORTED, result_type
+from kvql_server.sql.expressions.library.operand_types import OperandType, exactly, of_type
 from kvql_server.sql.expressions.steps import WINDOW_FUNCTIONS
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, WINDOW, Node, Slot, blamed, walk
 from kvql_server.sql.operators import windows
@@ -117,7 +118,7 @@ def _keys_of_sets(
 ) -> list[dict[Slot, Slot | int | None]]:
     """Return for each set the values of the keys, those of the calls of ``grouping``, and its number."""
     context, given, out = flow.context, flow.slots(keys), []
-    slots = [*map(context.like, given), *[context.slot(origins.of_type(named("int4"))) for _ in range(len(marks) + 1)]]
+    slots = [*map(context.like, given), *[context.slot(of_type(named("int4"))) for _ in range(len(marks) + 1)]]
     for number, used in enumerate(sets):
         values: list[Slot | int | None] = [
             slot if key.identity in used else None for key, slot in zip(keys, given, strict=True)
@@ -140,7 +141,7 @@ def _push_down(source: Operator, keys: Sequence[Node], aggregate: Aggregate) -> 
 
     def field(node: Node, *kinds: type) -> str | None:
         found = scan.field_of(node)
-        return found.path[0] if found and is_copied(found.path, found.types, *kinds) else None
+        return found.path[0] if found and is_copied(found.path, found.type.stored, *kinds) else None
 
     summed: list[str | None] = []
     for call in aggregate.calls:
@@ -258,15 +259,17 @@ def _call(flow: Flow, node: Node) -> Call:
         message = "string_agg is not supported here: the store does not sort its keys"
         raise errors.error(errors.NOT_SUPPORTED, message, hint="write string_agg(… ORDER BY key)")
     if node.name in AGGREGATES:
-        kind = result_type(node.name, *[slot.type for slot in slots] or [None])
-        types = frozenset(filter(None, [kind] if kind else [result_type(node.name, one) for one in slots[0].types]))
-        result = context.slot(origins.of_call(node.name, types, [slot.types for slot in slots]), kind)
+        kind = result_type(node.name, *[slot.type.only for slot in slots] or [None])
+        types = frozenset(
+            filter(None, [kind] if kind else [result_type(node.name, one) for one in slots[0].type.stored])
+        )
+        result = context.slot(origins.of_call(node.name, OperandType(types), [slot.type for slot in slots]))
     elif node.name in ("lag", "lead", "first_value", "last_value", "nth_value"):
         result = context.like(*slots[::2])
     elif node.name == "ntile":
-        result = context.slot(origins.of_type(named("int4")))
+        result = context.slot(of_type(named("int4")))
     else:
-        result = context.slot(frozenset({Type.FLOAT if node.name in ("percent_rank", "cume_dist") else Type.INTEGER}))
+        result = context.slot(exactly(Type.FLOAT if node.name in ("percent_rank", "cume_dist") else Type.INTEGER))
     result.name, passes = "", None if condition is None else flow.slots([condition])[0]
     context.results[node.identity] = result
     return Call(node.name, bool(node.step.flags & DISTINCT), slots, passes, _sort_keys(flow, order), result, node)
@@ -276,7 +279,7 @@ def _narrow(flow: Flow, calls: Sequence[Call]) -> None:
     """Make the sums of small integers ``bigint``, under PostgreSQL's rules."""
     context, nodes = flow.context, flow.context.nodes
     for call in calls if context.dialect.resolves_overloads else ():
-        if call.name == "sum" and (sql := origins.declared(call.arguments[0].types)) and sql.name in ("int2", "int4"):
+        if call.name == "sum" and (sql := call.arguments[0].type.declared) and sql.name in ("int2", "int4"):
             [slot] = flow.slots([nodes.operator(pb.OP_CAST, [nodes.of_slot(call.result)], "int8")])
             flow.known[call.node.identity] = context.results[call.node.identity] = slot
 

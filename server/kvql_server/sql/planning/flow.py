@@ -12,7 +12,7 @@ from kvql.values import Json, Type
 from kvql.values.sql_types import named
 from kvql_server.sql.expressions.items import DISTINCT, FILTER
 from kvql_server.sql.expressions.library.arrays import object_of, piece_of
-from kvql_server.sql.expressions.library.origins import of_type
+from kvql_server.sql.expressions.library.operand_types import of_type
 from kvql_server.sql.expressions.library.row_functions import ROW_FUNCTIONS, RowFunction
 from kvql_server.sql.expressions.trees import ROWS, SUBQUERY, Node, Slot, blamed, rebuilt, walk
 from kvql_server.sql.operators.base import Operator
@@ -100,13 +100,13 @@ class Flow:
         if self.context.dialect.resolves_overloads:
             from kvql_server.sql.expressions.postgres.rows import row_function
 
-            if call.name == "generate_series" and any(Type.INTEGER in slot.types for slot in arguments):
+            if call.name == "generate_series" and any(Type.INTEGER in slot.type.stored for slot in arguments):
                 from kvql_server.sql.planning.literals import in_rows
 
                 arguments = in_rows(self, arguments, 1)
-            function = row_function(call.name, [slot.types for slot in arguments], self.context.builder.rules)
+            function = row_function(call.name, [slot.type for slot in arguments], self.context.builder.rules)
             function = _of_records(function) if is_value and function.columns[1:] else function
-        types = function.types([slot.types for slot in arguments])
+        types = function.types([slot.type for slot in arguments])
         added = [self.context.slot(one) for one in types]
         self.context.results[call.identity] = added[0]
         return Producer(function.call, arguments, added, call)

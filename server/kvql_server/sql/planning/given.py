@@ -15,7 +15,7 @@ from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import Page
 from kvql_server.sql.expressions.items import names_of
-from kvql_server.sql.expressions.library.readings import Types
+from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.expressions.steps import QUERIES
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, WINDOW, Node, Slot, blamed, nodes_of
 from kvql_server.sql.operators.base import Operator
@@ -86,14 +86,14 @@ def operands(
     return Operands(flow.last, slots, target, scan if isinstance(scan, Scan) else None)
 
 
-def _seen_in(clauses: Sequence[Clause], names: Names, target: Pairs) -> dict[tuple[str, ...], Types | None]:
+def _seen_in(clauses: Sequence[Clause], names: Names, target: Pairs) -> dict[tuple[str, ...], OperandType | None]:
     """Return the types of the fields that the statement reads before it changes a document."""
-    out: dict[tuple[str, ...], Types | None] = {}
+    out: dict[tuple[str, ...], OperandType | None] = {}
     for expression in [one.expression for one in clauses if not one.is_after and not _only_counts(one.expression)]:
         for step in [step for step in expression.steps if step.op == pb.OP_COLUMN]:
             with suppress(Error):  # the statement reports wrong names itself
                 one = names.find(names_of(expression.names, step.argument, step.arity or 1)).reference
-                if one is not None and one.slot is target.entries and one.found.seen:
+                if one is not None and one.slot is target.entries and one.found.seen is not None:
                     out[one.found.path] = one.found.seen
     return out
 

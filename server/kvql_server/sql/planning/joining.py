@@ -22,7 +22,6 @@ from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.records import Index
-from kvql_server.sql.expressions.library.origins import sql_type
 from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Slot, terms_of, walk
 from kvql_server.sql.operators.base import Context, Operator
 from kvql_server.sql.operators.joins import Equality, HashJoin, Join, KeyJoin, Probe, Test
@@ -178,7 +177,7 @@ class Joiner:
         context, sides = self._context, condition.children
         if condition.op != pb.OP_EQ or condition.contains & SUBQUERY or not all(one.slots for one in sides):
             return condition
-        names = {sql.name for one in sides if (sql := sql_type(context.builder.translate(one).types))}
+        names = {sql.name for one in sides if (sql := context.builder.translate(one).type.sql)}
         if "timestamptz" not in names or names.isdisjoint(("date", "timestamp")):
             return condition
         return context.nodes.operator(
@@ -293,7 +292,7 @@ class Joiner:
 
 
 def _mixes_times(a: Slot, b: Slot) -> bool:
-    return Type.TIMESTAMP in a.types and Type.TEXT in b.types
+    return Type.TIMESTAMP in a.type.stored and Type.TEXT in b.type.stored
 
 
 def _needs_partner(conditions: Sequence[Node], slots: frozenset[Slot]) -> bool:
@@ -355,7 +354,7 @@ def _is_alike(link: _Link) -> bool:
     """Return whether both sides are columns that ``=`` compares as an index does, without conversions or notices."""
     kinds = set[object]()
     for one in (link.known.reference, link.own.reference):
-        sql = one and sql_type(one.found.types if one.columns or one.found.path else one.slot.types)
+        sql = one and (one.found.type if one.columns or one.found.path else one.slot.type).sql
         kinds.add(sql and (sql.name == "uuid" or PLAIN.get(sql.name)))
     return len(kinds) == 1 and all(kinds)
 

@@ -8,7 +8,7 @@ from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import SqlType
-from kvql_server.sql.expressions.library.origins import common, sql_type
+from kvql_server.sql.expressions.library.operand_types import common
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.rows import Side
@@ -18,7 +18,7 @@ from kvql_server.sql.planning.flow import Flow
 def _wanted(context: Context, column: Sequence[Slot]) -> list[SqlType | None]:
     """Return for each slot of a column the type to which it must be cast, if any."""
     quoted = [slot in context.quoted for slot in column]
-    sql = common([slot.types for slot in column if slot not in context.quoted]) if any(quoted) else None
+    sql = common([slot.type for slot in column if slot not in context.quoted]) if any(quoted) else None
     return [sql if is_quoted and sql is not None and sql.category != "S" else None for is_quoted in quoted]
 
 
@@ -41,13 +41,13 @@ def in_sides(context: Context, sides: Sequence[Side], *, is_recursive: bool) -> 
         columns.append(_wanted(context, [first, second]))
         if (
             is_recursive
-            and Type.JSON not in first.types
-            and len(first.types) == 1
-            and (sql := sql_type(first.types)) is not None
-            and not second.types <= first.types
+            and Type.JSON not in first.type.stored
+            and len(first.type.stored) == 1
+            and (sql := first.type.sql) is not None
+            and not second.type.stored <= first.type.stored
         ):
-            fits = second in context.quoted or common([first.types, second.types]) == sql.sized(())
-            if sql_type(second.types) is not None and not fits:
+            fits = second in context.quoted or common([first.type, second.type]) == sql.sized(())
+            if second.type.sql is not None and not fits:
                 message = f"recursive query column {at} has type {sql.title} in non-recursive term, but not overall"
                 raise errors.error(errors.TYPE_MISMATCH, message, hint="cast the column of the first query")
             columns[-1] = [None, sql]

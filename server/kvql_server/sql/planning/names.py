@@ -15,8 +15,7 @@ from kvql.names import CLOCKS, RESERVED, exact, listed, nearest, short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.sql.expressions.items import HAS_ELSE, HAS_OPERAND, NEGATED
-from kvql_server.sql.expressions.library.origins import AsJson, united
-from kvql_server.sql.expressions.library.readings import OF_FIELD, Types
+from kvql_server.sql.expressions.library.operand_types import AS_JSON_TYPE, NULL_TYPE, OperandType, exactly, united
 from kvql_server.sql.expressions.scope import COLUMNS, Found, Scope
 from kvql_server.sql.expressions.trees import Node, Reference, Slot
 from kvql_server.sql.operators.base import Context
@@ -117,7 +116,7 @@ class Pairs(Member):
 
     def __init__(self, context: Context, name: str, table: Table, width: int | None, *, nullable: bool) -> None:
         self.table, fields = table, table.record.fields[:width]
-        self.keys, self.entries = context.slot(frozenset({Type.TEXT}), name="key"), context.slot()
+        self.keys, self.entries = context.slot(exactly(Type.TEXT), name="key"), context.slot()
         super().__init__(context, name, [self.keys, self.entries], [one.name for one in fields] or ["key", "value"])
         self.scope = Scope("", fields, history=table.is_history, nullable=nullable)
         self.has_documents, self._context = not fields, context
@@ -126,7 +125,7 @@ class Pairs(Member):
         """Whether the fields of documents have the types that were seen."""
         self.is_star_typed = False
         """The same for the ``value`` of ``*``, which most queries do not use."""
-        self.assigned: dict[tuple[str, ...], Types] = {}
+        self.assigned: dict[tuple[str, ...], OperandType] = {}
         """While RETURNING is described: the types that the write gives to fields."""
         context.builder.scope.history |= table.is_history  # hints can then suggest its columns
 
@@ -149,16 +148,16 @@ class Pairs(Member):
         self.is_typed = is_typed
         return columns
 
-    def seen(self, path: tuple[str, ...]) -> Types | None:
-        """Return the types of a field of the documents, or None if none has it."""
+    def seen(self, path: tuple[str, ...]) -> OperandType | None:
+        """Return the type of a field of the documents, or None if none has it."""
         parent, name = (path[:-1], path[-1]) if path else (None, "value")
         if parent not in self.table.seen:
             raise TypesNeeded(self._context, self.table, parent)
-        types: Types | None = self.table.seen[parent].of(name)
-        self.table.relied[parent, name] = types
+        seen: OperandType | None = self.table.seen[parent].of(name)
+        self.table.relied[parent, name] = seen
         if any(path[:end] in self.assigned for end in range(len(path))):
-            return AsJson(OF_FIELD)
-        return united([types or frozenset(), self.assigned[path]]) if path in self.assigned else types
+            return AS_JSON_TYPE
+        return united([seen or NULL_TYPE, self.assigned[path]]) if path in self.assigned else seen
 
     def has(self, part: str) -> bool:
         return self.lists(part) or (self.has_documents and self.seen((exact(part),)) is not None)
@@ -207,7 +206,7 @@ class Rows(Member):
         return bool(self._slots(part))
 
     def may_have(self, part: str) -> bool:
-        return self.declares(part) or (self.item is not None and Type.JSON in self.item.types)
+        return self.declares(part) or (self.item is not None and Type.JSON in self.item.type.stored)
 
     def column(self, parts: Sequence[str], written: Sequence[str]) -> Node:
         shown = short(".".join(written))
@@ -219,7 +218,7 @@ class Rows(Member):
         slots, path = self._slots(parts[0]), tuple(map(exact, parts[1:]))
         if not slots and self.item is not None and parts[0].lower() == self.synonym:
             slots = [self.item]
-        elif not slots and self.item is not None and Type.JSON in self.item.types:
+        elif not slots and self.item is not None and Type.JSON in self.item.type.stored:
             slots, path = [self.item], tuple(map(exact, parts))
         if len(set(slots)) > 1:
             hint = "give the columns of the subquery different names"
@@ -249,7 +248,7 @@ class Nest:
         self.imports: list[Node] = []
         """The outer values, as the parent reads them. ``outer`` has a slot for each."""
         self.outer = Given(context, [], "outer rows")
-        self.number: Slot | None = context.slot(frozenset({Type.INTEGER}))
+        self.number: Slot | None = context.slot(exactly(Type.INTEGER))
         """The slot that tells the outer rows apart. None if the query takes only one at a time."""
         self._context = context
         self._slots: dict[int, Slot] = {}

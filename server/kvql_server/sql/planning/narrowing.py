@@ -120,7 +120,9 @@ def _origin(nodes: Nodes, origins: Mapping[Slot, Node], node: Node) -> Node:
     while (outer := node.reference) is not None and not outer.found.clock and outer.slot in origins:
         source = origins[outer.slot]
         inner, field = source.reference, source.field
-        if inner is None or (inner.columns is not None and (field is None or field.types != outer.slot.types)):
+        if inner is None or (
+            inner.columns is not None and (field is None or field.type.stored != outer.slot.type.stored)
+        ):
             break
         deeper = inner.found._replace(path=inner.found.path + outer.found.path, declared=None, seen=None)
         node = nodes.named(inner._replace(found=deeper)) if outer.found.path else source

@@ -13,7 +13,7 @@ from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.items import malformed
-from kvql_server.sql.expressions.library.readings import ANY
+from kvql_server.sql.expressions.library.operand_types import ANY_TYPE
 from kvql_server.sql.expressions.steps import QUERIES, expressions_of, steps_of
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.rows import Append, Distinct, Subtract
@@ -184,7 +184,9 @@ class Planner:
                 if definition is not None and may_recur and len(stack) == 1 and at == len(sources) - 2:
                     slots = [
                         self.context.slot(
-                            slot.types if self.context.dialect.unifies_columns and len(slot.types) == 1 else ANY,
+                            slot.type
+                            if self.context.dialect.unifies_columns and len(slot.type.stored) == 1
+                            else ANY_TYPE,
                             name=slot.name,
                         )
                         for slot in stack[0].slots

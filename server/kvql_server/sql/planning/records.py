@@ -15,8 +15,7 @@ from kvql.values.sql_types import named
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.items import names_of
 from kvql_server.sql.expressions.library import arrays, casts
-from kvql_server.sql.expressions.library.origins import AsJson, of_type
-from kvql_server.sql.expressions.library.readings import OF_FIELD
+from kvql_server.sql.expressions.library.operand_types import AS_JSON_TYPE, of_type
 from kvql_server.sql.expressions.trees import Node, blamed
 from kvql_server.sql.operators.joins import Producer
 from kvql_server.sql.planning.flow import Flow
@@ -80,5 +79,5 @@ def records(flow: Flow, call: Node, source: pb.Source) -> Producer:
         items = () if value is None else arrays.items_of(value) if name.endswith("set") else [arrays.json_in(value)]
         return map(row, [None] if items is None else items)
 
-    slots = [context.slot(of_type(sql) if cast else AsJson(OF_FIELD)) for sql, cast in zip(types, casters, strict=True)]
+    slots = [context.slot(of_type(sql) if cast else AS_JSON_TYPE) for sql, cast in zip(types, casters, strict=True)]
     return Producer(rows, flow.slots(call.children), slots, call)

@@ -15,8 +15,8 @@ from kvql.values import Type
 from kvql_server.sql.expressions.items import malformed
 from kvql_server.sql.expressions.library import row_functions
 from kvql_server.sql.expressions.library.environment import Rules
-from kvql_server.sql.expressions.library.origins import united
-from kvql_server.sql.expressions.scope import types_of_field
+from kvql_server.sql.expressions.library.operand_types import exactly, united
+from kvql_server.sql.expressions.scope import type_of_field
 from kvql_server.sql.expressions.steps import STARS
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, WINDOW, Node, Slot
 from kvql_server.sql.operators.base import Operator
@@ -164,7 +164,7 @@ class From:
         raise malformed("a source is incomplete")
 
     def _computed(self, computed: Computed, name: str) -> Plan:
-        slots = [self._context.slot(types_of_field(one), name=one.name) for one in computed.fields]
+        slots = [self._context.slot(type_of_field(one), name=one.name) for one in computed.fields]
         return Plan(Listed(self._context, name, slots, computed.rows), slots, [one.name for one in computed.fields])
 
     def _view(self, view: View, name: str) -> Plan:
@@ -218,7 +218,7 @@ class From:
         member = Rows(self._context, source.alias or source.name, slots[: len(columns)], columns)
         member.presence = slots[-1] if is_marked else None
         member.columns = [name for name in columns if name not in hidden]
-        if columns.count("value") == 1 and Type.JSON in (value := slots[columns.index("value")]).types:
+        if columns.count("value") == 1 and Type.JSON in (value := slots[columns.index("value")]).type.stored:
             member.item, member.has_documents = value, plan.has_documents
             member.namespaces = [*self._queries.pairs] if plan.has_documents else ()
         return _side(member, unit)
@@ -289,7 +289,7 @@ class From:
         rows, if it is VALUES."""
         context, alone = self._context, Flow(OneRow(self._context, []))
         first = producers(alone)  # the types of the columns are needed before the joins are planned
-        ordinality = context.slot(frozenset({Type.INTEGER})) if has_ordinality else None
+        ordinality = context.slot(exactly(Type.INTEGER)) if has_ordinality else None
 
         def expand(flow: Flow, made: Sequence[Producer]) -> Expand:
             join = Expand(
@@ -332,7 +332,7 @@ class From:
         for side, kind in ((right, Source.LEFT), (left, Source.RIGHT)):
             if source.kind in (kind, Source.FULL):  # NULL can also mean that the row has no partner
                 for slot in [slot for member in side.members for slot in member.slots]:
-                    slot.types = united([slot.types])
+                    slot.type = united([slot.type])
         groups = (right.group, left.group) if source.kind == Source.RIGHT else (left.group, right.group)
         group = _JOINED.get(source.kind, joining.left_outer)(*groups, conditions)
         return Side(group, [*left.members, *right.members], [*left.merged, *right.merged, *merged], [*merged, *columns])

@@ -11,7 +11,6 @@ from kvql.values import Type
 from kvql_server.catalog.records import Namespace, formula_in
 from kvql_server.sql.expressions import Item, Scope
 from kvql_server.sql.expressions.library.environment import Rules
-from kvql_server.sql.expressions.library.origins import sql_type
 from kvql_server.sql.expressions.partial import decoded
 from kvql_server.sql.expressions.trees import Node, nodes_of, walk
 from kvql_server.sql.reading.index_choice import PLAIN
@@ -29,7 +28,7 @@ def indexed(record: Namespace, items: Mapping[Node, Item], rules: Rules) -> dict
         for node, item in items.items():
             pairs = zip(stored, walk([node], bool), strict=True)
             is_same = node.op == stored[0].op and all(_meaning(a, scope) == _meaning(b, scope) for a, b in pairs)
-            if is_same and (sql := sql_type(item.types)) is not None and sql.name in PLAIN:
+            if is_same and (sql := item.type.sql) is not None and sql.name in PLAIN:
                 found[node] = path
     for known in filter(None, [items[one].known for one in walk(found, bool)]):
         known.is_read = True  # with another constant, a prepared statement has another expression
@@ -44,7 +43,7 @@ def _members(record: Namespace, items: Mapping[Node, Item]) -> dict[Node, tuple[
         node, names = call, list[str]()
         while (node is call or _is_subscript(node)) and type(node.children[1].value) is str:
             node, names = node.children[0], [node.children[1].value, *names]
-        if node.field and Type.JSON in node.field.types and (path := (*node.field.path, *names)) in paths:
+        if node.field and Type.JSON in node.field.type.stored and (path := (*node.field.path, *names)) in paths:
             found[call] = path
     return {node: path for node, path in found.items() if not formula_in(path)}
 

@@ -17,7 +17,6 @@ from kvql_server.engines.index_entries import NULL, PART, Search, entries_of
 from kvql_server.sql.expressions import Scope, index_terms, partial
 from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.library import twins
-from kvql_server.sql.expressions.library.origins import Member
 from kvql_server.sql.expressions.restrictions import Condition, Restriction, Written, restricted
 from kvql_server.transaction import Transaction
 
@@ -148,8 +147,9 @@ def _for_plain(
     declared: dict[tuple[str, ...], Any] = {(one.name,): PLAIN.get(named(one.type).name) for one in record.fields}
     tests: list[Any] = []
     for one in used:  # for each constant: the type that is always plain, and whether ``twins.is_plain`` is enough
-        kind, types = declared.get(one.field.path), one.field.types
-        if any(one.casts) or (kind is None and (one.casts or isinstance(types, Member) or Type.TEXT not in types)):
+        kind = declared.get(one.field.path)
+        own = one.field.type
+        if any(one.casts) or (kind is None and (one.casts or own.is_member or Type.TEXT not in own.stored)):
             return general
         tests += [(at, kind or (None if one in first else int), kind is None) for at in one.places]
     places, has_others = [one.places[0] for one in first], rest and not declared.get(rest[0].field.path)

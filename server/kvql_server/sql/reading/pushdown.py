@@ -64,8 +64,10 @@ def of_condition(where: Condition) -> Pushed | None:
             one is None
             or not is_plain
             or len(constants) > _CONSTANTS_MAX
-            or not is_copied(one.field.path, one.field.types, *kinds)
-            or (one.field.types == OF_FIELD and is_misleading(one.operator, constants))  # other pairs need a notice
+            or not is_copied(one.field.path, one.field.type.stored, *kinds)
+            or (
+                one.field.type.stored == OF_FIELD and is_misleading(one.operator, constants)
+            )  # other pairs need a notice
         ):
             return Pushed(tuple(tests), is_whole=False) if tests else None
         operators = _OPERATORS[one.operator]

@@ -20,6 +20,7 @@ from kvql_server.catalog.auth import ADMIN, LOCAL_USER, READ, Subject
 from kvql_server.catalog.records import FOREIGN_KEY, PRIMARY_KEY, Constraint, Field, Index, Namespace, Role, User
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
+from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.schemas.layouts import LAYOUTS
 from kvql_server.sql.session_functions import PUBLIC
 from kvql_server.sql.session_settings import settings_of
@@ -247,7 +248,7 @@ class Schema:
                 types = {**types, **whole}
             table.fields = tuple(
                 [
-                    replace(one, type=Column.of(one.name, types.get(one.name, frozenset())).type.title)
+                    replace(one, type=Column.of(one.name, OperandType(types.get(one.name, frozenset()))).type.title)
                     if one.type == "any"
                     else one
                     for one in fields

@@ -17,9 +17,9 @@ from kvql_server.request.context import Work
 from kvql_server.sql.expressions import Builder, Item, branches, comparands, doubts, values
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import HAS_ELSE, HAS_OPERAND, NEGATED, OR_FIELD
-from kvql_server.sql.expressions.library import arrays, origins, readings, twins
+from kvql_server.sql.expressions.library import arrays, readings, twins
 from kvql_server.sql.expressions.library.environment import Rules
-from kvql_server.sql.expressions.library.readings import OF_FIELD
+from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, exactly
 from kvql_server.sql.expressions.library.signatures import ARRAY
 from kvql_server.sql.expressions.restrictions import MIRRORED
 from kvql_server.sql.expressions.runtime import ttl_of
@@ -167,7 +167,7 @@ class Program:
         def converted(builder: Builder, given: list[Item]) -> Item:
             return values.declared(builder, given[0], declared)
 
-        operand = field, Item("", may_be=OF_FIELD)
+        operand = field, Item("", type=FIELD_TYPE)
         return self._call(
             declared.type, ("declared", declared.type), [operand], converted, choice.of_cast(declared.type)
         )
@@ -217,7 +217,7 @@ class Program:
         return list(map(str, steps)) if is_plain and len(steps) < DEPTH_MAX else ()
 
     def _shown(self, field: Term) -> Term:
-        operand = field, Item("", may_be=OF_FIELD)
+        operand = field, Item("", type=FIELD_TYPE)
         return self._call(
             "->>", "->>", [operand], lambda builder, given: _text(builder, given[0]), choice.of_cast("text")
         )
@@ -281,7 +281,7 @@ class Program:
             def cast(builder: Builder, given: list[Item]) -> Item:
                 return builder.applied(node, [_text(builder, given[0]), *given[1:]])
 
-            operand = field, Item("", may_be=OF_FIELD)
+            operand = field, Item("", type=FIELD_TYPE)
             return self._call(f"::{node.name}", what, [operand, *rest], cast, choice.of_shown_cast(node.name))
         return None
 
@@ -359,11 +359,10 @@ def _under(rules: Rules, make: Make, builder: Builder, given: list[Item]) -> Ite
 
 
 def _text(builder: Builder, field: Item) -> Item:
-    return Item(f"{builder.bind(arrays.text_of)}({field.code})", field.depth + 1, Type.TEXT)
+    return Item(f"{builder.bind(arrays.text_of)}({field.code})", field.depth + 1, exactly(Type.TEXT))
 
 
 def _described(item: Item) -> Hashable:
     """Return all that the code of an operator depends on in an operand."""
     value = None if item.known is None else exact(item.known.peek())
-    origin = type(item.may_be).__name__, (sql := origins.declared(item.types)) and sql.name
-    return item.is_constant, value, item.is_given, item.type, origin, item.types, item.names_key
+    return item.is_constant, value, item.is_given, item.type, item.names_key

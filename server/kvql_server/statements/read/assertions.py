@@ -15,7 +15,7 @@ from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions import Builder, Scope, costs, notices
 from kvql_server.sql.expressions import text as sql
-from kvql_server.sql.expressions.library.readings import ANY
+from kvql_server.sql.expressions.library.operand_types import ANY_TYPE
 from kvql_server.sql.expressions.subquery_results import single
 from kvql_server.sql.expressions.trees import Slot, of_slot
 from kvql_server.sql.planning.given import Clause, operands
@@ -43,9 +43,10 @@ async def check(transaction: Transaction, call: Call) -> Result:
     builder = Builder.of(call, scope, transaction.time, is_checked=True)
     builder.clause = "ASSERT"
     for name, (slot, value) in answers.values.items():
-        item = of_slot(builder, slot, builder.bind(value)) if slot.columns else builder.constant(value, slot.type)
-        if slot.type is None and not slot.columns:
-            item.may_be = ANY  # a field converts no constant, whatever type it has in this pair
+        item = of_slot(builder, slot, builder.bind(value)) if slot.columns else builder.constant(value, slot.type.only)
+        if slot.type.only is None and not slot.columns:
+            # a field converts no constant, whatever type it has in this pair
+            item.type = ANY_TYPE.with_actual(item.type.only)
         builder.given[name] = item
     steps = len(command.condition.steps)
     value = await time_slices.aside(call.work, costs([command.condition]), lambda: _value(builder, command.condition))

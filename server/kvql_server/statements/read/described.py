@@ -22,8 +22,8 @@ from kvql_server.request.context import Call
 from kvql_server.sql.describing import Column, Description, oid_of, writes
 from kvql_server.sql.describing.parameters import BOOL, INT8, INTERVAL, MARK, TEXT, Parameters, type_of
 from kvql_server.sql.describing.seen import Relied
-from kvql_server.sql.expressions.library.origins import AsJson
-from kvql_server.sql.expressions.library.readings import OF_FIELD, Types
+from kvql_server.sql.expressions.library.operand_types import AS_JSON_TYPE, NULL_TYPE, OperandType, exactly
+from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.steps import QUERIES, steps_of
 from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.planning.given import STRANGERS
@@ -173,7 +173,7 @@ async def _columns(transaction: Transaction, call: Call, request: pb.Request, pa
 
 
 def _column(planner: Planner, plan: Plan, at: int) -> Column:
-    column, one = Column.of(plan.names[at], plan.slots[at].types), plan.nodes[at].reference
+    column, one = Column.of(plan.names[at], plan.slots[at].type), plan.nodes[at].reference
     for source in planner.pairs:
         if one is not None and one.slot is source.entries and one.found.declared is not None:
             storage = source.table.record.storage_of(source.table.namespace)
@@ -230,15 +230,15 @@ class _Planning:
                 parameters.infer(context, root)
         expected += [(node, BOOL) for node in planner.binder.conditions]
         expected += [
-            (node, type_of(slot.types)) for slot, nodes in reversed(planner.context.made_of.items()) for node in nodes
+            (node, type_of(slot.type)) for slot, nodes in reversed(planner.context.made_of.items()) for node in nodes
         ]
         for node, sql in expected:
             parameters.expect(node, sql)
         return plan
 
-    def _assigned(self, planner: Planner, write: pb.Request, names: Names) -> dict[tuple[str, ...], Types]:
+    def _assigned(self, planner: Planner, write: pb.Request, names: Names) -> dict[tuple[str, ...], OperandType]:
         """Return the types that a write stores in documents. Its RETURNING can have them before any pair does."""
-        out: dict[tuple[str, ...], Types] = {(): AsJson(OF_FIELD)} if write.insert.HasField("select") else {}
+        out: dict[tuple[str, ...], OperandType] = {(): AS_JSON_TYPE} if write.insert.HasField("select") else {}
         parameters, own = self._parameters, replace(names, members=names.members[:1])
         for target, value in writes.places(write, own.members[0].columns) if writes.command_of(write).returning else ():
             column = None if target is None else planner.binder.bind(target, 0, own).reference
@@ -252,7 +252,7 @@ class _Planning:
             path, kind = column.found.path, Type.JSON if sql is None else sql.stored
             if path and kind not in OF_FIELD:
                 kind = {Type.FLOAT: Type.DECIMAL, Type.NULL: Type.NULL}.get(kind, Type.TEXT)
-            out[path] = out.get(path, frozenset()) | ({kind} - {Type.NULL})
+            out[path] = OperandType(out.get(path, NULL_TYPE).stored | exactly(kind).stored)
         return out
 
     def _expected(self, planner: Planner, index: int, names: Names) -> list[tuple[Node, SqlType | None]]:

@@ -30,8 +30,8 @@ from kvql_server.sql.expressions import Builder, Item, Scope
 from kvql_server.sql.expressions.fields import plain
 from kvql_server.sql.expressions.generated import placed
 from kvql_server.sql.expressions.library.environment import rules_of
+from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, of_type
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.sql.expressions.library.origins import of_type
 from kvql_server.sql.expressions.scope import nearest_column
 from kvql_server.sql.expressions.steps import steps_of
 from kvql_server.sql.reading.explain import Stage
@@ -405,7 +405,7 @@ async def _with_casts(
     query.mode = pb.MODE_RUN
     columns = await columns_of(transaction, call.other(query, call.lane, call.principal, call.work)) or ()
     builder, fields = Builder.of(call, Scope(), transaction.time, places=False), {f.name: f for f in record.fields}
-    items = [Item(f"e[{at}]", may_be=of_type(one.type) if one.is_known else None) for at, one in enumerate(columns)]
+    items = [Item(f"e[{at}]", type=of_type(one.type) if one.is_known else ANY_TYPE) for at, one in enumerate(columns)]
     items = [builder.for_field(i, fields[name]) if name in fields else i for i, name in zip(items, named, strict=True)]
     cast = builder.run(f"def row(k, e):\n return ({builder.spread([item.code for item in items])})\n", "row")
     return lambda page: convert([cast(None, row) for row in page])

@@ -16,7 +16,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from kvql_server.sql.expressions.library import operators
 from kvql_server.sql.expressions.library.functions import FUNCTIONS, TAKE_NULL
-from kvql_server.sql.expressions.library.readings import ANY
+from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, exactly
 from kvql_server.sql.expressions.values import _result_types
 
 from kvql import errors
@@ -152,7 +152,8 @@ def test_a_function_returns_a_value_of_its_types_or_a_documented_error(name: str
             assert e.sqlstate in (CODES | PATH_CODES if re.match("jsonb_path|@[?@]", name) else CODES), arguments
             continue
         if result is not None:
-            assert type_of(result) in function.types(types_of(*arguments)) & function.types([ANY] * len(arguments))
+            assert type_of(result) in function.types([exactly(type_of(one)) for one in arguments]).stored
+            assert type_of(result) in function.types([ANY_TYPE] * len(arguments)).stored
             assert type(result) is not Json or Json.parse(result.text) == result
             assert from_python(result) == result or result != result
             assert name in TAKE_NULL or None not in arguments

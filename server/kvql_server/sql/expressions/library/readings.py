@@ -17,7 +17,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.values import Json, Type, parse_timestamp, type_of
 from kvql_server.sql.expressions.library import arrays, casts
-from kvql_server.sql.expressions.library.origins import Member, SqlArray, declared
+from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, FIELD_TYPE, VALUE_TYPE, OperandType, exactly
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.library.operators import Skipped
@@ -26,10 +26,9 @@ Types: TypeAlias = frozenset[Type]
 """The types that an operand can have, without NULL."""
 
 NUMBERS: Final[Types] = frozenset({Type.INTEGER, Type.DECIMAL, Type.FLOAT})
-ANY: Final[Types] = frozenset(Type) - {Type.NULL}
-OF_VALUE: Final[Types] = ANY - {Type.INTERVAL}
-OF_FIELD: Final[Types] = frozenset({Type.BOOLEAN, Type.INTEGER, Type.DECIMAL, Type.TEXT, Type.JSON})
-TIME: Final[Types] = frozenset({Type.TIMESTAMP})
+ANY: Final[Types] = ANY_TYPE.stored
+OF_VALUE: Final[Types] = VALUE_TYPE.stored
+OF_FIELD: Final[Types] = FIELD_TYPE.stored
 _CASTS: Final = {kind: casts.caster(kind.name, ()) for kind in ANY}
 DAYS_FROM_NOW: Final = {"now": None, "today": 0, "tomorrow": 1, "yesterday": -1}
 """The words that are times under PostgreSQL's rules."""
@@ -68,18 +67,19 @@ class Quoted(str):
         return self.other if is_meant else str(self)
 
 
-def read(value: Any, types: Types) -> Any:
-    """Return what a constant means beside an operand of one of these types. Raise 22P02 if the operand is never a text,
-    and the constant is a text that cannot be converted."""
+def read(value: Any, beside: OperandType) -> Any:
+    """Return what a constant means beside an operand of this type. Raise 22P02 if the operand is never a text, and
+    the constant is a text that cannot be converted."""
     kind = type(value)
+    types = beside.stored
     if kind is str and types:
-        if (sql := declared(types)) is not None and casts.is_spelt(sql.element or sql):
+        if (sql := beside.declared) is not None and casts.is_spelt(sql.element or sql):
             return casts.caster(sql.name)(value)
-        if isinstance(types, Member) and (json := as_member(value)) is not value:
+        if beside.is_member and (json := as_member(value)) is not value:
             return json
         if Type.TEXT in types:
             return quoted(value, types)
-        is_array = Type.JSON in types and (isinstance(types, SqlArray) or arrays.json_in(value) is None)
+        is_array = Type.JSON in types and (beside.is_sql_array or arrays.json_in(value) is None)
         return (is_array and _as_array(value, None)) or _cast(value, types)
     # convert numbers as a write does, so that 0.1 finds the pair into which it was written
     if kind is Decimal and types & NUMBERS == {Type.FLOAT} and math.isfinite(near := float(value)):
@@ -89,16 +89,17 @@ def read(value: Any, types: Types) -> Any:
     return value
 
 
-def read_all(constants: Sequence[Any], types: Types) -> list[Any]:
+def read_all(constants: Sequence[Any], beside: OperandType) -> list[Any]:
     """Return what the constants of one operator mean beside a field. If one is a time, all texts are times."""
     has_time = datetime in map(type, constants)
-    return [read(value, TIME if has_time and type(value) is str else types) for value in constants]
+    return [read(value, exactly(Type.TIMESTAMP) if has_time and type(value) is str else beside) for value in constants]
 
 
-def may_change(kind: type | None, types: Types) -> bool:
+def may_change(kind: type | None, beside: OperandType) -> bool:
     """Return whether ``read`` can change a constant of this Python type."""
+    types = beside.stored
     if kind is str:
-        if (sql := declared(types)) is not None and casts.is_spelt(sql.element or sql):
+        if (sql := beside.declared) is not None and casts.is_spelt(sql.element or sql):
             return True
         return bool(types) and (Type.TEXT not in types or Type.JSON in types or Type.TIMESTAMP in types)
     return types & NUMBERS == {Type.FLOAT} if kind is Decimal else kind is float and Type.FLOAT not in types

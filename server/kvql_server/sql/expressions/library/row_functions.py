@@ -14,8 +14,9 @@ from kvql.values import Json, Type
 from kvql.values.json_text import is_object
 from kvql.values.sql_types import named
 from kvql_server.sql.expressions.library import arrays, operators, regexps, signatures
-from kvql_server.sql.expressions.library.origins import JsonItem, of_call, of_type
-from kvql_server.sql.expressions.library.readings import OF_FIELD, Types
+from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, OperandType, Origin, exactly, of_type
+from kvql_server.sql.expressions.library.origins import of_call
+from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.library.signatures import (
     ARRAY,
     BOOLEAN,
@@ -41,11 +42,12 @@ class RowFunction(NamedTuple):
     least: int
     most: int
     columns: tuple[str, ...]
-    types: Callable[[Sequence[Types]], tuple[Types, ...]]
+    types: Callable[[Sequence[OperandType]], tuple[OperandType, ...]]
     """Returns the types of the columns for arguments of these types."""
 
 
-_TEXT: Final[Types] = frozenset({Type.TEXT})
+_TEXT: Final = exactly(Type.TEXT)
+_JSON_ITEM: Final = FIELD_TYPE.with_origin(Origin.JSON_ITEM)
 
 # ── arrays and objects ────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -70,7 +72,7 @@ def _each_text(value: Any) -> Iterable[tuple[str, str | None]] | None:
     return None if members is None else ((name, arrays.text_of(member)) for name, member in members)
 
 
-def _of_json(call: Callable[[Any], Iterable[Any] | None], **columns: Types) -> RowFunction:
+def _of_json(call: Callable[[Any], Iterable[Any] | None], **columns: OperandType) -> RowFunction:
     types = tuple(columns.values())
     return RowFunction(lambda value: () if value is None else call(value), 1, 1, tuple(columns), lambda _: types)
 
@@ -174,18 +176,18 @@ def _of_typed(function: Function) -> RowFunction:
 
 
 ROW_FUNCTIONS: Final[dict[str, RowFunction]] = {
-    "unnest": _of_json(arrays.items_of, unnest=OF_FIELD),
+    "unnest": _of_json(arrays.items_of, unnest=FIELD_TYPE),
     "pg_partition_ancestors": _of_json(lambda table: (), relid=of_type(named("regclass"))),  # no table is a partition
     "pg_options_to_table": _of_json(_options, option_name=_TEXT, option_value=_TEXT),
     "pg_get_keywords": RowFunction(lambda: RESERVED.split("|"), 0, 0, ("word",), lambda _: (_TEXT,)),
-    "_pg_expandarray": _of_json(_numbered, x=OF_FIELD, n=of_type(named("int4"))),
+    "_pg_expandarray": _of_json(_numbered, x=FIELD_TYPE, n=of_type(named("int4"))),
     **{
         f"{json}_{name}": function
         for json in ("json", "jsonb")
         for name, function in {
-            "array_elements": _of_json(arrays.items_of, value=JsonItem(OF_FIELD)),
+            "array_elements": _of_json(arrays.items_of, value=_JSON_ITEM),
             "array_elements_text": _of_json(_item_texts, value=_TEXT),
-            "each": _of_json(_each, key=_TEXT, value=JsonItem(OF_FIELD)),
+            "each": _of_json(_each, key=_TEXT, value=_JSON_ITEM),
             "each_text": _of_json(_each_text, key=_TEXT, value=_TEXT),
             "object_keys": _of_json(partial(_members, read=arrays.member_names), **{f"{json}_object_keys": _TEXT}),
         }.items()

@@ -18,7 +18,7 @@ from kvql.values import Json, Type, parse_timestamp, type_of
 from kvql.values.sql_types import named
 from kvql.values.texts import shorten
 from kvql_server.sql.expressions.library import arrays, casts
-from kvql_server.sql.expressions.library.origins import of_type
+from kvql_server.sql.expressions.library.operand_types import OperandType, of_type
 from kvql_server.sql.expressions.library.readings import ANY, Quoted, Types
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -124,8 +124,9 @@ class Function:
         """Whether the result can be a value although an argument is NULL."""
         return any(Type.NULL in parameter for d in self.definitions for parameter in d.parameters)
 
-    def types(self, arguments: Sequence[Types]) -> Types:
-        """Return the types that the result can have for arguments of these types."""
+    def types(self, operands: Sequence[OperandType]) -> OperandType:
+        """Return the type of the result for operands of these types."""
+        arguments = [one.stored for one in operands]
         out: set[Type] = set()
         for definition in self.definitions:
             parameters = definition.taking(len(arguments))
@@ -140,7 +141,7 @@ class Function:
             out |= {result} if isinstance(result, Type) else result(arguments) if callable(result) else result
             if all(types and types <= taken.keys() for types, taken in given):
                 break
-        return frozenset(out)
+        return OperandType(frozenset(out))
 
     def bound(self, call: object) -> Function:
         """Return the function for one request."""

@@ -14,9 +14,10 @@ from kvql.values import Json, Type, zones
 from kvql.values.sql_types import OF_STORED, SQL_TYPES, VECTORS
 from kvql_server.sql.expressions import values
 from kvql_server.sql.expressions.items import Item
-from kvql_server.sql.expressions.library import arrays, casts, documents, origins, times
+from kvql_server.sql.expressions.library import arrays, casts, documents, operand_types, times
 from kvql_server.sql.expressions.library.functions import FUNCTIONS
 from kvql_server.sql.expressions.library.match import UNICODE
+from kvql_server.sql.expressions.library.operand_types import Origin, of_type
 from kvql_server.sql.expressions.library.signatures import Function
 from kvql_server.sql.expressions.postgres.conversions import (
     DATE,
@@ -62,7 +63,7 @@ def translated(builder: Builder, name: str, operands: list[Item], plain: Plain) 
     if name.startswith("regexp_") or (name == "substring" and len(operands) == 2):
         operands[1] = pattern(builder, operands[1])
     item = _RULES[name](builder, name, operands, plain) if name in _RULES else plain(operands)
-    if origins.declared(item.types) is not None:
+    if item.type.declared is not None:
         return item
     if item.types == {Type.INTEGER} and name not in _RULES and not function.takes_call:
         return marked(item, INT4)
@@ -145,7 +146,7 @@ def _of_json(builder: Builder, name: str, operands: list[Item], plain: Plain) ->
 def _changed_json(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     """A new value that is NULL gives NULL. Where it may be JSON's null instead, it is stored."""
     new = operands[2]
-    if isinstance(new.may_be, origins.Member | origins.JsonNull) or (new.is_constant and new.kind is not type(None)):
+    if new.type.is_member or new.type.origin is Origin.JSON_NULL or (new.is_constant and new.kind is not type(None)):
         return plain(operands)
     return computed(builder, lambda result, _: result, JSONB, plain(operands), new)
 
@@ -180,7 +181,7 @@ def _of_arrays(builder: Builder, name: str, operands: list[Item], plain: Plain) 
     result = plain([*items, *rest])
     if name == "array_position":
         return _position(builder, name, operands, lambda _: result)
-    wide = origins.common([origins.of_type(one) for one in found if one is not UNKNOWN]) or sql
+    wide = operand_types.common([of_type(one) for one in found if one is not UNKNOWN]) or sql
     return (
         marked(result, (wide.element or wide).array.sized(()))
         if result.types == {Type.JSON} and name != "array_positions"

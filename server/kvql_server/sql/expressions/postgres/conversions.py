@@ -13,8 +13,9 @@ from kvql.values import Json, Type, from_micros, type_of, zones
 from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType
 from kvql_server.sql.expressions import values
 from kvql_server.sql.expressions.comparands import converted
-from kvql_server.sql.expressions.items import Item, deepest, only
-from kvql_server.sql.expressions.library import arrays, casts, origins
+from kvql_server.sql.expressions.items import Item, deepest
+from kvql_server.sql.expressions.library import arrays, casts, operand_types
+from kvql_server.sql.expressions.library.operand_types import Origin, of_type
 from kvql_server.sql.expressions.library.readings import DAYS_FROM_NOW
 from kvql_server.sql.expressions.library.types import of as record_of
 
@@ -47,11 +48,11 @@ def is_quoted(item: Item) -> bool:
 
 
 def sql_of(item: Item) -> SqlType:
-    return UNKNOWN if is_quoted(item) else origins.sql_type(item.types) or UNKNOWN
+    return UNKNOWN if is_quoted(item) else item.type.sql or UNKNOWN
 
 
 def common(items: Sequence[Item]) -> SqlType:
-    return origins.common([item.types for item in items if not is_quoted(item)]) or UNKNOWN
+    return operand_types.common([item.type for item in items if not is_quoted(item)]) or UNKNOWN
 
 
 def marked(item: Item, sql: SqlType) -> Item:
@@ -59,17 +60,17 @@ def marked(item: Item, sql: SqlType) -> Item:
     if sql is UNKNOWN:
         return item
     if sql.name in JSONS:
-        is_json = isinstance(item.types, origins.Member | origins.AsJson)
-        types = item.types if is_json else (origins.Jsonb if item.types == {Type.JSON} else origins.Member)(item.types)
-        return replace(item, may_be=origins.typed(types, sql))
+        own = item.type
+        if not (own.is_member or own.is_as_json):
+            own = own.with_origin(Origin.JSONB if own.stored == {Type.JSON} else Origin.MEMBER)
+        return replace(item, type=own.with_sql(sql))
     is_mixed = sql.category == "N" and Type.INTEGER in item.types and sql.stored is not Type.INTEGER
-    types = origins.typed(item.types, sql) if is_mixed else origins.of_type(sql)
-    return replace(item, may_be=types, type=only(types))
+    return replace(item, type=item.type.with_sql(sql) if is_mixed else of_type(sql))
 
 
 def literal(builder: Builder, item: Item) -> Item:
     """Mark a literal with its type, where that of its value does not say it."""
-    if item.known is None or not (item.kind is int or isinstance(item.may_be, origins.Listed)):
+    if item.known is None or not (item.kind is int or item.type.origin is Origin.LISTED):
         return item
     sql = builder.constants.derive(_type_of_literal, item.known).value
     is_quoted_inside = sql.element_oid and sql.name not in ("_text", "_jsonb")
@@ -82,7 +83,7 @@ def _type_of_literal(value: Any) -> SqlType:
     if not arrays.is_array(value):
         return OF_STORED[type_of(value)]
     each = {_type_of_literal(item) for item in arrays.items_of(value) or () if item is not None} - {TEXT}
-    return (origins.common(map(origins.of_type, each)) or (JSONB if each else TEXT)).array
+    return (operand_types.common(map(of_type, each)) or (JSONB if each else TEXT)).array
 
 
 def computed(builder: Builder, function: Callable[..., Any], sql: SqlType, *operands: Item) -> Item:
@@ -94,7 +95,7 @@ def computed(builder: Builder, function: Callable[..., Any], sql: SqlType, *oper
         builder.settle(item)
     builder.is_special = builder.heavy = True
     code = f"{builder.bind(builder.checked(strict))}({builder.spread([item.code for item in operands])})"
-    return marked(Item(code, deepest(operands), may_be=origins.of_type(sql)), sql)
+    return marked(Item(code, deepest(operands), of_type(sql)), sql)
 
 
 def _strictly(function: Callable[..., Any], *arguments: Any) -> Any:
@@ -118,7 +119,7 @@ def assigned(builder: Builder, item: Item, sql: SqlType) -> Item:
     own = sql_of(item)
     if sql.name in JSONS and (own.name in JSONS or is_quoted(item)) and item.kind is not Json:
         item = placed(builder, item, sql)  # wrap a JSON text, or the column would read it as JSON once more
-        if isinstance(item.may_be, origins.JsonNull):
+        if item.type.origin is Origin.JSON_NULL:
             return builder.constant(Json("null"))
         return computed(builder, lambda value: Json(arrays.piece_of(value)), sql, item)
     is_time = sql.category == "D" and (is_quoted(item) or (own.category == "D" and own.name != sql.name))
@@ -192,10 +193,10 @@ def shown(builder: Builder, item: Item) -> Item:
         return _called(builder, f"{sql.name}out", item)
     if sql.stored in (Type.TEXT, Type.INTEGER, Type.DECIMAL, Type.NULL):
         return item
-    if isinstance(item.may_be, origins.JsonNull):
+    if item.type.origin is Origin.JSON_NULL:
         return builder.constant("null")
     text = computed(builder, record_of(sql, builder.rules).text, TEXT, item)
-    if type(item.may_be) is origins.Member and item.raw and not item.is_constant:
+    if item.type.origin is Origin.MEMBER and item.raw and not item.is_constant:
         text.code, builder.needs_rows = f"('null' if {item.raw} is None else {text.code})", True
     return text
 

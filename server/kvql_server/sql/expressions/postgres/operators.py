@@ -14,8 +14,8 @@ from kvql.values import Json, Type, zones
 from kvql.values.sql_types import SQL_TYPES, VECTORS, SqlType, named, spelling
 from kvql_server.sql.expressions import conditions
 from kvql_server.sql.expressions.items import AS_WRITTEN, HAS_ELSE, HAS_OPERAND, Item
-from kvql_server.sql.expressions.library import arrays, casts, documents, operators, origins
-from kvql_server.sql.expressions.library.readings import OF_FIELD
+from kvql_server.sql.expressions.library import arrays, casts, documents, operand_types, operators
+from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, Origin, of_type
 from kvql_server.sql.expressions.postgres import calls
 from kvql_server.sql.expressions.postgres.calls import Plain
 from kvql_server.sql.expressions.postgres.conversions import (
@@ -114,9 +114,9 @@ def _quantified(builder: Builder, step: pb.Step, operands: list[Item], plain: Pl
 def _is_null(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
     """JSON's null is a value, so only an absent member is NULL."""
     [item] = operands
-    if isinstance(item.may_be, origins.JsonNull):
+    if item.type.origin is Origin.JSON_NULL:
         return plain([builder.constant(True)])
-    if type(item.may_be) is not origins.Member or not item.raw:
+    if item.type.origin is not Origin.MEMBER or not item.raw:
         return plain(operands)
     builder.needs_rows = True
     return conditions.is_missing(builder, step, operands)
@@ -208,7 +208,7 @@ def _of_times(builder: Builder, sign: str, a: Item, b: Item, plain: Plain) -> It
 def _concat(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
     each = [*map(sql_of, operands)]
     if any(sql.element_oid for sql in each):
-        sql = origins.common([origins.of_type(one.array) for one in each if one is not UNKNOWN]) or next(
+        sql = operand_types.common([of_type(one.array) for one in each if one is not UNKNOWN]) or next(
             one for one in each if one.element_oid
         )
         both = [placed(builder, item, sql) for item in operands]
@@ -224,7 +224,7 @@ def _concat(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain)
     sql = common(operands)
     if sql.name in JSONS:
         both = [placed(builder, item, JSONB) for item in operands]
-        both = [builder.constant(Json("[null]")) if isinstance(i.may_be, origins.JsonNull) else i for i in both]
+        both = [builder.constant(Json("[null]")) if i.type.origin is Origin.JSON_NULL else i for i in both]
         return computed(builder, lambda a, b: operators.concat(arrays.listed(a), arrays.listed(b)), JSONB, *both)
     if sql.stored is Type.BYTES:
         return plain([placed(builder, item, sql) for item in operands])
@@ -243,13 +243,13 @@ def _subscript(builder: Builder, step: pb.Step, operands: list[Item], plain: Pla
             builder, lambda text, at: text[at : at + 1], SQL_TYPES['"char"'], base, cast(builder, position, INT8)
         )
     element = sql if base.is_array_item else sql.element
-    if element is None and not isinstance(base.may_be, origins.SqlArray):
+    if element is None and not base.type.is_sql_array:
         return plain(operands)
     element = element or UNKNOWN
     read = partial(_item_at, int(sql.name not in VECTORS), casts.reader(element.stored))
     item = computed(builder, read, element, base, cast(builder, position, INT8))
     if element.name in JSONS:
-        return marked(replace(item, type=None, may_be=OF_FIELD), element)
+        return marked(replace(item, type=FIELD_TYPE), element)
     return replace(item, is_array_item=True)
 
 

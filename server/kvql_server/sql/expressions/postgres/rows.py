@@ -8,40 +8,40 @@ from typing import Any
 
 from kvql.values import Type, zones
 from kvql.values.sql_types import VECTORS
-from kvql_server.sql.expressions.library import casts, documents, operators, origins
+from kvql_server.sql.expressions.library import casts, documents, operators
 from kvql_server.sql.expressions.library.environment import Rules
-from kvql_server.sql.expressions.library.readings import Types
+from kvql_server.sql.expressions.library.operand_types import OperandType, Origin, common, of_type
 from kvql_server.sql.expressions.library.row_functions import ROW_FUNCTIONS, RowFunction, series
 from kvql_server.sql.expressions.postgres.calls import for_all_scripts
 from kvql_server.sql.expressions.postgres.conversions import MOMENT, UNKNOWN
 
 
-def row_function(name: str, given: Sequence[Types], rules: Rules) -> RowFunction:
+def row_function(name: str, given: Sequence[OperandType], rules: Rules) -> RowFunction:
     """Return a function as it is for arguments of these types."""
-    function, first = ROW_FUNCTIONS[name], origins.common(given[:1]) or UNKNOWN
+    function, first = ROW_FUNCTIONS[name], common(given[:1]) or UNKNOWN
     types, call = function.types(given), function.call
     if name in ("unnest", "_pg_expandarray") and (element := first.element) is not None:
         is_json, read = element.stored is Type.JSON, casts.reader(element.stored)
-        types = (origins.Member(types[0]) if is_json else origins.of_type(element), *types[1:])
+        types = (types[0].with_origin(Origin.MEMBER) if is_json else of_type(element), *types[1:])
         if name == "unnest" and not is_json:
             function = function._replace(call=lambda array: map(read, documents.leaves(array)))
     elif name == "generate_subscripts" and first.name in VECTORS:
         function = function._replace(call=lambda *arguments: [at - 1 for at in call(*arguments) or ()])
-    elif name.startswith("regexp_") and given[1] == {Type.TEXT}:
+    elif name.startswith("regexp_") and given[1].stored == {Type.TEXT}:
         function = function._replace(
             call=lambda text, pattern, *rest: call(text, pattern and for_all_scripts(pattern), *rest)
         )
-    elif name == "generate_series" and (sql := origins.common([one for one in given[:2] if one != {Type.TEXT}])):
+    elif name == "generate_series" and (sql := common([one for one in given[:2] if one.stored != {Type.TEXT}])):
         sql = MOMENT if sql.name == "date" else sql.sized(())
-        types = (origins.of_type(sql),) if types[0] == {sql.stored} else types
+        types = (of_type(sql),) if types[0].stored == {sql.stored} else types
         if rules.zone and sql is MOMENT:
             function = function._replace(call=_series_in_zone(given, rules))
     return function._replace(types=lambda _: types)
 
 
-def _series_in_zone(given: Sequence[Types], rules: Rules) -> Callable[..., Iterable[Any]]:
-    def moment(value: Any, types: Types) -> Any:
-        is_local = (origins.sql_type(types) or UNKNOWN).name in ("date", "timestamp")
+def _series_in_zone(given: Sequence[OperandType], rules: Rules) -> Callable[..., Iterable[Any]]:
+    def moment(value: Any, own: OperandType) -> Any:
+        is_local = (own.sql or UNKNOWN).name in ("date", "timestamp")
         return zones.moment_of(rules.zone, value) if is_local else casts.caster("timestamptz", (), rules)(value)
 
     def rows(start: Any, stop: Any, step: Any = None) -> Iterable[Any]:

@@ -1,0 +1,174 @@
+"""Describe what is known about the values of an operand before any row is read.
+
+KVQL stores fewer types than PostgreSQL has: a date is a TIMESTAMP, and ``text[]`` is JSON. But constants and operators
+beside such a value follow the rules of PostgreSQL's type. So an ``OperandType`` has the stored types of the values,
+their type in SQL, and their origin.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from enum import IntEnum, auto
+from typing import Final
+
+from kvql.values import Type
+from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType
+
+FRACTIONS: Final = frozenset({Type.DECIMAL, Type.FLOAT})
+
+
+class Origin(IntEnum):
+    """How a value was made, if that changes the meaning of the constants and operators beside it."""
+
+    PLAIN = 0
+    AS_JSON = auto()
+    """A value that was converted to JSON explicitly. It can be a number or a text."""
+    JSON_NULL = auto()
+    """The constant ``'null'::jsonb``."""
+    MEMBER = auto()
+    """A part of a JSON value, as ``->`` and ``#>`` give it."""
+    JSON_ITEM = auto()
+    """A part of a JSON value that always exists, so that NULL means JSON's null."""
+    JSONB = auto()
+    """A field that is declared as JSON, or the result of a function such as ``jsonb_set``."""
+    SQL_ARRAY = auto()
+    """An array whose subscripts PostgreSQL counts from 1, such as the result of ``string_to_array``."""
+    LISTED = auto()
+    """An array that is written with ``ARRAY`` or ``array_agg``. Beside it, ``||`` skips NULL."""
+    BLANK = auto()
+    """A value whose default is ``'{}'``, which can mean an empty object or an empty array."""
+    DAYS = auto()
+    """A difference that may be of two dates. Beside a number, whole days are a number."""
+    MEAN_DAYS = auto()
+    """An average of such differences. Beside a number, fractions of a day count too."""
+    FRACTIONAL = auto()
+    """A number from several sources, of which one always has a fraction. It is never divided as an integer."""
+    LOCAL = auto()
+    """A ``timestamp without time zone``."""
+    DATE = auto()
+    """A ``date``."""
+
+
+@dataclass(frozen=True, slots=True)
+class OperandType:
+    """The type of an operand, or of a column that passes between the operators of a query."""
+
+    stored: frozenset[Type]
+    """The types that the values can have, without NULL. The constant NULL has none."""
+    origin: Origin = Origin.PLAIN
+    declared: SqlType | None = None
+    """The type of SQL that a declaration, a cast or a rule of PostgreSQL has given the operand."""
+    actual: Type | None = None
+    """For a constant: the type of its value, if its expression allows others too."""
+
+    @property
+    def only(self) -> Type | None:
+        """The type of all values but NULL, or None if they can have several types. A result reports it."""
+        return next(iter(self.stored)) if len(self.stored) == 1 else self.actual
+
+    @property
+    def sql(self) -> SqlType | None:
+        """The type that PostgreSQL's clients get. It is None for NULL and for a mixture."""
+        stored = self.stored
+        if self.declared is not None:
+            return self.declared
+        if self.is_member or self.is_as_json:
+            return SQL_TYPES["jsonb"]
+        if self.origin in (Origin.DATE, Origin.LOCAL) and stored == {Type.TIMESTAMP}:
+            return SQL_TYPES["date" if self.origin is Origin.DATE else "timestamp"]
+        is_number = bool(stored) and stored - FRACTIONS <= {Type.INTEGER}
+        return OF_STORED[max(stored)] if len(stored) == 1 or is_number else None
+
+    @property
+    def is_as_json(self) -> bool:
+        return self.origin in (Origin.AS_JSON, Origin.JSON_NULL)
+
+    @property
+    def is_member(self) -> bool:
+        return self.origin in (Origin.MEMBER, Origin.JSON_ITEM)
+
+    @property
+    def is_sql_array(self) -> bool:
+        return self.origin in (Origin.SQL_ARRAY, Origin.LISTED)
+
+    @property
+    def is_days(self) -> bool:
+        return self.origin in (Origin.DAYS, Origin.MEAN_DAYS)
+
+    def with_sql(self, sql: SqlType | None) -> OperandType:
+        """Return the same values, declared with this type of SQL."""
+        return self if self.declared == sql else OperandType(self.stored, self.origin, sql, self.actual)
+
+    def with_origin(self, origin: Origin) -> OperandType:
+        """Return the same values with another origin, and without their type of SQL."""
+        return OperandType(self.stored, origin, None, self.actual)
+
+    def with_actual(self, actual: Type | None) -> OperandType:
+        """Return the type of a constant that was computed by an expression of this type."""
+        if actual is None or len(self.stored) == 1:
+            return self
+        return OperandType(self.stored, self.origin, self.declared, actual)
+
+
+_EXACTLY: Final = {kind: OperandType(frozenset({kind}) - {Type.NULL}) for kind in Type}
+NULL_TYPE: Final = _EXACTLY[Type.NULL]
+TRUTH_TYPE: Final = _EXACTLY[Type.BOOLEAN]
+ANY_TYPE: Final = OperandType(frozenset(Type) - {Type.NULL})
+VALUE_TYPE: Final = OperandType(ANY_TYPE.stored - {Type.INTERVAL})
+"""The type of the value of a pair."""
+FIELD_TYPE: Final = OperandType(frozenset({Type.BOOLEAN, Type.INTEGER, Type.DECIMAL, Type.TEXT, Type.JSON}))
+"""The type of a field of a JSON value."""
+MEMBER_TYPE: Final = FIELD_TYPE.with_origin(Origin.MEMBER)
+AS_JSON_TYPE: Final = FIELD_TYPE.with_origin(Origin.AS_JSON)
+JSON_NULL_TYPE: Final = NULL_TYPE.with_origin(Origin.JSON_NULL)
+
+_ORIGINS: Final = {"date": Origin.DATE, "timestamp": Origin.LOCAL, "json": Origin.JSONB, "jsonb": Origin.JSONB}
+_WIDTHS: Final = (
+    "int2", "int4", "int8", "oid", "numeric", "float4", "float8", "date", "timestamp", "timestamptz", "json", "jsonb",
+)  # fmt: skip
+"""A type holds the values of the earlier ones in its category."""
+
+
+def exactly(kind: Type) -> OperandType:
+    """Return the type of an operand whose values all have this stored type."""
+    return _EXACTLY[kind]
+
+
+def of_type(sql: SqlType) -> OperandType:
+    """Return the type of a value that is declared or cast with this type of SQL."""
+    if sql.stored is Type.NULL:
+        return FIELD_TYPE
+    origin = Origin.LISTED if sql.element_oid else _ORIGINS.get(sql.name, Origin.PLAIN)
+    return OperandType(_EXACTLY[sql.stored].stored, origin, sql)
+
+
+def common(each: Iterable[OperandType]) -> SqlType | None:
+    """Return the type of SQL that holds the values of several operands, or None."""
+    found = [*dict.fromkeys([one.sql for one in each if one.stored])]
+    known = [sql for sql in found if sql is not None]
+    if not known or len(known) < len(found):
+        return None
+    if len({sql.name for sql in known}) == 1:
+        return known[0].sized(()) if known[1:] else known[0]
+    if all(sql.element_oid for sql in known):
+        element = common([of_type(sql.element or sql) for sql in known])
+        return element and element.array
+    if len({sql.category for sql in known}) == 1 and all(sql.name in _WIDTHS for sql in known):
+        return max(known, key=lambda sql: _WIDTHS.index(sql.name)).sized(())
+    return None
+
+
+def united(each: Iterable[OperandType]) -> OperandType:
+    """Return the type of a value that is one of several, or NULL. It has the first origin among them."""
+    distinct = [*dict.fromkeys(each)]
+    stored = frozenset[Type]().union(*[one.stored for one in distinct])
+    first = next((one for one in distinct if one.origin is not Origin.PLAIN), None)
+    if first is not None:
+        origin = Origin.MEMBER if first.is_member or first.is_as_json else first.origin
+    elif Type.INTEGER in stored and any(one.stored and one.stored <= FRACTIONS for one in distinct):
+        origin = Origin.FRACTIONAL
+    else:
+        origin = Origin.PLAIN
+    declared = common(distinct) if any(one.declared is not None for one in distinct) else None
+    return OperandType(stored, origin, declared, distinct[0].actual if len(distinct) == 1 else None)
