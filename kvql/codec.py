@@ -22,6 +22,7 @@ from kvql.result import Notice
 from kvql.span import Span
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, check_decimal, from_micros, interval_of, to_interval_micros, to_micros
+from kvql.values.json_text import JSON_NULL
 from kvql.values.times import Months
 
 NULL, FALSE, TRUE, INTEGER, DECIMAL, FLOAT, TEXT, BYTES, TIMESTAMP, JSON, INTERVAL, EXPRESSION = range(12)
@@ -45,7 +46,7 @@ _CODES: Final[dict[type, int]] = {
 def encode_values(values: Sequence[Any], into: pb.Values | None = None) -> pb.Values:
     """Encode KVQL values as a protobuf message, or append them to the message ``into``.
 
-    The message contains a type code for each value, and one list of values for each type.
+    The message contains a type code for each value, and one list of values for each type. JSON's null is sent as NULL.
     """
     out = pb.Values() if into is None else into
     kinds = set(map(type, values))
@@ -57,9 +58,9 @@ def encode_values(values: Sequence[Any], into: pb.Values | None = None) -> pb.Va
         out.types += b"\x03" * len(values)
         out.integers.extend(values)
         return out
-    if kinds == {Json}:
+    if kinds == {Json} and JSON_NULL.text not in (documents := [value.text for value in values]):
         out.types += b"\x09" * len(values)
-        out.texts.extend([value.text for value in values])
+        out.texts.extend(documents)
         return out
     if len(values) >= _MANY and kinds <= {int, str, type(None)}:
         out.types += bytes(map(_CODES.__getitem__, map(type, values)))
@@ -76,7 +77,7 @@ def encode_values(values: Sequence[Any], into: pb.Values | None = None) -> pb.Va
         if kind is bool:
             types.append(TRUE if value else FALSE)
             continue
-        code = _CODES[kind]
+        code = NULL if kind is Json and value.text == JSON_NULL.text else _CODES[kind]
         types.append(code)
         if code == TEXT:
             texts.append(value)

@@ -22,7 +22,10 @@ _PART: Final = 256
 
 
 class Json:
-    """A JSON object or array, stored as text such as ``{"a": [1, 2]}``. If a name occurs twice, the last one counts."""
+    """A JSON object or array, stored as text such as ``{"a": [1, 2]}``. If a name occurs twice, the last one counts.
+
+    The only other value is ``JSON_NULL``.
+    """
 
     __slots__ = ("text",)
 
@@ -91,13 +94,26 @@ class Json:
         return isinstance(other, Json) and (self.text == other.text or self.load() == other.load())
 
     def __hash__(self) -> int:
-        return hash(len(self.load()))
+        return hash(len(self.load() or ()))
 
     def __repr__(self) -> str:
         return f"Json({self.text!r})"
 
     def __copy__(self) -> Json:
         return self
+
+
+JSON_NULL: Final = Json("null")
+"""JSON's null in an expression, where the dialect tells it from NULL. It is never the value of a pair."""
+EXACT_MARK: Final = "\0"
+"""In a row that is written, a string for a JSON column that begins with this character continues with a JSON text."""
+STORED_NULL: Final = EXACT_MARK + "null"
+"""The string that a row has for JSON's null, because its own ``null`` means NULL (``docs/format/rows.md``)."""
+
+
+def is_json_null(value: Any) -> bool:
+    """Return whether a value equals ``JSON_NULL``. One that was read from a temporary file is another object."""
+    return type(value) is Json and value.text == "null"
 
 
 class NotJson(ValueError):
