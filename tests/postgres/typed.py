@@ -18,6 +18,11 @@ SETUP = [
         (2, -3, -20, 9, 10, 1.25, 0.1, false, '007', '', '', '00000000-0000-0000-0000-000000000001', '2024-02-29',
          '23:59:59.5', '2026-07-01 00:00', '2026-07-01 00:00+01', '-90 minutes', '{}', '{}', '{}', '"five"')""",
     "INSERT INTO things (id) VALUES (3)",
+    "DROP TABLE IF EXISTS hosts",
+    "CREATE TABLE hosts (n serial PRIMARY KEY, a inet)",
+    """INSERT INTO hosts (a) VALUES ('10.0.0.10'), ('10.0.0.9'), ('9.255.0.1'), ('10.0.0.9/8'), ('10.0.0.0/8'), ('::1'),
+        ('10.0.0.9/24'), (NULL), ('192.0.2.1'), ('2001:db8::/32'), ('10.0.0.9'), ('10.128.0.0/9'), ('0.0.0.0/0')""",
+    "CREATE INDEX ON hosts (a)",
     "CREATE INDEX ON things (i) WHERE tz > '2026-03-29 00:00'",
     *[f"CREATE INDEX ON things ({column})" for column in ("u", "d", "tz", "iv")],
 ]

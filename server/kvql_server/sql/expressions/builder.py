@@ -24,10 +24,10 @@ from kvql.names import ROW_FUNCTIONS, SESSION_NAMES
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NESTING_MAX, Type, from_micros, type_of
-from kvql.values.sql_types import named, spelling
+from kvql.values.sql_types import SQL_TYPES, named, spelling
 from kvql_server.catalog.records import Field
 from kvql_server.request.context import Call
-from kvql_server.sql.expressions import conditions, quantifiers, runtime, traps, values
+from kvql_server.sql.expressions import conditions, own_order, quantifiers, runtime, traps, values
 from kvql_server.sql.expressions.constants import Constants, Known
 from kvql_server.sql.expressions.fields import MISSING, Decoder, FieldPath, present
 from kvql_server.sql.expressions.items import (
@@ -55,6 +55,7 @@ from kvql_server.sql.expressions.library.operand_types import (
     of_type,
 )
 from kvql_server.sql.expressions.library.readings import OF_FIELD
+from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.scope import ARRAY, Columns, Found, Scope, source_of
 from kvql_server.sql.expressions.steps import QUERIES, WINDOW_FUNCTIONS
 from kvql_server.sql.expressions.trees import Node, Reference, Slot, blamed, mark_negated, nodes_of, of_slot, reduced
@@ -82,7 +83,6 @@ _PATH_MAX: Final = NESTING_MAX
 """The maximum number of names and indexes in the path to a JSON field. JSON that is nested more deeply cannot be
 stored."""
 
-_FOREIGN: Final = frozenset({"time", "regproc", "regclass", "regtype", "regnamespace", "regrole"})
 _CLOCK_TYPES: Final = {
     "current_timestamp": "timestamptz", "localtimestamp": "timestamp", "current_date": "date", "localtime": "time",
     "current_time": "time",
@@ -411,6 +411,8 @@ class Builder:
             item = copy(self.given[op, step.argument])
         elif any(child.rows for child in (children[:-1] if op == pb.OP_ANY else children)):
             raise malformed("the rows of a subquery are not a value")
+        elif op == pb.OP_CALL and node.value is not None:
+            item = own_order.applied(self, node.value, children[0])
         elif op == pb.OP_CALL:
             if has_labels := any(child.label for child in children):
                 children = values.in_order(self, node.name, children)
@@ -436,9 +438,7 @@ class Builder:
 
     def _by_rules(self, step: pb.Step, name: str, children: list[Item], plain: Callable[[list[Item]], Item]) -> Item:
         """Translate an operator. The types that KVQL has only from PostgreSQL always follow its rules."""
-        is_foreign = self.rules.dialect.resolves_overloads or (
-            step.op == pb.OP_CAST and spelling(name).startswith("reg")
-        )
+        is_foreign = self.rules.dialect.resolves_overloads or (step.op == pb.OP_CAST and _names_objects(name))
         if (not is_foreign and not any(map(_is_foreign, children))) or any(child.is_star for child in children):
             return plain(children)
         from kvql_server.sql.expressions.postgres.operators import translated
@@ -664,9 +664,14 @@ class Builder:
         return self.folded(item, children) if children and name not in functions.VOLATILE else item
 
 
+def _names_objects(type_name: str) -> bool:
+    sql = SQL_TYPES.get(spelling(type_name))
+    return sql is not None and class_of(sql.element or sql).names_objects
+
+
 def _is_foreign(item: Item) -> bool:
     sql = item.type.declared
-    return sql is not None and sql.name in _FOREIGN
+    return sql is not None and class_of(sql).is_foreign
 
 
 def _results(root: Node) -> list[Node]:

@@ -11,7 +11,7 @@ from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.texts import shorten
-from kvql_server.sql.expressions import access_path, doubts, traps
+from kvql_server.sql.expressions import access_path, doubts, own_order, traps
 from kvql_server.sql.expressions.access_path import FULL, Path
 from kvql_server.sql.expressions.comparands import (
     arguments,
@@ -79,6 +79,8 @@ def logic(builder: Builder, step: pb.Step, items: list[Item]) -> Item:
 def compare(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     op: int = step.op
     a, b = meet(builder, operands, is_ordered=op in _ORDERINGS)
+    if op in _ORDERINGS:
+        a, b = own_order.comparable(builder, (a, b))
     if a.is_constant and not b.is_constant:
         # put the constant on the right side of the comparison, because a notice about skipped rows shows the type of
         # the left side
@@ -159,7 +161,7 @@ def distinct(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
 
 
 def between(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
-    value, low, high = operands = meet(builder, operands, is_ordered=True)
+    value, low, high = operands = [*own_order.comparable(builder, meet(builder, operands, is_ordered=True))]
     path = EVERYWHERE
     if value.is_key and low.known is not None and high.known is not None and not depends_on_row(operands):
         path = builder.constants.derive(access_path.between, low.known, high.known)

@@ -22,15 +22,16 @@ from kvql.dialects import KVQL, dialect_of
 from kvql.errors import Error
 from kvql.names import short
 from kvql.values import Json, Type, display, to_interval_micros, to_micros
+from kvql.values.sql_types import named
 from kvql.values.texts import shorten
 from kvql_server.catalog.records import Field, Index, formula_in
 from kvql_server.engines.index_entries import NULL, PART, Definition
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.fields import MISSING, kvql, reach, shown
-from kvql_server.sql.expressions.library import casts
+from kvql_server.sql.expressions.library import casts, types
 from kvql_server.sql.expressions.library.ordering import group_key, json_python, narrow_decoder
-from kvql_server.sql.expressions.partial import computed, decoded, reads_array_text, test
+from kvql_server.sql.expressions.partial import computed, decoded, has_other_order, reads_array_text, test
 
 Paths: TypeAlias = tuple[tuple[str, ...], ...]
 TermOf: TypeAlias = Callable[[str, Any], str | None]
@@ -65,21 +66,31 @@ def definition(index: Index, fields: tuple[Field, ...]) -> Definition:
     """Return what the engine must know of an index. ``fields`` are the declared fields of the namespace."""
     dialect = dialect_of(index)
     converted = {(field.name,): field.type for field in fields if casts.ALIASES[field.type] in CONVERTED}
+    sortable = {(field.name,): convert for field in fields if (convert := sortable_terms(field))}
     formulas = {at: formula for at, formula in enumerate(map(formula_in, index.paths)) if formula}
     functions = {at: computed(formula, fields, dialect) for at, formula in formulas.items()}
     conversions = [(at, _conversion(converted[path])) for at, path in enumerate(index.paths) if path in converted]
+    conversions += [(at, sortable[path]) for at, path in enumerate(index.paths) if path in sortable]
     # an expression is a conversion of the whole value
     paths = tuple([() if at in formulas else path for at, path in enumerate(index.paths)])
     term = _term_function(paths, [*conversions, *functions.items()])
     if index.condition:
         term = _partial(term, test(index.condition, fields, dialect))
-    named = {name.casefold() for text in (index.condition, *formulas.values()) for name in decoded(text).names}
-    used = [(one.name, one.type) for one in fields if one.name.casefold() in named or (one.name,) in index.paths]
+    names = {name.casefold() for text in (index.condition, *formulas.values()) for name in decoded(text).names}
+    used = [(one.name, one.type) for one in fields if one.name.casefold() in names or (one.name,) in index.paths]
     version = VERSION + 0.5 if index.condition and reads_array_text(index.condition) else VERSION
+    if any(one.name.casefold() in names and has_other_order(one) for one in fields):
+        version += 0.25  # earlier releases compared these values as texts
     form = _hash(
         json.dumps([version, index.paths, index.condition, used, *([] if dialect is KVQL else [dialect.name])])
     )
     return Definition(index, index.unique, term, index.name, partial(_shown, index.paths, functions), index.id, form)
+
+
+def sortable_terms(field: Field) -> Callable[[Any], Any] | None:
+    """Return the function that gives the values of a column the form that an index contains, if they need one."""
+    record = types.of(named(field.type))
+    return record.sortable if record.has_sortable_terms else None
 
 
 def _partial(term: TermOf, holds: Callable[[str, Any], bool]) -> TermOf:

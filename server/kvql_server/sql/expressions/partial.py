@@ -19,10 +19,12 @@ from kvql.dialects import KVQL, Dialect
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import to_interval_micros
+from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.builder import Builder
 from kvql_server.sql.expressions.items import AS_WRITTEN, NEGATED, names_of
+from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.arrays import texts_in
 from kvql_server.sql.expressions.library.casts import TRUTHS
 from kvql_server.sql.expressions.library.environment import OWN, Rules
@@ -38,6 +40,7 @@ _ALLOWED: Final = frozenset({
 })  # fmt: skip
 _IN_TABLES: Final = _ALLOWED | {pb.OP_CAST, pb.OP_ANY, pb.OP_JSON_ARRAY}
 """pg_dump writes constants with casts, and IN as ``= ANY (ARRAY[…])``."""
+_ORDERINGS: Final = frozenset({pb.OP_LT, pb.OP_LE, pb.OP_GT, pb.OP_GE, pb.OP_BETWEEN, pb.OP_ANY})
 _TEXTS: Final = ("text", "varchar", "character varying")
 
 Term: TypeAlias = tuple[Any, ...]
@@ -94,6 +97,12 @@ def shown(condition: str) -> str:
 def reads_array_text(condition: str) -> bool:
     """Return whether a condition has a constant such as ``'{a,b}'``, which release 0.2 did not read as an array."""
     return any(texts_in(text) for text in decoded(condition).constants.texts)
+
+
+def has_other_order(field: Field) -> bool:
+    """Return whether the values of a column have another order than their terms in an index."""
+    record = types.of(named(field.type))
+    return record.sortable is not None and not record.has_sortable_terms
 
 
 class _Pair:
@@ -160,6 +169,10 @@ def holds(condition: str, scope: Scope, known: frozenset[Term], rules: Rules = O
         return False  # the query may read this text in its zone, or as the type that it has seen, unlike the index
     if reads_array_text(condition) and not decoded(condition).steps[-1].flags & AS_WRITTEN:
         return False  # release 0.2 has declared it, and MongoDB still has the entries of its meaning then
+    names = {name.casefold() for name in decoded(condition).names}
+    is_ordering = any(step.op in _ORDERINGS for step in decoded(condition).steps)
+    if is_ordering and any(one.name.casefold() in names and has_other_order(one) for one in scope.fields):
+        return False  # earlier releases compared such values as texts, and MongoDB still has their entries
     return terms(decoded(condition), replace(scope, has_clocks=False)) <= known
 
 

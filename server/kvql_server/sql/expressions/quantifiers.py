@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
-from kvql_server.sql.expressions import comparands, conditions
+from kvql_server.sql.expressions import comparands, conditions, own_order
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import EVERY, Item, deepest, malformed
 from kvql_server.sql.expressions.library import casts, readings
@@ -50,7 +50,8 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         if is_membership:
             return _membership(builder, values, among, every)
         # the smallest and the largest value of each type decide about all others
-        items = f"{among.code}.{'extremes' if op in _ORDERED else 'values'}"
+        has_extremes = op in _ORDERED and not any(own_order.sortable(one.type) for one in (*values, *among.rows))
+        items = f"{among.code}.{'extremes' if has_extremes else 'values'}"
         return _loop(builder, comparison, values[0], items, among.rows[0], every)
     if is_membership and (changing := _changing(builder, among.known, values[0].types)):
         return conditions.in_(builder, pb.Step(op=pb.OP_IN, flags=int(every)), [values[0], *changing])

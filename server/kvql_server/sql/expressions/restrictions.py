@@ -17,6 +17,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import formula_in
+from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import EVERY, HAS_ESCAPE, INSENSITIVE, NEGATED, Item
 from kvql_server.sql.expressions.library import arrays, casts, readings, twins
@@ -24,6 +25,7 @@ from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, OperandType
 from kvql_server.sql.expressions.library.operators import compare
 from kvql_server.sql.expressions.library.readings import Quoted
+from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.runtime import compiled_like
 from kvql_server.sql.expressions.trees import Node, terms_of, walk
 
@@ -195,7 +197,7 @@ def _needs_no_conversion(item: Item, field: OperandType, rules: Rules) -> bool:
 def _uncast(node: Node) -> tuple[Node, SqlType | None]:
     """Return an operand without its cast, and the type of this. Inner casts that change nothing are removed too."""
     types: list[SqlType] = []
-    while node.op == pb.OP_CAST and len(node.children) == 1 and not (sql := named(node.name)).name.startswith("reg"):
+    while node.op == pb.OP_CAST and len(node.children) == 1 and not class_of(sql := named(node.name)).names_objects:
         if types and not (sql == types[-1] or sql.stored is types[-1].stored is Type.INTEGER or sql.category == "S"):
             break
         types.append(sql)
@@ -221,7 +223,7 @@ def _typed(
         return Written(op, field, places, cast, rules) if is_typed else None
     if own is None or own.name in ("json", "jsonb"):
         return None if any(cast) or (own and rules.dialect.has_json_scalars) else Written(op, field, places)
-    if own.name.startswith("reg") or any(sql and sql.stored is not own.stored for sql in cast):
+    if class_of(own).names_objects or any(sql and sql.stored is not own.stored for sql in cast):
         return None
     converts = (
         any(cast) or casts.is_spelt(own) or (rules.dialect.infers_literal_types and own.name not in ("text", "varchar"))
@@ -282,6 +284,14 @@ def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
         return _of_texts(written, values) if op in (pb.OP_EQ, pb.OP_IN) else []
     if op in _COMPARISONS:
         values = readings.read_all(values, field.type)
+    if (sortable := own_order.sortable(field.type)) is not None:
+        assert field.type.declared is not None
+        if class_of(field.type.declared).has_sortable_terms and not formula_in(field.path):
+            values = list(map(sortable, values))
+            if op not in _COMPARISONS:
+                return []
+        elif op in _RANGES:
+            return []  # the index has the order of the texts
     kinds = {type(value) for value in values if value is not None}
     if not kinds <= _COMPARABLE or (None in values and op != pb.OP_IN):
         return []

@@ -78,8 +78,8 @@ class Node:
     """The position in the statement, counted from 1 over all steps; 0 for a node that the planner has made."""
     name: str = ""
     value: Any = None
-    """The value of a constant, or the plan of a subquery. The children of a subquery are the outer values that it
-    reads."""
+    """The value of a constant, the plan of a subquery, or the function of ``Nodes.converted``. The children of a
+    subquery are the outer values that it reads."""
     reference: Reference | None = None
     kind: int = 0
     contains: int = 0
@@ -213,6 +213,10 @@ class Nodes:
     def operator(self, op: Any, children: Sequence[Node], name: str = "", flags: int = 0, arity: int = 0) -> Node:
         step = pb.Step(op=op, arity=arity or len(children), flags=flags)
         return self.made(Node(step, children, max([child.at for child in children], default=0), name))
+
+    def converted(self, slot: Slot, convert: Callable[[Any], Any], name: str) -> Node:
+        """Return the values of a slot in another form, but with the same type. ``name`` stands for the function."""
+        return self.made(Node(pb.Step(op=pb.OP_CALL, arity=1), [self.of_slot(slot)], name=name, value=convert))
 
     def constant(self, value: Any) -> Node:
         return self.made(Node(pb.Step(op=pb.OP_CONSTANT), value=value))

@@ -17,7 +17,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, from_micros
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import Field
-from kvql_server.sql.expressions import branches, comparands, conditions, traps
+from kvql_server.sql.expressions import branches, comparands, conditions, own_order, traps
 from kvql_server.sql.expressions.items import (
     AS_WRITTEN,
     HAS_ELSE,
@@ -297,10 +297,11 @@ def call(builder: Builder, name: str, operands: list[Item]) -> Item:
         return _coalesce(builder, branches.prepared(builder, operands))
     if name == "nullif":
         return _nullif(builder, *operands)
-    compute = builder.bind(builder.checked(function.call))
     if name in ("greatest", "least"):
         met = branches.checked(builder, comparands.meet_all(builder, operands))
+        compute = builder.bind(own_order.choosing(builder, builder.checked(function.call), met))
         return branches.one_of(builder, f"{compute}({comparands.arguments(builder, met)})", deepest(met, 3), met)
+    compute = builder.bind(builder.checked(function.call))
     if name == "json_contains":
         operands = [operands[0], comparands.item_of(builder, operands[1])]
     arguments = builder.spread([o.code for o in operands])

@@ -18,6 +18,7 @@ from kvql_server.catalog.records import Index, formula_in
 from kvql_server.sql.expressions import Builder, Item
 from kvql_server.sql.expressions.access_path import EMPTY, FULL, Path, compared, intersect
 from kvql_server.sql.expressions.constants import EVERYWHERE, Known
+from kvql_server.sql.expressions.index_terms import sortable_terms
 from kvql_server.sql.expressions.items import EVERY, NEGATED
 from kvql_server.sql.expressions.restrictions import Condition
 from kvql_server.sql.expressions.scope import Found
@@ -268,6 +269,8 @@ def index_for(scan: Scan, node: Node) -> Index | None:
         or (field.declared is not None and not field.type.stored <= _AS_STORED)
     ):
         return None
+    if field.declared is not None and sortable_terms(field.declared):
+        return None  # a join looks up the values as they are
     usable = [index for index in scan.table.record.indexes if index.paths[0] == field.path and not index.condition]
     return min(usable, key=lambda index: len(index.paths), default=None)
 

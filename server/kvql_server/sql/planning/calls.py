@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from datetime import timedelta
 from decimal import Decimal
-from typing import Any
+from typing import Any, Final
 
 from kvql import errors
 from kvql.errors import Error
@@ -13,7 +13,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import named
 from kvql_server.engines.peers import Grouping
-from kvql_server.sql.expressions import values
+from kvql_server.sql.expressions import own_order, values
 from kvql_server.sql.expressions.items import (
     DESCENDING,
     DISTINCT,
@@ -27,6 +27,7 @@ from kvql_server.sql.expressions.items import (
 from kvql_server.sql.expressions.library import casts, origins
 from kvql_server.sql.expressions.library.aggregates import AGGREGATES, SORTED, result_type
 from kvql_server.sql.expressions.library.operand_types import OperandType, exactly, of_type
+from kvql_server.sql.expressions.library.types.base import restored
 from kvql_server.sql.expressions.steps import WINDOW_FUNCTIONS
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, WINDOW, Node, Slot, blamed, walk
 from kvql_server.sql.operators import windows
@@ -40,6 +41,9 @@ from kvql_server.sql.planning.binding import refuse
 from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.names import Names, Pairs
 from kvql_server.sql.reading.pushdown import Pushed, is_copied
+
+_CHOOSING: Final = frozenset({"min", "max", "mode", "percentile_disc"})
+"""The aggregates that choose one of their values by its order."""
 
 
 def calls_in(nodes: Iterable[Node], kind: int) -> list[Node]:
@@ -110,7 +114,7 @@ def group(
     flow.known = {key.identity: slot for key, slot in zip(keys or (), slots, strict=True)}
     context.results |= {mark.identity: flow.known[mark.identity] for mark in marks}
     flow.known |= {call.node.identity: call.result for call in calls}
-    _narrow(flow, calls)
+    _finish(flow, calls)
 
 
 def _keys_of_sets(
@@ -272,16 +276,26 @@ def _call(flow: Flow, node: Node) -> Call:
         result = context.slot(exactly(Type.FLOAT if node.name in ("percent_rank", "cume_dist") else Type.INTEGER))
     result.name, passes = "", None if condition is None else flow.slots([condition])[0]
     context.results[node.identity] = result
+    if node.name in _CHOOSING:
+        slots[0] = flow.sortable(slots[0])
     return Call(node.name, bool(node.step.flags & DISTINCT), slots, passes, _sort_keys(flow, order), result, node)
 
 
-def _narrow(flow: Flow, calls: Sequence[Call]) -> None:
-    """Make the sums of small integers ``bigint``, under PostgreSQL's rules."""
+def _finish(flow: Flow, calls: Sequence[Call]) -> None:
+    """Restore results that are in their sortable form. By PostgreSQL's rules, sums of small integers are ``bigint``."""
     context, nodes = flow.context, flow.context.nodes
-    for call in calls if context.dialect.resolves_overloads else ():
-        if call.name == "sum" and (sql := call.arguments[0].type.declared) and sql.name in ("int2", "int4"):
-            [slot] = flow.slots([nodes.operator(pb.OP_CAST, [nodes.of_slot(call.result)], "int8")])
-            flow.known[call.node.identity] = context.results[call.node.identity] = slot
+    for call in calls:
+        if call.name in _CHOOSING and own_order.sortable(call.arguments[0].type):
+            node = nodes.converted(call.result, restored, "restored")
+        elif call.name == "sum" and context.dialect.resolves_overloads and _is_small(call.arguments[0]):
+            node = nodes.operator(pb.OP_CAST, [nodes.of_slot(call.result)], "int8")
+        else:
+            continue
+        flow.known[call.node.identity] = context.results[call.node.identity] = flow.slots([node])[0]
+
+
+def _is_small(slot: Slot) -> bool:
+    return slot.type.declared is not None and slot.type.declared.name in ("int2", "int4")
 
 
 def _sort_keys(flow: Flow, order: Sequence[Node]) -> list[SortKey]:
@@ -316,7 +330,7 @@ def add_windows(flow: Flow, nodes: Sequence[Node], each: Sequence[Slot]) -> None
         flow.last = Window(flow.last, slots, keys, calls)
         flow.last.detail = flow.context.text(some)
         flow.known |= {call.node.identity: call.result for call, _ in calls}
-        _narrow(flow, [call for call, _ in calls])
+        _finish(flow, [call for call, _ in calls])
 
 
 def _frame(flow: Flow, window: Node, keys: int) -> Frame:

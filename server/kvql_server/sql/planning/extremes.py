@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.constants import EVERYWHERE
 from kvql_server.sql.expressions.items import NEGATED
 from kvql_server.sql.expressions.scope import Found
@@ -42,6 +43,8 @@ def _ordering(field: Found, call: Call) -> Ordering:
 def _has_order(scan: Scan, call: Call, *, has_filter: bool) -> bool:
     """Return whether the keys or an index have the order for a call, and also decide the whole condition."""
     node, *clauses = call.node.children
+    if own_order.sortable(call.arguments[0].type):
+        return False  # the call expects the sortable form
     if clauses or (field := scan.field_of(node)) is None:
         return not (clauses or has_filter) and node.plain is scan.keys and scan.context.transaction.abilities.sorts_keys
     if scan.keys_to_read is not EVERYWHERE or (lookup := access.index_in_order(scan, _ordering(field, call))) is None:

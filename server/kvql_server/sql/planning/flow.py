@@ -10,6 +10,7 @@ from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.sql_types import named
+from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.items import DISTINCT, FILTER
 from kvql_server.sql.expressions.library.arrays import object_of, piece_of
 from kvql_server.sql.expressions.library.operand_types import of_type
@@ -84,9 +85,14 @@ class Flow:
                 self.last.size *= share(terms)
 
     def sort_key(self, slot: Slot, descending: bool = False, nulls_first: bool | None = None) -> SortKey:
-        """Return a key for sorting. By PostgreSQL's rules, NULL is larger than all values."""
+        """Return a key for sorting; this may add an operator. By PostgreSQL's rules, NULL is larger than all values."""
         is_largest = nulls_first is None and self.context.dialect.nulls_are_largest
-        return SortKey(slot, descending, descending if is_largest else nulls_first)
+        return SortKey(self.sortable(slot), descending, descending if is_largest else nulls_first)
+
+    def sortable(self, slot: Slot) -> Slot:
+        """Return a slot that is sorted as the type of this one demands. For most types, it is the same slot."""
+        convert = own_order.sortable(slot.type)
+        return slot if convert is None else self.slots([self.context.nodes.converted(slot, convert, "sortable")])[0]
 
     def producer(self, call: Node, *, is_value: bool = False) -> Producer:
         """Compute the arguments of a function that returns rows, and make slots for its columns."""

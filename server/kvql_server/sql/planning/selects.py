@@ -20,6 +20,7 @@ from kvql_server.sql.expressions.comparands import note
 from kvql_server.sql.expressions.constants import EVERYWHERE
 from kvql_server.sql.expressions.items import PLACE, malformed, names_of
 from kvql_server.sql.expressions.library.aggregates import AGGREGATES
+from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.steps import STARS, expressions_of, listed
 from kvql_server.sql.expressions.trees import (
     AGGREGATE,
@@ -476,7 +477,7 @@ def _use_index(scan: Scan, sort: Sort, nodes: Sequence[Node]) -> None:
 def _by_name(flow: Flow, slot: Slot) -> Slot:
     """Return a result column. A type such as ``regclass`` is a number until here, and is shown as a name."""
     sql, nodes = slot.type.declared, flow.context.nodes
-    if sql is None or not sql.name.startswith("reg"):
+    if sql is None or not class_of(sql).names_objects:
         return slot
     return flow.slots([nodes.operator(pb.OP_CAST, [nodes.of_slot(slot)], "text")])[0]
 

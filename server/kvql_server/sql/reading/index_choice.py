@@ -184,6 +184,8 @@ def _are_unordered(equal: Sequence[Sequence[str]], rest: Sequence[Restriction]) 
 def for_order(record: Namespace, where: Condition, chosen: Lookup | None, ordering: Ordering) -> Lookup | None:
     """Return the index whose order agrees longest with ORDER BY, or None. The first fields of the index may equal
     constants in the condition. ``chosen`` is the best index for the condition alone."""
+    if any((one.name,) in ordering.fields and partial.has_other_order(one) for one in record.fields):
+        return None
     found, fields, fitting = where.restrictions(), ordering.fields, list[Lookup]()
     for index in [index for index in _usable(record, where, found) if fields[0] in index.paths]:
         first = index.paths.index(fields[0])

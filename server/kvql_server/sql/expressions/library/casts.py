@@ -43,4 +43,4 @@ def reader(target: Type) -> Conversion:
 
 def is_spelt(sql: SqlType) -> bool:
     """Return whether the values of a type are texts in one spelling, which a constant must get before a comparison."""
-    return isinstance(types.of(sql), Spelt)
+    return issubclass(types.class_of(sql), Spelt)

@@ -13,7 +13,8 @@ from enum import IntEnum, auto
 from typing import Final
 
 from kvql.values import Type
-from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType
+from kvql.values.sql_types import BY_OID, OF_STORED, SQL_TYPES, SqlType
+from kvql_server.sql.expressions.library.types import class_of
 
 FRACTIONS: Final = frozenset({Type.DECIMAL, Type.FLOAT})
 
@@ -124,10 +125,6 @@ AS_JSON_TYPE: Final = FIELD_TYPE.with_origin(Origin.AS_JSON)
 JSON_NULL_TYPE: Final = NULL_TYPE.with_origin(Origin.JSON_NULL)
 
 _ORIGINS: Final = {"date": Origin.DATE, "timestamp": Origin.LOCAL, "json": Origin.JSONB, "jsonb": Origin.JSONB}
-_WIDTHS: Final = (
-    "int2", "int4", "int8", "oid", "numeric", "float4", "float8", "date", "timestamp", "timestamptz", "json", "jsonb",
-)  # fmt: skip
-"""A type holds the values of the earlier ones in its category."""
 
 
 def exactly(kind: Type) -> OperandType:
@@ -150,12 +147,12 @@ def common(each: Iterable[OperandType]) -> SqlType | None:
     if not known or len(known) < len(found):
         return None
     if len({sql.name for sql in known}) == 1:
-        return known[0].sized(()) if known[1:] else known[0]
+        return BY_OID[known[0].oid] if known[1:] else known[0]
     if all(sql.element_oid for sql in known):
         element = common([of_type(sql.element or sql) for sql in known])
         return element and element.array
-    if len({sql.category for sql in known}) == 1 and all(sql.name in _WIDTHS for sql in known):
-        return max(known, key=lambda sql: _WIDTHS.index(sql.name)).sized(())
+    if len({sql.category for sql in known}) == 1 and all(class_of(sql).width for sql in known):
+        return max(known, key=lambda sql: class_of(sql).width).sized(())
     return None
 
 

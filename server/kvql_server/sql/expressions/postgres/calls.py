@@ -143,6 +143,11 @@ def _of_json(builder: Builder, name: str, operands: list[Item], plain: Plain) ->
     return plain([for_json(builder, item) for item in operands])
 
 
+def _row(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    record = SQL_TYPES["record"]._replace(fields=tuple(map(sql_of, operands)))
+    return marked(_of_json(builder, name, operands, plain), record)
+
+
 def _changed_json(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     """A new value that is NULL gives NULL. Where it may be JSON's null instead, it is stored."""
     new = operands[2]
@@ -304,7 +309,8 @@ _RULES: Final[dict[str, Callable[[Any, str, list[Item], Plain], Item]]] = {
         ("to_hex", _hex),
         ("round floor ceil ceiling trunc sign", _rounding),
         ("concat concat_ws format quote_literal quote_nullable", _of_texts),
-        ("to_json to_jsonb array_to_json row", _of_json),
+        ("to_json to_jsonb array_to_json", _of_json),
+        ("row", _row),
         ("json_build_object jsonb_build_object json_build_array jsonb_build_array", _of_json),
         ("jsonb_set jsonb_insert", _changed_json),
         ("-> #> jsonb_strip_nulls", _member),

@@ -17,6 +17,7 @@ from kvql_server.sql.expressions.items import Item, deepest
 from kvql_server.sql.expressions.library import arrays, casts, operand_types
 from kvql_server.sql.expressions.library.operand_types import Origin, of_type
 from kvql_server.sql.expressions.library.readings import DAYS_FROM_NOW
+from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.library.types import of as record_of
 
 if TYPE_CHECKING:
@@ -132,7 +133,7 @@ def cast(builder: Builder, item: Item, sql: SqlType) -> Item:
     item = _with_words_read(builder, item) if sql.category == "D" else item
     own = sql_of(item)
     target = record_of(sql, builder.rules)
-    if sql.name.startswith("reg") and item.types == {Type.TEXT}:
+    if target.names_objects and item.types == {Type.TEXT}:
         is_number = (
             item.known is not None and item.kind is str and builder.constants.derive(str.isdigit, item.known).value
         )
@@ -142,17 +143,12 @@ def cast(builder: Builder, item: Item, sql: SqlType) -> Item:
     elif sql.name in JSONS and own.name in JSONS:
         builder.is_special = True
         return marked(replace(item, is_given=False, parts=[]), sql)
-    elif target.adapter(record_of(own, builder.rules)) and not _is_untyped_list(item):
+    elif target.adapter(record_of(own, builder.rules)):
         return computed(builder, target.cast_from(own), sql, item)
     # the kernels for vectors know neither the smaller types nor the zone
     is_other = (own.category != "D" or bool(sql.arguments)) if sql.category == "D" else target.narrows
     builder.is_special |= is_other and not item.is_constant
     return marked(values.cast(builder, sql.title, [item, *map(builder.constant, sql.arguments)]), sql)
-
-
-def _is_untyped_list(item: Item) -> bool:
-    """Return whether an operand is a list from the client, whose type is only a guess from its items."""
-    return item.is_given and item.kind is Json and sql_of(item).name in ("_text", "_jsonb")
 
 
 def _with_words_read(builder: Builder, item: Item) -> Item:
@@ -164,6 +160,8 @@ def _with_words_read(builder: Builder, item: Item) -> Item:
 
 
 def _check_cast(own: SqlType, sql: SqlType) -> None:
+    if own.element and sql.element:
+        own, sql = own.element, sql.element
     both = {own.category, sql.category}
     is_bit = both == {"B", "N"} and Type.INTEGER in (own.stored, sql.stored)
     is_clock = {own.name, sql.name} == {"time", "interval"}
@@ -189,7 +187,7 @@ def _called(builder: Builder, name: str, item: Item) -> Item:
 def shown(builder: Builder, item: Item) -> Item:
     """Return an operand that becomes a text, so that it gets PostgreSQL's spelling."""
     sql = sql_of(item)
-    if sql.name.startswith("reg"):
+    if class_of(sql).names_objects:
         return _called(builder, f"{sql.name}out", item)
     if sql.stored in (Type.TEXT, Type.INTEGER, Type.DECIMAL, Type.NULL):
         return item

@@ -17,9 +17,9 @@ from kvql_server.sql.expressions.library.types import (
     times,
     uuids,
 )
-from kvql_server.sql.expressions.library.types.base import DataType, of
+from kvql_server.sql.expressions.library.types.base import DataType, class_of, of
 
 FAMILIES = (booleans, numbers, texts, times, intervals, uuids, network, jsons, rows, array_types, catalog)
 """The modules whose types the client lists (``kvql/_gen/types.py``)."""
 
-__all__ = ["FAMILIES", "DataType", "of"]
+__all__ = ["FAMILIES", "DataType", "class_of", "of"]

@@ -86,6 +86,13 @@ class Array(DataType):
         return partial(source._map, lambda item: self._stored(cast, read(item)))
 
     @property
+    def sortable(self) -> Conversion | None:
+        convert = self.element.sortable
+        if convert is None:
+            return None
+        return lambda value: self._map(convert, value) if arrays.is_array(value) else value
+
+    @property
     def has_json_spelling(self) -> bool:
         return self.element.has_json_spelling
 

@@ -16,12 +16,15 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.values import Json, Type, display, quote, sql_types, type_of
 from kvql.values.sql_types import OF_STORED, SQL_TYPES, Modifier, SqlType
+from kvql_server.sql.expressions.library import arrays
 from kvql_server.sql.expressions.library.environment import OWN, Rules
 
 Conversion: TypeAlias = Callable[[Any], Any]
 INT32: Final = struct.Struct("!i")
 NULL: Final = INT32.pack(-1)
 """The binary form of NULL, in the place of a length."""
+_AFTER_KEY: Final = "\3"
+"""Separates the key from the value in a sortable form. It is less than each character of a key."""
 _KEPT_BY_JSON: Final = (Type.NULL, Type.BOOLEAN, Type.INTEGER, Type.TEXT, Type.JSON)
 
 
@@ -40,6 +43,14 @@ class DataType:
     """The meaning of the arguments."""
     assignable: ClassVar[frozenset[Type]] = frozenset()
     """The types of values that a column takes without a cast, besides texts and ``stored``."""
+    width: ClassVar[int] = 0
+    """If not 0, the type holds the values of those in its category whose width is less."""
+    is_foreign: ClassVar[bool] = False
+    """Whether KVQL has no rules of its own for the type, so that its operators always follow PostgreSQL's."""
+    names_objects: ClassVar[bool] = False
+    """Whether a text is the name of an object in the catalog, as for ``regclass``."""
+    has_sortable_terms: ClassVar[bool] = False
+    """Whether an index contains the ``sortable`` form of the values."""
     has_binary_form: ClassVar[bool] = True
     function_infix: ClassVar[str] = "_"
     """The text between the name and ``in`` in the name of PostgreSQL's input function: ``date_in``, but ``int4in``."""
@@ -90,6 +101,14 @@ class DataType:
         if adapt is None:
             return cast
         return lambda value: None if value is None else cast(adapt(value))
+
+    # ── order ─────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    @property
+    def sortable(self) -> Conversion | None:
+        """If the type has its own order: the function that gives any value, also NULL, a form with that order.
+        ``restored`` undoes it."""
+        return None
 
     # ── inside JSON ───────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -206,6 +225,37 @@ class Spelt(DataType):
         return "\0".join(values)
 
 
+class Ordered(Spelt):
+    """A type whose values are not sorted as their texts are."""
+
+    has_sortable_terms = True
+
+    def sort_key(self, value: str) -> str:
+        """Return a text of printable ASCII whose order is that of the value. Raise ``ValueError`` for a wrong value.
+        Indexes store these texts, so they must never change."""
+        raise NotImplementedError
+
+    @property
+    def sortable(self) -> Conversion:
+        return self._sortable
+
+    def _sortable(self, value: Any) -> Any:
+        if type(value) is not str:
+            return value
+        try:
+            key = self.sort_key(value)
+        except ValueError:  # a text of another column, which comes after all values
+            key = "\x7f"
+        return key + _AFTER_KEY + value
+
+
+def restored(value: Any) -> Any:
+    """Return the value that has this sortable form."""
+    if arrays.is_array(value):
+        return arrays.array_of_values(map(restored, arrays.items_of(value) or ()))
+    return value.partition(_AFTER_KEY)[2] if type(value) is str else value
+
+
 # ── the registry ──────────────────────────────────────────────────────────────────────────────────────────────────
 
 _Class = TypeVar("_Class", bound=type[DataType])
@@ -234,10 +284,14 @@ def define(
     return register
 
 
+def class_of(sql: SqlType) -> type[DataType]:
+    return CLASSES.get(sql.name) or CLASSES["[]"]
+
+
 @lru_cache(maxsize=1024)
 def of(sql: SqlType, rules: Rules = OWN) -> DataType:
     """Return the record of a type."""
-    return CLASSES[sql.name if sql.name in CLASSES else "[]"](sql, rules)
+    return class_of(sql)(sql, rules)
 
 
 # ── for the families ──────────────────────────────────────────────────────────────────────────────────────────────

@@ -22,6 +22,7 @@ class Unsigned(Integer):
 @define("oid", oid=26, array_oid=1028, size=4)
 class Oid(Unsigned):
     limits = range(2**32)
+    width = 4
 
 
 @define("xid", oid=28, array_oid=1011, size=4)
@@ -36,6 +37,9 @@ class TransactionId(Unsigned):
 @define("regrole", oid=4096, array_oid=4097, size=4)
 class Reference(Unsigned):
     """An OID that is written as the name of its object. Functions such as ``regclassin`` look the names up."""
+
+    is_foreign = True
+    names_objects = True
 
     def exact(self, value: Any) -> Any:
         return value if type(value) is str else super().exact(value)

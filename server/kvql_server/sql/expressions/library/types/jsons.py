@@ -46,6 +46,8 @@ class Nested(DataType):
 
 @define("json", oid=114, array_oid=199)
 class PlainJson(Nested):
+    width = 1
+
     @property
     def expression_cast(self) -> Conversion:
         return json_value
@@ -73,6 +75,8 @@ class PlainJson(Nested):
 
 @define("jsonb", oid=3802, array_oid=3807)
 class Jsonb(PlainJson):
+    width = 2
+
     def format(self, value: Any) -> str:
         return _sorted(arrays.piece_of(value))
 

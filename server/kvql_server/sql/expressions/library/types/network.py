@@ -4,16 +4,24 @@ from __future__ import annotations
 
 from typing import Any
 
-from kvql_server.sql.expressions.library.types.base import Spelt, define
+from kvql_server.sql.expressions.library.types.base import Ordered, define
 
 
 @define("inet", oid=869, array_oid=1041)
-class Inet(Spelt):
+class Inet(Ordered):
     category = "I"
+    has_sortable_terms = False  # released stores have the texts in their indexes, and MongoDB keeps these entries
 
     def spell(self, text: str) -> str:
         address = _interface(text)
         return str(address.ip if address.network.prefixlen == address.max_prefixlen else address)
+
+    def sort_key(self, value: str) -> str:
+        """Sort by family, network, length of the mask, and whole address (``network_cmp`` in PostgreSQL)."""
+        address = _interface(value)
+        bits = f"{int(address):0{address.max_prefixlen}b}"
+        length = address.network.prefixlen
+        return f"{address.version}{bits[:length]}/{bits[length:]}"
 
     def pack(self, value: str) -> bytes:
         address = _interface(value)

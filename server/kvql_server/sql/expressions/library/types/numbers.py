@@ -120,18 +120,21 @@ class Signed(Integer):
 @define("int2", oid=21, array_oid=1005, size=2, spellings="smallint,tinyint")
 class Int2(Signed):
     form = struct.Struct("!h")
+    width = 1
     limits = range(-(2**15), 2**15)
 
 
 @define("int4", oid=23, array_oid=1007, size=4, spellings="integer,int,mediumint")
 class Int4(Signed):
     form = struct.Struct("!i")
+    width = 2
     limits = range(-(2**31), 2**31)
 
 
 @define("int8", oid=20, array_oid=1016, size=8, spellings="bigint,unsigned big int")
 class Int8(Signed):
     form = struct.Struct("!q")
+    width = 3
 
 
 # ── decimals ──────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -141,6 +144,7 @@ class Int8(Signed):
 class Numeric(Number):
     stored = Type.DECIMAL
     takes = "digits"
+    width = 5
 
     def parse(self, text: str) -> Decimal:
         digits = text.strip()
@@ -270,6 +274,7 @@ class Float4(Float):
     """A value is the float of 64 bits that has the fewest digits among those that round to the same 32 bits."""
 
     form = struct.Struct("!f")
+    width = 6
     bits = 24
     digits = 6
 
@@ -294,6 +299,7 @@ class Float4(Float):
 @define("float8", oid=701, array_oid=1022, size=8, spellings="double precision,float,double")
 class Float8(Float):
     form = struct.Struct("!d")
+    width = 7
     bits = 53
     digits = 15
 

@@ -99,6 +99,7 @@ class Dated(Temporal):
 
 @define("date", oid=1082, array_oid=1182, size=4)
 class Date(Dated):
+    width = 1
     takes = ""
 
     def cast(self, value: Any) -> Any:
@@ -127,6 +128,8 @@ class Date(Dated):
 
 @define("timestamp", oid=1114, array_oid=1115, size=8, spellings="timestamp without time zone,datetime")
 class Timestamp(Dated):
+    width = 2
+
     def format(self, value: datetime) -> str:
         return f"{value.date().isoformat()} {clock_text(value.time())}"
 
@@ -136,6 +139,7 @@ class Timestamp(Dated):
 
 @define("timestamptz", oid=1184, array_oid=1185, size=8, spellings="timestamp with time zone")
 class Moment(Dated):
+    width = 3
     is_moment = True
 
     def json_text(self, value: Any) -> str:
@@ -158,6 +162,7 @@ class Moment(Dated):
 class Time(Temporal, Spelt):
     """A time of day. Its texts are sorted as the times are."""
 
+    is_foreign = True
     assignable = frozenset({Type.TIMESTAMP, Type.INTERVAL})
 
     def spell(self, text: str) -> str:

@@ -1,0 +1,54 @@
+"""Compare and sort the values of types that have an order of their own, such as ``inet``.
+
+All code for rows, vectors and indexes sorts texts by their code points. So before such a value is compared, it is
+replaced with its *sortable* form (``DataType.sortable``). Where it is also the result, as in ``max``, it is restored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any
+
+from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.library import types
+from kvql_server.sql.expressions.library.operand_types import OperandType
+from kvql_server.sql.expressions.library.types.base import Conversion, restored
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.builder import Builder
+
+
+def sortable(operand: OperandType) -> Conversion | None:
+    """Return the function that gives a value its sortable form, or None if the values are sorted as they are."""
+    return None if operand.declared is None else types.of(operand.declared).sortable
+
+
+def _among(items: Sequence[Item]) -> Conversion | None:
+    for item in items:
+        if (convert := sortable(item.type)) is not None:
+            return convert
+    return None
+
+
+def applied(builder: Builder, convert: Conversion, item: Item) -> Item:
+    """Return an operand in another form, with the same type."""
+    if item.known is not None:
+        return builder.known(builder.constants.derive(convert, item.known), item.type.only)
+    builder.settle(item)
+    builder.needs_rows = True
+    return Item(f"{builder.bind(convert)}({item.code})", item.depth + 1, item.type)
+
+
+def comparable(builder: Builder, items: Sequence[Item]) -> Sequence[Item]:
+    """Return the operands of ``<`` or BETWEEN in the form in which they must be compared."""
+    convert = _among(items)
+    return items if convert is None else [applied(builder, convert, item) for item in items]
+
+
+def choosing(builder: Builder, choose: Callable[..., Any], items: Sequence[Item]) -> Callable[..., Any]:
+    """Return a function such as ``greatest`` that heeds the order of these operands."""
+    convert = _among(items)
+    if convert is None:
+        return choose
+    builder.needs_rows = True
+    return lambda *values: restored(choose(*map(convert, values)))
