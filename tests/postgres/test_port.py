@@ -55,6 +55,20 @@ def test_expressions_have_the_same_text_type_and_error(both: tuple[Any, Any], zo
         pytest.fail("\n".join(wrong), pytrace=False)
 
 
+@pytest.mark.parametrize("zone", typed.ZONES)
+def test_values_have_the_same_binary_form(both: tuple[Any, Any], zone: str) -> None:
+    columns = ["s", "i", "big", "n", "r", "f", "b", "t", "v", "y", "u", "d", "tm", "ts", "tz", "iv", "j"]
+    items = [form.format(one) for one in columns for form in ("{}", "ARRAY[{}]", "ROW({}, id)")]
+    items += ["ROW(da, ROW(tz))", "ARRAY[ROW(d)]", "'24:00'::time", "ARRAY['::1', '10.0.0.1/8']::inet[]"]
+    for connection in both:
+        for statement in (f"SET TimeZone = '{zone}'", *typed.SETUP):
+            connection.execute(statement)
+    for item in items:
+        results = [one.execute(f"SELECT {item} FROM things ORDER BY id", binary=True).pgresult for one in both]
+        theirs, ours = ([result.get_value(row, 0) for row in range(3)] for result in results)
+        assert ours == theirs, item
+
+
 @pytest.mark.parametrize("seed", [4, 5])
 def test_generated_statements_have_the_same_rows_types_and_errors(both: tuple[Any, Any], seed: int) -> None:
     for connection in both:

@@ -38,8 +38,6 @@ _RANGES: Final = _COMPARISONS - {pb.OP_EQ, pb.OP_IN}
 _COMPARABLE: Final = frozenset({int, float, Decimal, str, bool, bytes, datetime, Json, Quoted})
 
 
-_LISTED: Final = ("int2", "int4", "int8", "text", "varchar", "uuid")
-"""The types for which an index finds the items of an array after ``= ANY``."""
 _ITEMS_MAX: Final = 1024
 _NOT_SHORT_SCALAR: Final = re.compile(r"[\[{]|[-.\d]{30,}$|[-.\d]+[eE][-+]?\d+$")
 """Matches the texts of JSON values that ``twins`` may not find."""
@@ -205,6 +203,11 @@ def _uncast(node: Node) -> tuple[Node, SqlType | None]:
     return node, types[0] if types else None
 
 
+def _has_plain_equality(sql: SqlType) -> bool:
+    """Return whether the values of a type are integers or texts that are equal only if they are stored alike."""
+    return class_of(sql).plain is not None or casts.is_spelt(sql)
+
+
 def _typed(
     step: pb.Step, op: int, field: _Field, places: Sequence[int], cast: Sequence[SqlType | None], rules: Rules
 ) -> Written | None:
@@ -214,11 +217,11 @@ def _typed(
         if (
             step.argument != pb.OP_EQ
             or step.flags & EVERY
-            or (own.name not in _LISTED if own else rules.dialect.types_documents)
+            or (not _has_plain_equality(own) if own else rules.dialect.types_documents)
         ):
             return None
         if own is None or not rules.dialect.resolves_overloads:
-            return Written(op, field, places) if cast == [None] and (own is None or own.name != "uuid") else None
+            return Written(op, field, places) if cast == [None] and (own is None or not casts.is_spelt(own)) else None
         is_typed = len(cast) == 1 and ((cast[0] and cast[0].element) or own).stored is own.stored
         return Written(op, field, places, cast, rules) if is_typed else None
     if own is None or own.name in ("json", "jsonb"):

@@ -20,6 +20,7 @@ from kvql_server.sql.expressions.access_path import EMPTY, FULL, Path, compared,
 from kvql_server.sql.expressions.constants import EVERYWHERE, Known
 from kvql_server.sql.expressions.index_terms import sortable_terms
 from kvql_server.sql.expressions.items import EVERY, NEGATED
+from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.restrictions import Condition
 from kvql_server.sql.expressions.scope import Found
 from kvql_server.sql.expressions.trees import SUBQUERY, Node, walk
@@ -218,9 +219,9 @@ def _by_primary_key(scan: Scan, builder: Builder, conditions: Sequence[Node]) ->
         for column, other in (one.children, one.children[::-1]):
             field = column.reference.found.declared if column.reference else None
             if field is not None and field.name in columns and not other.slots:
-                item, kind = builder.translate(other), index_choice.PLAIN.get(named(field.type).name)
+                item, kind = builder.translate(other), class_of(named(field.type)).plain
                 sql = item.type.sql
-                if item.known is not None and item.kind is kind and sql is not None and sql.name in index_choice.PLAIN:
+                if item.known is not None and item.kind is kind and sql is not None and class_of(sql).plain is not None:
                     found[field.name] = item.known, one
     if not found or len(found) < len(columns):
         return None

@@ -22,6 +22,8 @@ from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.records import Index
+from kvql_server.sql.expressions.library import casts
+from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Slot, terms_of, walk
 from kvql_server.sql.operators.base import Context, Operator
 from kvql_server.sql.operators.joins import Equality, HashJoin, Join, KeyJoin, Probe, Test
@@ -29,7 +31,6 @@ from kvql_server.sql.operators.sources import Given, OneRow, Scan
 from kvql_server.sql.planning import access, implied, narrowing
 from kvql_server.sql.planning.flow import Flow, share
 from kvql_server.sql.planning.names import Nest
-from kvql_server.sql.reading.index_choice import PLAIN
 
 _COST_FREE: Final = 200
 """Joins that are expected to handle fewer rows begin with the first source, so that their rows have its order."""
@@ -355,7 +356,7 @@ def _is_alike(link: _Link) -> bool:
     kinds = set[object]()
     for one in (link.known.reference, link.own.reference):
         sql = one and (one.found.type if one.columns or one.found.path else one.slot.type).sql
-        kinds.add(sql and (sql.name == "uuid" or PLAIN.get(sql.name)))
+        kinds.add(sql and (sql.name if casts.is_spelt(sql) else class_of(sql).plain))
     return len(kinds) == 1 and all(kinds)
 
 

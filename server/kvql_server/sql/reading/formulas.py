@@ -11,9 +11,9 @@ from kvql.values import Type
 from kvql_server.catalog.records import Namespace, formula_in
 from kvql_server.sql.expressions import Item, Scope
 from kvql_server.sql.expressions.library.environment import Rules
+from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.partial import decoded
 from kvql_server.sql.expressions.trees import Node, nodes_of, walk
-from kvql_server.sql.reading.index_choice import PLAIN
 
 _UNDER_ALL_RULES: Final = ("lower", "upper")
 
@@ -28,7 +28,7 @@ def indexed(record: Namespace, items: Mapping[Node, Item], rules: Rules) -> dict
         for node, item in items.items():
             pairs = zip(stored, walk([node], bool), strict=True)
             is_same = node.op == stored[0].op and all(_meaning(a, scope) == _meaning(b, scope) for a, b in pairs)
-            if is_same and (sql := item.type.sql) is not None and sql.name in PLAIN:
+            if is_same and (sql := item.type.sql) is not None and class_of(sql).plain is not None:
                 found[node] = path
     for known in filter(None, [items[one].known for one in walk(found, bool)]):
         known.is_read = True  # with another constant, a prepared statement has another expression

@@ -17,6 +17,7 @@ from kvql_server.engines.index_entries import NULL, PART, Search, entries_of
 from kvql_server.sql.expressions import Scope, index_terms, partial
 from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.library import twins
+from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.restrictions import Condition, Restriction, Written, restricted
 from kvql_server.transaction import Transaction
 
@@ -27,8 +28,6 @@ _NULLS_MAX: Final = 256
 """The same for IS NULL. It is often true for most pairs, and then other ways to read are faster."""
 TERMS_MAX: Final = 1024
 """The maximum number of combinations of values that a query looks up in an index."""
-PLAIN: Final = {"int2": int, "int4": int, "int8": int, "text": str, "varchar": str}
-"""The declared types whose values have only one spelling, with their Python types."""
 _RANGES: Final = frozenset({pb.OP_LT, pb.OP_LE, pb.OP_GT, pb.OP_GE, pb.OP_BETWEEN})
 
 _Range = tuple[str, str | None]
@@ -144,7 +143,7 @@ def _for_plain(
         return general
     if not used or any(one.operator not in _RANGES or one.field.path in index.paths[:count] for one in rest):
         return general
-    declared: dict[tuple[str, ...], Any] = {(one.name,): PLAIN.get(named(one.type).name) for one in record.fields}
+    declared: dict[tuple[str, ...], Any] = {(one.name,): class_of(named(one.type)).plain for one in record.fields}
     tests: list[Any] = []
     for one in used:  # for each constant: the type that is always plain, and whether ``twins.is_plain`` is enough
         kind = declared.get(one.field.path)

@@ -21,6 +21,7 @@ from kvql_server.sql.expressions.constants import EVERYWHERE
 from kvql_server.sql.expressions.library.aggregates import make
 from kvql_server.sql.expressions.library.operators import divide_decimal
 from kvql_server.sql.expressions.library.ordering import Descending, group_key, order_key
+from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.aggregation import Aggregate
 from kvql_server.sql.operators.base import Operator
@@ -304,7 +305,7 @@ class Loops:
     def _by_primary_key(self, scan: Scan, probe: Probe) -> None:
         """Compute the key of the partner instead of searching the index, if this is the primary key."""
         code, record, index, name = self._code, scan.table.record, probe.declared, probe.values.variable
-        kinds = [index_choice.PLAIN.get(named(one.type).name) for one in record.fields if ((one.name,),) == index.paths]
+        kinds = [class_of(named(one.type)).plain for one in record.fields if ((one.name,),) == index.paths]
         is_all = scan.keys_to_read is EVERYWHERE and scan.chosen is None
         if record.keyed and index.constraint == PRIMARY_KEY and is_all and any(kinds):
             code.unless(f"type({name}) is not {code.bind(kinds[0])}")

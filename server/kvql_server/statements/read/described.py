@@ -24,6 +24,7 @@ from kvql_server.sql.describing.parameters import BOOL, INT8, INTERVAL, MARK, TE
 from kvql_server.sql.describing.seen import Relied
 from kvql_server.sql.expressions.library.operand_types import AS_JSON_TYPE, NULL_TYPE, OperandType, exactly
 from kvql_server.sql.expressions.library.readings import OF_FIELD
+from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.steps import QUERIES, steps_of
 from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.planning.given import STRANGERS
@@ -41,26 +42,6 @@ _OPERANDS: Final[dict[str, tuple[SqlType, Any]]] = {
     "ttl": (INTERVAL, timedelta(seconds=1)),
 }
 """The fields of the syntax tree that are no expressions, each with its type and a valid value."""
-_TOLD_BY_VALUE: Final = frozenset(
-    {
-        "bool",
-        "int2",
-        "int4",
-        "int8",
-        "numeric",
-        "float4",
-        "float8",
-        "text",
-        "varchar",
-        "bpchar",
-        "name",
-        "bytea",
-        "timestamptz",
-        "interval",
-        "oid",
-        "uuid",
-    }
-)
 
 
 class _Columns(NamedTuple):
@@ -89,7 +70,7 @@ async def describe(
     if is_open and columns:
         columns, _ = await _columns(transaction, call, request, Parameters(types))
     columns = columns if inner is statement else None
-    if request.WhichOneof("command") and any(sql.name not in _TOLD_BY_VALUE for sql in types):
+    if request.WhichOneof("command") and any(class_of(sql).casts_parameters for sql in types):
         return Description(
             types, columns, await time_slices.aside(call.work, weight, lambda: _cast(statement, types)), seen
         )
@@ -132,7 +113,7 @@ def _without_operands(node: Any, parameters: Parameters, field: str = "") -> Any
 
 def _cast(node: Any, types: Sequence[SqlType]) -> Any:
     """Return a tree with casts around parameters."""
-    if isinstance(node, ast.Param) and isinstance(node.name, int) and types[node.name].name not in _TOLD_BY_VALUE:
+    if isinstance(node, ast.Param) and isinstance(node.name, int) and class_of(types[node.name]).casts_parameters:
         return ast.Cast(node, ast.TypeName(types[node.name].title), span=node.span)
     if isinstance(node, tuple):
         return tuple([_cast(one, types) for one in node])

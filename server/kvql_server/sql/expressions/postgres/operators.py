@@ -71,9 +71,8 @@ def translated(builder: Builder, step: pb.Step, name: str, operands: list[Item],
     elif step.op == pb.OP_CAST and all(one.kind is int for one in operands[1:]):
         if spelling(name) not in SQL_TYPES:
             raise errors.error("42704", f'type "{name[:64]}" does not exist')
-        sizes = [one.value for one in operands[1:]] or [1] * (
-            spelling(name).removesuffix("[]") in ("char", "character")
-        )
+        is_one_character = spelling(name).removesuffix("[]") in ("char", "character")
+        sizes = [one.value for one in operands[1:]] or ([1] if is_one_character else [])
         item, used = cast(builder, operands[0], named(name, sizes)), operands
     else:
         item = _RULES[step.op](builder, step, operands, own) if step.op in _RULES and operands else own(operands)

@@ -43,6 +43,8 @@ class DataType:
     """The meaning of the arguments."""
     assignable: ClassVar[frozenset[Type]] = frozenset()
     """The types of values that a column takes without a cast, besides texts and ``stored``."""
+    plain: ClassVar[type | None] = None
+    """``int`` or ``str``, if every constant of this Python type is compared with the values as it is."""
     width: ClassVar[int] = 0
     """If not 0, the type holds the values of those in its category whose width is less."""
     is_foreign: ClassVar[bool] = False
@@ -51,6 +53,8 @@ class DataType:
     """Whether a text is the name of an object in the catalog, as for ``regclass``."""
     has_sortable_terms: ClassVar[bool] = False
     """Whether an index contains the ``sortable`` form of the values."""
+    casts_parameters: ClassVar[bool] = True
+    """Whether a parameter of this type needs a cast in the statement, because its value alone means something else."""
     has_binary_form: ClassVar[bool] = True
     function_infix: ClassVar[str] = "_"
     """The text between the name and ``in`` in the name of PostgreSQL's input function: ``date_in``, but ``int4in``."""

@@ -20,6 +20,7 @@ _FORM: Final = struct.Struct("!?")
 class Boolean(DataType):
     stored = Type.BOOLEAN
     category = "B"
+    casts_parameters = False
     function_infix = ""
 
     def parse(self, text: str) -> bool:

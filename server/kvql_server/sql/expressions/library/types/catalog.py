@@ -6,6 +6,7 @@ import struct
 from collections.abc import Sequence
 from typing import Any
 
+from kvql import errors
 from kvql.values import Json, Type
 from kvql_server.sql.expressions.library.types.array_types import Array
 from kvql_server.sql.expressions.library.types.base import DataType, decoded, define
@@ -28,6 +29,7 @@ class Oid(Unsigned):
 @define("xid", oid=28, array_oid=1011, size=4)
 class TransactionId(Unsigned):
     category = "U"
+    casts_parameters = True
 
 
 @define("regproc", oid=24, array_oid=1008, size=4)
@@ -40,12 +42,19 @@ class Reference(Unsigned):
 
     is_foreign = True
     names_objects = True
+    casts_parameters = True
 
     def exact(self, value: Any) -> Any:
         return value if type(value) is str else super().exact(value)
 
     def send_text(self, value: Any) -> bytes:
         return DataType.send_text(self, value)
+
+    def pack(self, value: Any) -> bytes:
+        if type(value) is str:  # a query has replaced the OID with its name
+            message = f"a column of type {self.sql.title} cannot be sent in binary form"
+            raise errors.error(errors.NOT_SUPPORTED, message, hint="cast it to oid or text")
+        return super().pack(value)
 
     def parse_parameter(self, data: bytes) -> str:
         return decoded(data)

@@ -20,6 +20,7 @@ _FORM: Final = struct.Struct("!qii")
 class Interval(DataType):
     stored = Type.INTERVAL
     category = "T"
+    casts_parameters = False
 
     def parse(self, text: str) -> timedelta:
         try:

@@ -23,6 +23,7 @@ _NUMERIC_HEAD: Final = struct.Struct("!HhHH")
 
 class Number(DataType):
     category = "N"
+    casts_parameters = False
     assignable = frozenset({Type.INTEGER, Type.DECIMAL, Type.FLOAT})
 
 
@@ -95,6 +96,8 @@ class Integer(Packed):
 
 
 class Signed(Integer):
+    plain = int
+
     def format_all(self, values: Sequence[int]) -> str:
         self._check_all(values)
         return ("%d\0" * len(values) % tuple(values))[:-1]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from kvql.values import Type, display
 from kvql_server.sql.expressions.library.types.base import Conversion, DataType, decoded, define, invalid, refused
@@ -14,9 +14,10 @@ _DISPLAYED: Final = (Type.NULL, Type.BOOLEAN, Type.INTEGER, Type.DECIMAL, Type.T
 
 
 @define("text", oid=25, array_oid=1009, spellings="text,string,clob,ntext,tinytext,mediumtext,longtext")
-@define("name", oid=19, array_oid=1003, size=64)
 class Text(DataType):
     category = "S"
+    plain: ClassVar[type | None] = str
+    casts_parameters = False
     function_infix = ""
 
     def fit(self, value: str) -> str:
@@ -47,6 +48,11 @@ class Text(DataType):
         return {"character_maximum_length": length, "character_octet_length": 4 * length if length else 2**30}
 
 
+@define("name", oid=19, array_oid=1003, size=64)
+class Name(Text):
+    plain = None
+
+
 @define(
     "varchar", oid=1043, array_oid=1015, spellings="character varying,char varying,varying character,nvarchar,varchar2"
 )
@@ -57,6 +63,8 @@ class Varchar(Text):
 @define("bpchar", oid=1042, array_oid=1014, spellings="character,char,nchar,native character")
 class Padded(Varchar):
     """Under PostgreSQL's rules, spaces at the end have no meaning. They are not stored, and clients get them back."""
+
+    plain = None
 
     def parse(self, text: str) -> str:
         return text.rstrip(" ") if self.narrows else text
@@ -97,6 +105,7 @@ class Letter(DataType):
 @define("bytea", oid=17, array_oid=1001, spellings="bytea,bytes,blob,binary,varbinary")
 class Bytea(DataType):
     stored = Type.BYTES
+    casts_parameters = False
     function_infix = ""
 
     def parse(self, text: str) -> bytes:

@@ -141,6 +141,7 @@ class Timestamp(Dated):
 class Moment(Dated):
     width = 3
     is_moment = True
+    casts_parameters = False
 
     def json_text(self, value: Any) -> str:
         text = super().json_text(value)

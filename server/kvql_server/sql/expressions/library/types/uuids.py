@@ -9,6 +9,8 @@ from kvql_server.sql.expressions.library.types.base import Spelt, define
 
 @define("uuid", oid=2950, array_oid=2951, size=16)
 class Uuid(Spelt):
+    casts_parameters = False
+
     def spell(self, text: str) -> str:
         digits = text[1:-1] if text[:1] + text[-1:] == "{}" else text
         if not re.fullmatch(r"[0-9a-fA-F]{4}(?:-?[0-9a-fA-F]{4}){7}", digits):
