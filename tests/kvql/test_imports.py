@@ -42,7 +42,7 @@ def test_the_first_statement_loads_the_code_for_statements() -> None:
         ("con.get('a')", 165, {"kvql.parser", "kvql_server.sql.expressions", "kvql_server.statements.write"}),
         ("con.get('b')", 165, {"kvql.parser", "kvql_server.sql.expressions"}),
         ("con.execute('UPSERT ? ?', ['a', {'n': 1}])", 190, {"kvql.parser.explain", "kvql_server.sql.expressions"}),
-        ("con.execute('SELECT value WHERE key = ?', ['a'])", 280, {"numpy", "kvql_server.statements.write"}),
+        ("con.execute('SELECT value WHERE key = ?', ['a'])", 305, {"numpy", "kvql_server.statements.write"}),
     ],
 )
 def test_a_program_loads_only_the_code_for_its_statement(

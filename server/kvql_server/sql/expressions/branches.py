@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from kvql.errors import Error
 from kvql.values import Type
-from kvql_server.sql.expressions import comparands, doubts
+from kvql_server.sql.expressions import comparands, doubts, own_order
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library import arrays, casts, readings
 from kvql_server.sql.expressions.library.operand_types import FRACTIONS, JSON_NULL_TYPE, OperandType, Origin, united
@@ -84,7 +84,7 @@ def checked(builder: Builder, items: Sequence[Item]) -> Sequence[Item]:
 def one_of(builder: Builder, code: str, depth: int, results: Sequence[Item]) -> Item:
     """Return an operand whose value is that of one of ``results``. If one always has a fraction, integers get its type,
     so that a division does not depend on the branch."""
-    either = united([result.type for result in results])
+    either = own_order.of_alternatives(builder, results) or united([result.type for result in results])
     if results[-1].type.origin is Origin.JSON_NULL:
         either = either.with_origin(Origin.JSON_ITEM)
     item = Item(code, depth, either, is_glued=any(result.is_glued for result in results))

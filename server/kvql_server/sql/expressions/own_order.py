@@ -7,11 +7,13 @@ replaced with its *sortable* form (``DataType.sortable``). Where it is also the 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from kvql.errors import Error
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library import types
-from kvql_server.sql.expressions.library.operand_types import OperandType
+from kvql_server.sql.expressions.library.operand_types import OperandType, united
 from kvql_server.sql.expressions.library.types.base import Conversion, restored
 
 if TYPE_CHECKING:
@@ -52,3 +54,22 @@ def choosing(builder: Builder, choose: Callable[..., Any], items: Sequence[Item]
         return choose
     builder.needs_rows = True
     return lambda *values: restored(choose(*map(convert, values)))
+
+
+def of_alternatives(builder: Builder, items: Sequence[Item]) -> OperandType | None:
+    """Return the type of alternatives as in ``coalesce(address, '::')``, if it has its own order, and each constant
+    text among them is one of its values."""
+    if _among(items) is None:
+        return None
+    texts = [item.known for item in items if item.is_given and item.kind is str and item.known is not None]
+    either = united([item.type for item in items if not (item.is_given and item.kind is str)])
+    if not texts or either.declared is None:
+        return None
+    return either if builder.constants.derive(partial(_are_values, types.of(either.declared)), *texts).value else None
+
+
+def _are_values(record: types.DataType, *texts: str) -> bool:
+    try:
+        return all(record.cast(text) == text for text in texts)
+    except Error:
+        return False
