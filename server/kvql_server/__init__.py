@@ -1,6 +1,7 @@
 LATER = """
     kvql.values.spellings kvql_server.executor.batches kvql_server.executor.groups kvql_server.executor.growth
-    kvql_server.executor.modes kvql_server.executor.transactions kvql_server.executor.write_roads
+    kvql_server.executor.modes kvql_server.executor.prepared kvql_server.executor.transactions
+    kvql_server.executor.write_roads
     kvql_server.frontends.local.limits kvql_server.frontends.local.session kvql_server.frontends.shared.text
     kvql_server.request.inputs kvql_server.request.scheduler kvql_server.sql.describing.seen
     kvql_server.sql.expressions.library.jsonpath kvql_server.sql.expressions.library.patterns

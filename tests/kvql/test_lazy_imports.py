@@ -67,7 +67,7 @@ def run(code: str, *arguments: str) -> subprocess.CompletedProcess[str]:
         "difflib.<module>",
         "logging.<module>",
         "concurrent.futures.<module>",
-        "kvql_server.frontends.local.executor",
+        "kvql_server.frontends.local.shared.executor",
     ],
 )
 def test_a_child_that_is_forked_during_the_first_statement_of_a_thread(place: str) -> None:

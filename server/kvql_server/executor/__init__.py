@@ -4,6 +4,9 @@
 finds the function in ``statements`` that carries out this kind of request. If the lane has an open transaction, the
 function uses it. Otherwise it gets a new transaction, and is called again after a conflict with another commit. Before
 the caller sends the answer, it must wait until all commits that the answer shows are durable.
+
+No frontend commits. A repeated statement can do without a request (``direct``, ``repeated``), and short commands can
+form a chain (``chains``), but their writes also pass through this package.
 """
 
 from kvql_server.executor.executor import Executor, Steps

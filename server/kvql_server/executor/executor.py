@@ -4,7 +4,7 @@ conflict with another commit."""
 from __future__ import annotations
 
 import time
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Callable
 from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -27,7 +27,7 @@ from kvql_server.executor.meter import Meter
 from kvql_server.executor.space import Space
 from kvql_server.executor.write_block import LOOK_S, Hold
 from kvql_server.model import rules
-from kvql_server.request.context import Call, Lane, Pages, Work
+from kvql_server.request.context import Call, Lane, Pages, Statement, Work
 from kvql_server.request.errors import engine_error, memory_error
 from kvql_server.request.sessions import Sessions
 from kvql_server.sql.history import retention
@@ -42,8 +42,6 @@ from kvql_server.transaction.statement_writes import StatementWrites
 if TYPE_CHECKING:
     from kvql_server.request.idempotency import Remembered
     from kvql_server.statements.prepared.kept import Kept
-
-Statement = Callable[[Transaction, Call], Awaitable[Result]]
 
 STATEMENTS: Final[dict[str | None, tuple[str, str]]] = {
     "get": ("keys", "get"),
@@ -184,10 +182,18 @@ class Executor:
 
         return Kept()
 
+    @cached
+    def _prepared_first(self) -> Callable[[Statement], Statement]:
+        from kvql_server.executor import prepared
+
+        return partial(prepared.before, self.kept)
+
     def statement(self, command: str, mode: int = pb.MODE_RUN) -> Statement:
         """Return the function that carries out a command."""
         general = function_of(command)
-        return self.kept.before(general) if command in _PLANNED and not mode else general
+        if command not in _PLANNED or mode:
+            return general
+        return self._prepared_first(general)
 
     async def start(self) -> None:
         """Tell the engine how long to keep the history of each namespace. Call this once, after opening the engine."""
@@ -293,15 +299,6 @@ class Executor:
             waits = ends and transaction is not None and transaction.reads_ranges
         return waits and self.engine.expire_due()
 
-    async def execute_group(
-        self, waiting: Iterable[tuple[pb.Request, Work] | None], lane: Lane, principal: Principal
-    ) -> list[Result | Error]:
-        """Carry out the first of some requests together, if this saves waiting, and return their outcomes. If there
-        are none, call ``execute`` for the first request."""
-        from kvql_server.executor import groups
-
-        return await groups.carry_out(self, waiting, lane, principal)
-
     async def dispatch(self, call: Call, command: str | None, steps: Steps | None) -> Result:
         transaction = call.lane.transaction
         if call.request.language > LANGUAGE:
@@ -341,7 +338,9 @@ class Executor:
         if command == "write" and not call.request.mode:
             from kvql_server.executor import write_roads
 
-            return await write_roads.write(self, call)
+            if self.hold.call is not None:
+                await self.hold.passed(call)
+            return await write_roads.write(call, self.autocommit, self.statement)
         statement = self.statement(command, call.request.mode)
         if call.request.mode:
             return await self._in_mode(call, statement, command)

@@ -13,7 +13,9 @@ from kvql.commands import COMMANDS
 from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog.auth import Principal
+from kvql_server.catalog.auth import LOCAL, Principal
+from kvql_server.catalog.records import NAMESPACE, Namespace, encode
+from kvql_server.engines import base
 from kvql_server.engines.foreign import ForeignStore
 from kvql_server.executor.executor import Executor, Steps
 from kvql_server.request.context import Lane, Work
@@ -65,6 +67,13 @@ class ForeignExecutor(Executor):
     """Carries out requests on a foreign store."""
 
     store: ForeignStore
+
+    async def start(self) -> None:
+        """Enter the namespaces of the foreign store into the catalog."""
+        record = encode(Namespace(LOCAL.name, {"keys": "any"}))
+        names = [base.Put(base.SYSTEM_NAMESPACE, NAMESPACE + name, record) for name in self.store.namespaces]
+        await self.engine.commit_many((base.Transaction((), names),))
+        await super().start()
 
     async def execute(
         self, request: pb.Request, lane: Lane, principal: Principal, work: Work, steps: Steps | None = None

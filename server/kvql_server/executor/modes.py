@@ -16,8 +16,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.auth import READ, WRITE
 from kvql_server.executor.counting import changes_of
-from kvql_server.executor.executor import Statement
-from kvql_server.request.context import Call, Pages
+from kvql_server.request.context import Call, Pages, Statement
 from kvql_server.sql.describing.writes import WRITES, command_of
 from kvql_server.sql.expressions import access_path
 from kvql_server.sql.expressions.access_path import FULL

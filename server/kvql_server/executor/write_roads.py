@@ -2,45 +2,46 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from itertools import islice
 
 from kvql.changes import of_table, summed
 from kvql.errors import Error
 from kvql.result import Result
-from kvql_server.executor.executor import Executor, Statement
 from kvql_server.request import idempotency
-from kvql_server.request.context import Call
-from kvql_server.request.idempotency import Key, Overtaken, Progress, Step, progress
+from kvql_server.request.context import Call, Statement
+from kvql_server.request.idempotency import Key, Overtaken, Progress, Remembered, Step, progress
 from kvql_server.statements import keys
 from kvql_server.statements.write import runs, writes
 from kvql_server.transaction import Transaction
 
+Autocommit = Callable[[Call, Statement, Remembered | None], Awaitable[Result]]
+"""A function that carries out a statement in a transaction of its own, and commits it."""
 
-async def write(executor: Executor, call: Call) -> Result:
-    if executor.hold.call is not None:
-        await executor.hold.passed(call)
+
+async def write(call: Call, autocommit: Autocommit, statement_of: Callable[[str], Statement]) -> Result:
     request = call.request
     key = Key.of(call) if request.idempotency_key or request.repeat_key else None
     if not runs.is_run(request.write):
-        statement = executor.statement("write") if request.write.values.expressions else writes.write
-        result = await executor.autocommit(call, statement, key)
+        statement = statement_of("write") if request.write.values.expressions else writes.write
+        result = await autocommit(call, statement, key)
         result.revisions = (result.revision,) if request.write.tell_revisions else ()
         return result
     reads = await keys.many(call, len(request.write.values.expressions), runs.reads_old, request.write)
     if reads or request.idempotency_key:
-        return await _one_by_one(executor, call, key)
+        return await _one_by_one(autocommit, call, key)
     from kvql_server.statements.write import own_commits, run_parts
 
     try:
         result = await run_parts.write_run(call, key)
     except own_commits.Constrained:
-        return await _one_by_one(executor, call, key)
+        return await _one_by_one(autocommit, call, key)
     if not result.changes and result.row_count > 0:  # a run has no write set, and no cascades
         result.changes = of_table(call.namespace(), **{runs.COUNTED_AS[request.write.mode]: result.row_count})
     return result
 
 
-async def _one_by_one(executor: Executor, call: Call, key: Key | None) -> Result:
+async def _one_by_one(autocommit: Autocommit, call: Call, key: Key | None) -> Result:
     """Carry out many writes that were sent in one message, in order. Each has its own transaction, which sees the
     writes before it.
 
@@ -54,11 +55,11 @@ async def _one_by_one(executor: Executor, call: Call, key: Key | None) -> Result
             return total
         try:
             revisions = [
-                await _one_of_run(executor, call, run, at, bounds, total, key)
+                await _one_of_run(autocommit, call, run, at, bounds, total, key)
                 for at, bounds in enumerate(islice(run.bounds(), index, None), index)
             ]
             if key is not None:
-                return await executor.autocommit(call, _nothing(total), key)
+                return await autocommit(call, _nothing(total), key)
         except Overtaken:
             continue
         if call.request.write.tell_revisions:
@@ -67,7 +68,13 @@ async def _one_by_one(executor: Executor, call: Call, key: Key | None) -> Result
 
 
 async def _one_of_run(
-    executor: Executor, call: Call, run: runs.Run, index: int, bounds: tuple[int, int], total: Result, key: Key | None
+    autocommit: Autocommit,
+    call: Call,
+    run: runs.Run,
+    index: int,
+    bounds: tuple[int, int],
+    total: Result,
+    key: Key | None,
 ) -> int:
     """Carry out one of many writes that were sent in one message, and add its result to ``total``. Returns the
     revision of its commit, or 0 if it failed."""
@@ -75,7 +82,7 @@ async def _one_of_run(
         await call.work.turn()
         step = None if key is None else Step(key, index, total)
         # each attempt needs a run of its own, which gets the options of the namespace
-        result = await executor.autocommit(call, lambda tx, _: writes.carry_out(tx, call, run.only(*bounds)), step)
+        result = await autocommit(call, lambda tx, _: writes.carry_out(tx, call, run.only(*bounds)), step)
     except Error as e:
         e.statement = index
         if run.stop or run.count == 1:

@@ -357,6 +357,10 @@ class Call(Struct, eq=False):
         return self.clock.now() + ttl_ms * 1000 if ttl_ms else None
 
 
+Statement = Callable[[Transaction, Call], Awaitable[Result]]
+"""A function that carries out a request in a transaction."""
+
+
 class Pages:
     """The rows of a result, which are computed page by page while they are read. They can be read only once.
 

@@ -27,7 +27,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.throttle import host_of
 from kvql_server.catalog.tokens import Claims
 from kvql_server.engines import base
-from kvql_server.executor import Lane, Pages, Work, engine_error
+from kvql_server.executor import Lane, Pages, Work, engine_error, groups
 from kvql_server.frontends.grpc.lanes import (
     LaneState,
     forget_many,
@@ -314,7 +314,7 @@ class Session(OpenSession):
 
     async def _run_group(self, state: LaneState) -> bool:
         """Carry out the first waiting requests together. Return False if the first must run alone."""
-        outcomes = await self._executor.execute_group(state.waiting, state.lane, self.principal)
+        outcomes = await groups.carry_out(self._executor, state.waiting, state.lane, self.principal)
         # take all of them first: after an error, those that still wait are reported as skipped
         done = [*filter(None, [state.waiting.popleft() for _ in outcomes])]
         for (request, work), outcome in zip(done, outcomes, strict=True):

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from kvql.stepping import step
 from kvql_server.engines import opening
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, Transaction
-from kvql_server.frontends.local import Shared, settings
+from kvql_server.frontends.local.shared import Shared, settings
 from kvql_server.system.cached import cached
 from kvql_server.system.clock import SystemClock
 
@@ -16,16 +16,10 @@ class ForeignShared(Shared):
 
     @cached
     def executor(self) -> Any:
-        from kvql_server.catalog.auth import LOCAL
-        from kvql_server.catalog.records import NAMESPACE, Namespace, encode
-        from kvql_server.executor import step
         from kvql_server.executor.foreign import ForeignExecutor
 
         executor = ForeignExecutor(self.engine, self._clock, settings({})[0])
         executor.store = self.foreign
-        record = encode(Namespace(LOCAL.name, {"keys": "any"}))
-        names = [Put(SYSTEM_NAMESPACE, NAMESPACE + name, record) for name in self.foreign.namespaces]
-        step(self.engine.commit_many((Transaction((), names),)))
         step(executor.start())
         return executor
 

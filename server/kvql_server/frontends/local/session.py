@@ -27,18 +27,23 @@ from kvql_server.catalog.records import NAMESPACE
 from kvql_server.engines import base
 from kvql_server.engines.opening import Sharing
 from kvql_server.executor import Lane, Pages, Work, engine_error, step
-from kvql_server.frontends.local import START_NAMESPACE, Shared
-from kvql_server.frontends.local.repeating import TICK_S, Later, Repeating
+from kvql_server.executor.direct import NO_SHIELD, InProcess
+from kvql_server.frontends.local.shared import START_NAMESPACE, Shared
 from kvql_server.request.context import Changed
 from kvql_server.request.errors import memory_error
 from kvql_server.system.settings import Settings
 
 if TYPE_CHECKING:
+    from kvql.compiler.templates import Template
+    from kvql_server.statements.prepared.kept import Statement
     from kvql_server.statements.watching import watcher
 
 TICK_STATEMENTS: Final = 64
 """The number of statements, of all sessions together, after which the store's maintenance runs, such as the
 removal of expired pairs."""
+TICK_S: Final = 0.1
+"""The interval, in seconds, at which prepared reads, and a WATCH that waits for changes, run the store's maintenance.
+Without a server, it otherwise runs only together with statements."""
 GROUP_S: Final = 0.05
 """After so many seconds, writes that are made durable together let other threads and programs use the store."""
 _MAY_PURGE: Final = frozenset({"drop_namespace", "transaction", "text"})
@@ -60,12 +65,19 @@ def _advised(raised: errors.Error | MemoryError) -> errors.Error:
     return advised(error)
 
 
+class Later(Exception):
+    """Ends an attempt that would have to wait for these seconds."""
+
+    def __init__(self, seconds: float) -> None:
+        self.seconds = seconds
+
+
 def _give_way(work: Work, seconds: float) -> None:
     work.check()
     raise Later(seconds)
 
 
-class LocalSession(Repeating):
+class LocalSession:
     """A session of a store in this process. It carries out requests with the rights of an administrator."""
 
     def __init__(self, shared: Shared, settings: Settings | None = None) -> None:
@@ -79,6 +91,8 @@ class LocalSession(Repeating):
             self._executor = copy(self._executor)
             self._executor.settings = settings
         self._lane = Lane(START_NAMESPACE)
+        self._prepared = InProcess(self._executor, self._lane, shared.sharing)
+        self._tick_at_s = 0.0
         self._principal = LOCAL
         self._work: Work | None = None
         self._waiting: Work | None = None
@@ -128,6 +142,52 @@ class LocalSession(Repeating):
             if self._lane.transaction is not None:
                 self._lane.transaction.failed = True
             raise _advised(e) from None
+        finally:
+            shared.unlock()
+
+    def repeat(self, namespace: str, template: Template, values: list[Any], shield: Any) -> Result | None:
+        """Carry out a statement by its prepared function, or do nothing and return None. ``shield`` delays exceptions
+        of signal handlers. It is None in an event loop, where the statement must not wait either."""
+        shared = self._shared
+        transaction = self._lane.transaction
+        begun_s = time.monotonic()
+        if shared.is_inherited:
+            return None
+        if transaction is None:
+            is_quick = begun_s < self._tick_at_s and not template.writes
+        elif transaction.failed or transaction.writes.cleared or (template.writes and transaction.read_only):
+            return None
+        else:
+            is_quick = True
+        if is_quick and not shared.lock.takers:
+            with shared.lock.plain:
+                result = self._prepared.run_at_once(namespace, template, values, shield, begun_s)
+            if result is not None:
+                return result
+        statement = self._prepared.to_run(namespace, template)
+        if statement is None or shared.foreign is not None:
+            return None
+        with shield or NO_SHIELD:
+            return self._repeat_as_request(namespace, template, statement, values, shield)
+
+    def _repeat_as_request(
+        self, namespace: str, template: Template, statement: Statement, values: list[Any], shield: Any
+    ) -> Result | None:
+        """Take the same steps around a prepared function as ``execute`` takes around a request."""
+        shared = self._shared
+        work = self._work = self.work(template.request)
+        shared.lock.take(work)
+        try:
+            if work.begun_s >= self._tick_at_s and not template.writes:
+                self._tick_at_s = work.begun_s + TICK_S
+                shared.statements = 0  # this lets the maintenance run
+            self._enter(template.request, template.command, work, shield is not None)
+            result = self._prepared.run(namespace, template, statement, values, shield, work)
+            if work.revision:
+                shared.sync(work.revision)
+            return result
+        except (Later, base.EngineError):
+            return None
         finally:
             shared.unlock()
 

@@ -127,7 +127,7 @@ class Dialogue:
         shape = statement.shape(statement.columns or (), formats, session.zone)
         if not shape.columns:
             result = repeated.update(session, values) or await session.run(
-                repeated.first, await session.new_work(), repeated.steps(session, values)
+                repeated.first, await session.new_work(), repeated.steps(values)
             )
         elif (found := repeated.read(session, values)) is None:
             return False

@@ -12,12 +12,11 @@ from kvql import ast, errors
 from kvql.commands import COMMANDS
 from kvql.result import Result
 from kvql_server.executor import Pages, Steps, Work
-from kvql_server.executor.executor import Statement
 from kvql_server.frontends.postgres import wire
 from kvql_server.frontends.postgres.prepared import Prepared, computed, table
 from kvql_server.frontends.postgres.rows import Columns, Row, Shape, columns_of
 from kvql_server.frontends.postgres.session import Session
-from kvql_server.request.context import Call, pages_of
+from kvql_server.request.context import Call, Statement, pages_of
 from kvql_server.request.memory import Memory
 from kvql_server.sql.session_settings import milliseconds
 from kvql_server.statements.watching.watcher import Watching
@@ -81,7 +80,7 @@ class Portal:
             if is_cursor:
                 work.on_result = self._remember_rights
             if repeated is not None and values is not None:
-                one, steps = repeated.first, repeated.steps(session, values)
+                one, steps = repeated.first, repeated.steps(values)
             else:
                 one, steps = await computed(work, length, statement.compiled, session, self.arguments), None
             command = one.request.WhichOneof("command") or ""

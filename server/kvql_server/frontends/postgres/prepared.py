@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager, closing
 from copy import copy
 from functools import cache
 from itertools import islice
+from time import monotonic
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql import ast, errors, parser
@@ -207,8 +208,10 @@ _MARKS: Final = re.compile(r"[$?]")
 
 def _epoch(session: Session) -> object:
     """Return what stands for the newest catalog, or None if the session may see another."""
-    io, own = session.newest.reader(), session.lane.transaction
-    if io is None or (own is not None and (own.revision < io.catalog_revision or own.writes.of(SYSTEM_NAMESPACE))):
+    io, own = session.newest.reader(monotonic()), session.lane.transaction
+    if io is None:
+        return None
+    if own is not None and (own.revision < session.newest.catalog_revision or own.writes.of(SYSTEM_NAMESPACE)):
         return None
     return io.epoch
 

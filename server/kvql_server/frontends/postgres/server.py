@@ -8,10 +8,11 @@ import ssl
 from contextlib import suppress
 
 from kvql import errors
+from kvql_server.executor.direct import Newest
+from kvql_server.executor.repeated import ServerReader
 from kvql_server.frontends.postgres import wire
 from kvql_server.frontends.postgres.advisory import Locks
 from kvql_server.frontends.postgres.connection import Connection
-from kvql_server.frontends.postgres.repeating import Newest
 from kvql_server.frontends.postgres.session import Session
 from kvql_server.frontends.redis.messages import Hub
 from kvql_server.frontends.shared.backend import Backend
@@ -73,7 +74,9 @@ class PostgresServer(PostgresListener[Connection]):
         hub: Hub | None = None,
     ) -> None:
         super().__init__(backend.settings, sockets, context, connections_max)
-        self.backend, self.hub, self.newest = backend, hub or Hub(backend), Newest(backend)
+        self.backend = backend
+        self.hub = hub or Hub(backend)
+        self.newest: Newest = Newest(backend.executor, ServerReader)
         self.sessions: dict[bytes, Session] = {}
         """The sessions, by the secret key with which a client cancels their statement."""
         self.lock_holders: set[Locks] = set()

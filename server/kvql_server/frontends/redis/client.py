@@ -168,25 +168,24 @@ def _limits(settings: Settings) -> dict[str, str]:
     }
 
 
-async def command(_: Connection, *arguments: bytes) -> Any:
+async def command(connection: Connection, *arguments: bytes) -> Any:
     """Carry out COMMAND, which describes the commands, and COMMAND COUNT. There are no descriptions for COMMAND DOCS,
     so redis-cli shows its own."""
-    from kvql_server.frontends.redis.commands import COMMANDS
-
-    if len(arguments) > len(COMMANDS):
+    commands = connection.server.commands
+    if len(arguments) > len(commands):
         raise Refusal("ERR too many arguments for COMMAND")
     match [argument.upper() for argument in arguments]:
         case []:
-            names = list(COMMANDS)
+            names = list(commands)
         case [b"COUNT"]:
-            return len(COMMANDS)
+            return len(commands)
         case [b"INFO", *names]:
-            names = names or list(COMMANDS)
+            names = names or list(commands)
         case [b"DOCS", *_]:
             return {}
         case _:
             raise Refusal("ERR unknown subcommand of COMMAND")
-    return [_described(name, COMMANDS.get(name)) for name in names]
+    return [_described(name, commands.get(name)) for name in names]
 
 
 def _described(name: bytes, known: Command | None) -> list[Any] | None:

@@ -11,6 +11,7 @@ from collections import defaultdict
 from typing import Final
 
 from kvql.recent import Recent
+from kvql_server.frontends.redis.commands import COMMANDS
 from kvql_server.frontends.redis.connection import Connection
 from kvql_server.frontends.redis.info import Usage
 from kvql_server.frontends.redis.messages import Hub
@@ -27,6 +28,8 @@ class RedisServer(Listener[Connection]):
     """All connections in the Redis protocol."""
 
     needs_tls = b"-ERR only clients on the same machine can connect without TLS; use redis-cli --tls, or rediss://\r\n"
+    commands = COMMANDS
+    """The table of commands, for those among them that call or describe others."""
 
     def __init__(
         self, backend: Backend, sockets: list[socket.socket], context: ssl.SSLContext | None, connections_max: int

@@ -22,7 +22,7 @@ from kvql_server.catalog.auth import Principal
 from kvql_server.catalog.records import User
 from kvql_server.engines.base import EngineError
 from kvql_server.executor import Lane, Steps, Work, engine_error
-from kvql_server.executor.executor import Statement
+from kvql_server.executor.chains import NotCommitted
 from kvql_server.frontends.redis import chains
 from kvql_server.frontends.redis.commands import COMMANDS, Command
 from kvql_server.frontends.redis.eager import begin
@@ -36,7 +36,7 @@ from kvql_server.frontends.redis.scripts.pool import Lease
 from kvql_server.frontends.redis.values import key_of, value_of
 from kvql_server.frontends.shared import audited, text
 from kvql_server.frontends.shared.session import LaneSession
-from kvql_server.request.context import Call
+from kvql_server.request.context import Call, Statement
 from kvql_server.request.scheduler import TURN_S
 from kvql_server.statements.keys import AT_ONCE_MAX
 from kvql_server.statements.watching.watcher import Watching
@@ -240,12 +240,12 @@ class Session(LaneSession):
         replies: list[Any] = []
 
         async def function(transaction: Transaction, call: Call) -> Result:
-            await chains.carry_out(Pairs(transaction, call, self), _by_key(requests, at), replies)
+            await chains.carry_out(transaction, call, self, _by_key(requests, at), replies)
             return Result(completed=len(replies))
 
         try:
             await self._execute(pb.Request(namespace=self.namespace), Steps(function), long=True)
-        except chains.NotCommitted:
+        except NotCommitted:
             self._alone = len(replies) - 1
             return []
         except Error as e:

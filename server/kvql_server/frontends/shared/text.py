@@ -26,7 +26,7 @@ from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Principal
-from kvql_server.executor import Executor, Lane, Pages, Steps, Work
+from kvql_server.executor import Executor, Lane, Pages, Steps, Work, groups
 from kvql_server.model import rules
 from kvql_server.request import idempotency
 
@@ -227,7 +227,7 @@ async def carry_out(
     if (script := one.script) is not None and executor.peers is not None:
         if not script.outcomes:
             waiting = ((each.request, work) for each in chain([one], reversed(script.left)))
-            script.outcomes.extend(await executor.execute_group(waiting, lane, principal))
+            script.outcomes.extend(await groups.carry_out(executor, waiting, lane, principal))
         if script.outcomes:
             if isinstance(outcome := script.outcomes.popleft(), Error):
                 raise located(outcome, one)

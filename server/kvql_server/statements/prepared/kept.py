@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import closing, nullcontext
+from collections.abc import Callable, Sequence
+from contextlib import closing
 from dataclasses import dataclass
-from functools import partial
 from hashlib import blake2b
-from time import thread_time
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final
 
 from msgspec.structs import replace
 
 from kvql import holes
-from kvql.commands import COMMANDS
 from kvql.dialects import KVQL, dialect_of
 from kvql.errors import Error
-from kvql.result import Notice, Result
+from kvql.result import Result
 from kvql.stepping import Suspended, step
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
@@ -27,10 +24,8 @@ from kvql_server.engines.errors import Unusual
 from kvql_server.model.key_ranges import Reach
 from kvql_server.request.context import Call, Lane, Work
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.direct import Reader, Relied, TooMany, TransactionReader, reader_of, state_of
-from kvql_server.transaction.fetching import Fetched
+from kvql_server.transaction.direct import Reader, Relied, TooMany, state_of
 
-T = TypeVar("T")
 AFTER = 3
 """The execution at which a statement is prepared. This takes about as long as to plan it three times."""
 _AFTER_MAX: Final = 4_096
@@ -50,7 +45,6 @@ SHARE_BYTES: Final = 2 * 1024 * 1024
 """The estimated memory that the functions of one user may take, so that nobody can push out those of others."""
 TOTAL_BYTES: Final = 16 * SHARE_BYTES
 _USERS_MAX: Final = 256
-_NO_SHIELD: Final = nullcontext()
 
 
 @dataclass(slots=True, eq=False)
@@ -242,86 +236,6 @@ class Kept:
         """The estimated memory in bytes."""
         return sum([one.size for share in self._shares.values() for one in share.values()])
 
-    def before(self, general: Callable[[Transaction, Call], Awaitable[Result]]) -> Any:
-        """Return a function like ``general`` that uses a prepared function if it can."""
-
-        async def statement(transaction: Transaction, call: Call) -> Result:
-            transaction.used_columns = False
-            try:
-                return await self._run(transaction, call) or await general(transaction, call)
-            finally:
-                while call.lane.unprepared:
-                    missed = call.lane.unprepared.pop()
-                    if transaction.used_columns:
-                        missed.postpone()
-
-        return statement
-
-    async def _run(self, transaction: Transaction, call: Call) -> Result | None:
-        request, command = call.request, call.request.WhichOneof("command") or ""
-        is_shared, given = not call.principal.local, getattr(request, command)
-        if command in ("write", "insert") and len(given.values.types) > BYTES_MAX // 32:
-            return None
-        if (command == "write" and not given.values.expressions) or transaction.writes.cleared or request.export:
-            return None
-        io = _reader(transaction, call, weighs=is_shared)
-        if io is None or request.inputs or request.ByteSize() > BYTES_MAX:
-            return None
-        try:
-            shape, values = shape_of(request, call.lane.namespace)
-        except Error:
-            return None
-        statement = self.statement(call.principal, shape)
-        call.lane.unprepared += [statement] * (not statement.variants)
-        return await self._call(transaction, call, io, statement, values, prepares=True)
-
-    async def repeat(self, transaction: Transaction, call: Call, shape: bytes, values: list[Any]) -> Result | None:
-        """Carry out the request of ``call`` with other values in its holes, if it has a function already."""
-        statement = self.statement(call.principal, shape)
-        if not statement.variants or transaction.writes.cleared or not (io := _reader(transaction, call, weighs=True)):
-            return None
-        return await self._call(transaction, call, io, statement, values, prepares=False)
-
-    async def _call(
-        self,
-        transaction: Transaction,
-        call: Call,
-        io: TransactionReader,
-        statement: Statement,
-        values: list[Any],
-        *,
-        prepares: bool,
-    ) -> Result | None:
-        is_shared, command = not call.principal.local, call.request.WhichOneof("command") or ""
-        io.comment, took_s, notes = transaction.writes.comment, 0.0, list[Notice]()
-        reads = transaction.mark_reads()
-
-        def run() -> Result | None:
-            nonlocal took_s
-            if statement.variants:
-                transaction.will_read(statement.variants[0].columns, notes)
-            begun_s = thread_time()
-            found, took_s = statement.run(io, values), thread_time() - begun_s
-            return found
-
-        result = await _result_of(io, run)
-        if result is None and prepares and statement.is_due:
-            asked = call.other(_essence(call.request, call.lane.namespace), call.lane, call.principal, call.work)
-            if statement.prepare(asked, range(len(values)), is_shared=is_shared):
-                self._trim(call.principal.name)
-                result = await _result_of(io, run)
-        if is_shared and took_s > SLOW_S:
-            statement.wasted()
-        if result is not None and not notes and (last := statement.last) and await _has_rights(transaction, call, last):
-            if not COMMANDS[command].writes:
-                return result
-            call.work.check_reply(list(result.rows))
-            if io.apply(result, _NO_SHIELD, last.unchecked(io), is_table=last.is_table):
-                call.lane.taken |= io.taken
-                return result
-        transaction.forget_reads(reads)
-        return None
-
     def statement(self, principal: Principal, shape: bytes) -> Statement:
         share = self._shares.get(principal.name)
         if share is None:
@@ -334,7 +248,7 @@ class Kept:
             del share[next(iter(share))]
         return statement
 
-    def _trim(self, user: str) -> None:
+    def trim(self, user: str) -> None:
         """Forget the statements that were not used for the longest time, if they take too much memory."""
         share = self._shares[user]
         size = sum([one.size for one in share.values()])
@@ -344,7 +258,7 @@ class Kept:
             del self._shares[next(iter(self._shares))]
 
 
-def _essence(request: pb.Request, namespace: str) -> pb.Request:
+def essence(request: pb.Request, namespace: str) -> pb.Request:
     """Return a copy of a request with only the parts on which its plan depends."""
     command = request.WhichOneof("command") or ""
     made = pb.Request(namespace=request.namespace or namespace, tell_expiry=request.tell_expiry)
@@ -358,38 +272,5 @@ def _essence(request: pb.Request, namespace: str) -> pb.Request:
 
 def shape_of(request: pb.Request, namespace: str) -> tuple[bytes, list[Any]]:
     """Return the digest by which a request finds its functions, and the values of its holes."""
-    values = holes.taken(shape := _essence(request, namespace))
+    values = holes.taken(shape := essence(request, namespace))
     return blake2b(shape.SerializeToString(), digest_size=16).digest(), values
-
-
-def _reader(transaction: Transaction, call: Call, *, weighs: bool) -> TransactionReader | None:
-    found, abilities = reader_of(transaction, call.clock.now, _NO_SHIELD, weighs=weighs), transaction.abilities
-    is_far = not (abilities.is_only_server and abilities.is_near)
-    if found is None and is_far and call.request.HasField("select") and (abilities.is_near or not transaction.is_block):
-        return TransactionReader(transaction, cast("Any", Fetched(transaction.snapshot)), call.clock.now, weighs=weighs)
-    return found
-
-
-async def _result_of(io: Reader, function: Callable[[], T]) -> T:
-    direct: object = io.direct
-    return await direct.result_of(function) if isinstance(direct, Fetched) else function()
-
-
-async def _has_rights(transaction: Transaction, call: Call, prepared: Prepared) -> bool:
-    """Return whether the user of an open transaction still has the rights that its snapshot shows, and
-    whether the session accepts that rights hide rows."""
-    if prepared.hides_rows:
-        from kvql_server.sql.session_settings import needs_all_rows
-
-        if needs_all_rows(call):
-            return False
-    if call.principal.local or not transaction.is_block:
-        return True
-    newest = transaction.newest()
-    try:
-        io = _reader(newest, call, weighs=False)
-        return io is not None and await _result_of(io, partial(io.enter, prepared.relied, ()))
-    except Unusual:
-        return False
-    finally:
-        newest.close()

@@ -130,7 +130,7 @@ async def on_fake():
     await executor.start()
     requests = [compile_statement(parse(f"PUT k{n} '{'x' * 100}'")[0]) for n in range(21)]
     await executor.execute(requests.pop(), lane, LOCAL, executor.work())
-    yield mongo, lambda: executor.execute_group([(one, executor.work()) for one in requests], lane, LOCAL)
+    yield mongo, lambda: groups.carry_out(executor, [(one, executor.work()) for one in requests], lane, LOCAL)
     await engine.close()
 
 

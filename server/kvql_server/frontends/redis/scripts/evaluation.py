@@ -184,10 +184,8 @@ async def _converse(pairs: Pairs, process: Process, message: Any, *, writes: boo
 
 def _command_of(pairs: Pairs, words: list[bytes], *, writes: bool) -> Command:
     """Return the command that a script calls. Raises Refusal if it may not call it."""
-    from kvql_server.frontends.redis.commands import COMMANDS
-
     name = words[0].upper()
-    command = COMMANDS.get(name)
+    command = pairs.connection.server.commands.get(name)
     if command is None:
         known = name in unsupported.STATEMENTS
         raise unsupported.refusal(name) if known else Refusal("ERR Unknown Redis command called from script")

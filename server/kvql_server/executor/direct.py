@@ -1,0 +1,263 @@
+"""Run prepared statements without a request, directly on the pairs of the engine (ADR 31).
+
+Outside BEGIN … COMMIT, such a statement has no transaction: it reads the ``Newest`` pairs, and ``commit`` gives its
+writes to the engine. They need no guards, because nothing else may run in between. On a server, the event loop ensures
+this. In process, the caller holds the store's lock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import closing, nullcontext
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, cast
+
+from kvql.result import Result
+from kvql.stepping import step
+from kvql.values.times import without_months
+from kvql_server.catalog.auth import LOCAL
+from kvql_server.engines import base
+from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.executor.executor import Executor
+from kvql_server.request.context import Lane, Work
+from kvql_server.request.errors import engine_error
+from kvql_server.transaction import Transaction
+from kvql_server.transaction.direct import Reader, TransactionReader, reader_of
+from kvql_server.transaction.statement_writes import StatementWrites
+
+if TYPE_CHECKING:
+    from kvql.compiler.templates import Template
+    from kvql_server.engines.opening import Sharing
+    from kvql_server.statements.prepared.kept import Statement
+
+NO_SHIELD: Final = nullcontext()
+
+
+class Newest:
+    """Keeps a reader of the newest pairs, if the engine has them in this process."""
+
+    def __init__(self, executor: Executor, kind: type[Reader] = Reader) -> None:
+        self._executor = executor
+        self._kind = kind
+        self._renew: Callable[[Any, float], bool] = getattr(executor.engine, "renew", lambda direct, now_s: False)
+        self._has_pairs = hasattr(executor.engine, "renew")
+        self._io: Reader | None = None
+        self._checked_at = -1
+        self.catalog_revision = -1
+        """The revision of the last change of the catalog that the reader shows."""
+
+    def reader(self, now_s: float, shield: Any = NO_SHIELD) -> Reader | None:
+        """Return a reader, which is valid until other requests run."""
+        if not self._has_pairs:
+            return None
+        io = self._io
+        if io is None or not self._renew(io.direct, now_s):
+            engine = self._executor.engine
+            with closing(engine.snapshot()) as snapshot:
+                direct = None if engine.failed else snapshot.direct(shield)
+            if direct is None:
+                self._io = None
+                return None
+            io = self._io = self._kind(direct, LOCAL.name, self._executor.clock.now)
+            self._checked_at = -1
+        if io.direct.revision != self._checked_at:
+            self._check_catalog(io)
+        return io
+
+    def _check_catalog(self, io: Reader) -> None:
+        """Let the functions check what they rely on, if the catalog has changed."""
+        self._checked_at = io.direct.revision
+        changed = io.direct.changed(SYSTEM_NAMESPACE)
+        if changed != self.catalog_revision:
+            self.catalog_revision = changed
+            io.epoch = object()
+
+
+def commit(engine: base.Engine, io: Reader, result: Result) -> bool:
+    """Commit the writes that a function has just made, and put the revision into its result. Return False, and commit
+    nothing, if a unique index forbids a write."""
+    transaction = base.Transaction((), io.writes, io.user, "", b"", io.direct.time)
+    io.writes = ()
+    (outcome,) = step(engine.commit_many((transaction,)))
+    if type(outcome) is not int:
+        return False
+    result.revision = outcome
+    return True
+
+
+class InProcess(Newest):
+    """Runs the prepared statements of one lane of a store in this process.
+
+    ``shield`` delays the exceptions of signal handlers; it is None in an event loop. A method that returns None has
+    changed nothing. If neither ``run_at_once`` nor ``run`` returns a result, the statement needs a request.
+    """
+
+    def __init__(self, executor: Executor, lane: Lane, sharing: Sharing | None) -> None:
+        super().__init__(executor)
+        self._lane = lane
+        self._sharing = sharing
+        self._count = executor.meter.repeated
+        self._transaction: Transaction | None = None
+        self._inner: TransactionReader | None = None
+        """The reader of ``_transaction``."""
+        self._has_tried = False
+
+    def run_at_once(
+        self, namespace: str, template: Template, values: list[Any], shield: Any, begun_s: float
+    ) -> Result | None:
+        """Run a read, or a write inside a transaction, with the reader of the statement before.
+
+        The caller needs only the store's lock, and an exception of a signal handler may interrupt this anywhere.
+        """
+        statement = template.prepared.get(namespace)
+        transaction = self._lane.transaction
+        if statement is None or transaction is not self._transaction:
+            return None
+        if transaction is None:
+            io = self._io
+            if io is None or template.writes or not self._renew(io.direct, begun_s):
+                return None
+            if io.direct.revision != self._checked_at:
+                self._check_catalog(io)
+            result: Result | None = statement.run(io, values)
+        elif self._inner is None or statement.counts:
+            return None
+        else:
+            result = self._run_inside(transaction, self._inner, template, statement, values, shield)
+        if result is None:
+            self._has_tried = True
+            return None
+        if statement.may_have_intervals:
+            result.rows = without_months(cast("list[Any]", result.rows))
+        self._count(template.command, begun_s)
+        return result
+
+    def to_run(self, namespace: str, template: Template) -> Statement | None:
+        """Return the statement if ``run`` may succeed where ``run_at_once`` has not. Count a missing function."""
+        has_tried = self._has_tried
+        self._has_tried = False
+        statement: Statement | None = template.prepared.get(namespace)
+        if statement is None:
+            from kvql_server.statements.prepared.kept import Statement
+
+            statement = template.prepared[namespace] = Statement()
+        if not statement.variants:
+            if not has_tried:
+                statement.missed()
+            self._lane.unprepared = [statement]
+        if not (statement.is_due or (statement.variants and not has_tried)):
+            return None
+        executor = self._executor
+        needs_space = template.writes and self._lane.transaction is None and executor.space.is_limited
+        return None if needs_space or not self._has_pairs else statement
+
+    def run(
+        self, namespace: str, template: Template, statement: Statement, values: list[Any], shield: Any, work: Work
+    ) -> Result | None:
+        """Prepare a statement if that is due, run it, and commit its writes unless a transaction is open. The caller
+        must do the same around this as around a request."""
+        if statement.is_due:
+            request = template.bind(values)
+            request.namespace = namespace
+            call = self._executor.call(request, self._lane, LOCAL, work)
+            statement.prepare(call, template.changing, is_shared=False, is_lenient=template.is_lenient)
+        transaction = self._lane.transaction
+        self._transaction = self._inner = None
+        if transaction is None:
+            result = self._run_alone(template, statement, values, shield, work)
+        elif io := reader_of(transaction, self._executor.clock.now, shield or NO_SHIELD, weighs=False):
+            self._inner = io
+            self._transaction = transaction
+            if statement.counts and self._sharing is not None:
+                self._sharing.try_hold()
+            result = self._run_inside(transaction, io, template, statement, values, shield)
+        else:
+            return None
+        if result is not None:
+            if statement.may_have_intervals:
+                result.rows = without_months(cast("list[Any]", result.rows))
+            self._count(template.command, work.begun_s)
+        return result
+
+    def _run_alone(
+        self, template: Template, statement: Statement, values: list[Any], shield: Any, work: Work
+    ) -> Result | None:
+        io = self.reader(work.begun_s, shield or NO_SHIELD)
+        if io is None:
+            return None
+        result = statement.run(io, values)
+        if result is None or not template.writes:
+            return result
+        if statement.last is not None and statement.last.unchecked(io):
+            return None  # the check of constraints needs a transaction
+        if shield is not None and (shield.cancelled or shield.pending is not None):
+            work.cancel()
+        work.check()
+        if io.writes:
+            try:
+                if not commit(self._executor.engine, io, result):
+                    return None
+            except base.StoreFull:
+                return None
+            except base.EngineError as e:
+                raise engine_error(e) from e
+            work.saw(result.revision)
+        self._lane.taken |= io.taken
+        return result
+
+    def _run_inside(
+        self,
+        transaction: Transaction,
+        io: TransactionReader,
+        template: Template,
+        statement: Statement,
+        values: list[Any],
+        shield: Any,
+    ) -> Result | None:
+        io.comment = transaction.writes.comment
+        reads = transaction.mark_reads() if template.writes else None
+        if SYSTEM_NAMESPACE not in transaction.writes.writes:
+            result = statement.run(io, values)
+        else:  # any statement may have changed the catalog again
+            epoch = io.epoch
+            io.epoch = object()
+            result = statement.run(io, values)
+            io.epoch = epoch
+        if reads is None:
+            return result
+        if result is not None and self._apply(transaction, io, template, statement, result, shield or NO_SHIELD):
+            self._lane.taken |= io.taken
+            return result
+        transaction.forget_reads(reads)
+        return None
+
+    def _apply(
+        self,
+        transaction: Transaction,
+        io: TransactionReader,
+        template: Template,
+        statement: Statement,
+        result: Result,
+        shield: Any,
+    ) -> bool:
+        """Add the writes of a function to the transaction, and check its constraints. Return whether that succeeds."""
+        assert statement.last is not None
+        table = statement.last.unchecked(io)
+        if io.counters:  # they get a commit of their own, which is possible only in ``run``
+            was_known = statement.counts
+            statement.counts = True
+            if not (was_known and (self._sharing is None or self._sharing.holds)):
+                return False
+        if not table:
+            return io.apply(result, shield, "", is_table=statement.last.is_table)
+        from kvql_server.statements.constraints.checking import check
+
+        checked = partial(check, transaction, template.command, base.at_once)
+        with shield:
+            writes = transaction.statement_writes = StatementWrites()
+            try:
+                is_done = io.apply(result, NO_SHIELD, table, checked, is_table=True)
+            finally:
+                transaction.statement_writes = None
+            result.changes = step(writes.count({}, base.at_once))
+            return is_done

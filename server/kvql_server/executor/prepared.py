@@ -1,0 +1,140 @@
+"""Carry out a request by its prepared function, in the transaction that the executor has given it (ADR 31)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import nullcontext
+from functools import partial
+from time import thread_time
+from typing import Any, Final, TypeVar, cast
+
+from kvql.commands import COMMANDS
+from kvql.errors import Error
+from kvql.result import Notice, Result
+from kvql_server.engines.errors import Unusual
+from kvql_server.request import context
+from kvql_server.request.context import Call
+from kvql_server.statements.prepared.kept import BYTES_MAX, SLOW_S, Kept, Prepared, Statement, essence, shape_of
+from kvql_server.transaction import Transaction
+from kvql_server.transaction.direct import Reader, TransactionReader, reader_of
+from kvql_server.transaction.fetching import Fetched
+
+T = TypeVar("T")
+_NO_SHIELD: Final = nullcontext()
+
+
+def before(kept: Kept, general: context.Statement) -> context.Statement:
+    """Return a function like ``general`` that uses a prepared function if it can."""
+
+    async def statement(transaction: Transaction, call: Call) -> Result:
+        transaction.used_columns = False
+        try:
+            return await _run(kept, transaction, call) or await general(transaction, call)
+        finally:
+            while call.lane.unprepared:
+                missed = call.lane.unprepared.pop()
+                if transaction.used_columns:
+                    missed.postpone()
+
+    return statement
+
+
+async def _run(kept: Kept, transaction: Transaction, call: Call) -> Result | None:
+    request, command = call.request, call.request.WhichOneof("command") or ""
+    is_shared, given = not call.principal.local, getattr(request, command)
+    if command in ("write", "insert") and len(given.values.types) > BYTES_MAX // 32:
+        return None
+    if (command == "write" and not given.values.expressions) or transaction.writes.cleared or request.export:
+        return None
+    io = _reader(transaction, call, weighs=is_shared)
+    if io is None or request.inputs or request.ByteSize() > BYTES_MAX:
+        return None
+    try:
+        shape, values = shape_of(request, call.lane.namespace)
+    except Error:
+        return None
+    statement = kept.statement(call.principal, shape)
+    call.lane.unprepared += [statement] * (not statement.variants)
+    return await _call(kept, transaction, call, io, statement, values, prepares=True)
+
+
+async def repeat(kept: Kept, transaction: Transaction, call: Call, shape: bytes, values: list[Any]) -> Result | None:
+    """Carry out the request of ``call`` with other values in its holes, if it has a function already."""
+    statement = kept.statement(call.principal, shape)
+    if not statement.variants or transaction.writes.cleared or not (io := _reader(transaction, call, weighs=True)):
+        return None
+    return await _call(kept, transaction, call, io, statement, values, prepares=False)
+
+
+async def _call(
+    kept: Kept,
+    transaction: Transaction,
+    call: Call,
+    io: TransactionReader,
+    statement: Statement,
+    values: list[Any],
+    *,
+    prepares: bool,
+) -> Result | None:
+    is_shared, command = not call.principal.local, call.request.WhichOneof("command") or ""
+    io.comment, took_s, notes = transaction.writes.comment, 0.0, list[Notice]()
+    reads = transaction.mark_reads()
+
+    def run() -> Result | None:
+        nonlocal took_s
+        if statement.variants:
+            transaction.will_read(statement.variants[0].columns, notes)
+        begun_s = thread_time()
+        found, took_s = statement.run(io, values), thread_time() - begun_s
+        return found
+
+    result = await _result_of(io, run)
+    if result is None and prepares and statement.is_due:
+        asked = call.other(essence(call.request, call.lane.namespace), call.lane, call.principal, call.work)
+        if statement.prepare(asked, range(len(values)), is_shared=is_shared):
+            kept.trim(call.principal.name)
+            result = await _result_of(io, run)
+    if is_shared and took_s > SLOW_S:
+        statement.wasted()
+    if result is not None and not notes and (last := statement.last) and await _has_rights(transaction, call, last):
+        if not COMMANDS[command].writes:
+            return result
+        call.work.check_reply(list(result.rows))
+        if io.apply(result, _NO_SHIELD, last.unchecked(io), is_table=last.is_table):
+            call.lane.taken |= io.taken
+            return result
+    transaction.forget_reads(reads)
+    return None
+
+
+def _reader(transaction: Transaction, call: Call, *, weighs: bool) -> TransactionReader | None:
+    found, abilities = reader_of(transaction, call.clock.now, _NO_SHIELD, weighs=weighs), transaction.abilities
+    is_far = not (abilities.is_only_server and abilities.is_near)
+    if found is None and is_far and call.request.HasField("select") and (abilities.is_near or not transaction.is_block):
+        return TransactionReader(transaction, cast("Any", Fetched(transaction.snapshot)), call.clock.now, weighs=weighs)
+    return found
+
+
+async def _result_of(io: Reader, function: Callable[[], T]) -> T:
+    direct: object = io.direct
+    return await direct.result_of(function) if isinstance(direct, Fetched) else function()
+
+
+async def _has_rights(transaction: Transaction, call: Call, prepared: Prepared) -> bool:
+    """Return whether the user of an open transaction still has the rights that its snapshot shows, and
+    whether the session accepts that rights hide rows."""
+    if prepared.hides_rows:
+        from kvql_server.sql.session_settings import needs_all_rows
+
+        if needs_all_rows(call):
+            return False
+    if call.principal.local or not transaction.is_block:
+        return True
+    newest = transaction.newest()
+    try:
+        io = _reader(newest, call, weighs=False)
+        return io is not None and await _result_of(io, partial(io.enter, prepared.relied, ()))
+    except Unusual:
+        return False
+    finally:
+        newest.close()

@@ -1,0 +1,139 @@
+"""Run a statement that a client of a server repeats with other values, without a new request (ADR 31)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from time import monotonic
+from typing import TYPE_CHECKING, Any
+
+from kvql.compiler.templates import Template
+from kvql.result import Result
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Json
+from kvql_server.catalog.auth import Principal
+from kvql_server.engines.base import Entry
+from kvql_server.engines.errors import Unusual
+from kvql_server.executor import prepared
+from kvql_server.executor.direct import Newest, commit
+from kvql_server.executor.executor import Executor, Steps
+from kvql_server.model.key_ranges import Reach
+from kvql_server.request.context import Call, Lane
+from kvql_server.statements.prepared.kept import SLOW_S, Statement, shape_of
+from kvql_server.transaction import Transaction
+from kvql_server.transaction.direct import CHARACTERS, Reader, Relied
+
+if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.direct import Direct
+
+
+class ServerReader(Reader):
+    """Reads for users who may read all keys. Long values count as many pairs, because other requests wait."""
+
+    def __init__(self, direct: Direct, user: str, clock: Callable[[], int]) -> None:
+        super().__init__(direct, user, clock)
+        self.get = self.look_up = self._get
+
+    def enter(self, relied: Relied, opened: Sequence[tuple[str, str, Reach | None]]) -> bool:
+        if any(reach is not None and reach.reads is not None for _, _, reach in opened):
+            raise Unusual
+        self.left = 1 << 60
+        return super().enter(relied, opened)
+
+    def _get(self, storage: str, key: str) -> Entry | None:
+        if (entry := self.direct.get(storage, key)) is not None:
+            self._charge((entry,))
+        return entry
+
+    def _charge(self, entries: Sequence[Entry]) -> None:
+        for entry in entries:
+            value = entry.value.text if type(entry.value) is Json else entry.value
+            self.left -= len(value) // CHARACTERS if type(value) is str or type(value) is bytes else 0
+        super()._charge(entries)
+
+
+class Repeated:
+    """The requests that differ from ``request`` only in the values of ``template``.
+
+    ``read`` and ``update`` are for a lane without a transaction, and need a ``Newest`` with a ``ServerReader``. If they
+    return None, nothing has happened; then give ``steps`` to the executor. Before the caller answers, it must wait
+    until the revision of the result is durable.
+    """
+
+    def __init__(self, executor: Executor, newest: Newest, template: Template, request: pb.Request, lane: Lane) -> None:
+        self._executor = executor
+        self._newest = newest
+        self._template = template
+        self._account = lane.account
+        self._shape, self._holes = shape_of(request, lane.namespace)
+        self._is_plain_update = request.update_rows.HasField("where") and not request.comment
+
+    def read(self, principal: Principal, values: list[Any]) -> Result | None:
+        """Return the result of a short query. It can neither conflict nor wait."""
+        begun_s = monotonic()
+        if self._template.writes or (io := self._reader(principal, begun_s)) is None:
+            return None
+        result, _ = self._run(principal, io, values, begun_s)
+        if result is not None:
+            self._executor.meter.repeated("select", begun_s)
+        return result
+
+    def update(self, principal: Principal, values: list[Any]) -> Result | None:
+        """Commit a short UPDATE, if no constraint, limit or audit applies to it. It can raise ``EngineError``."""
+        executor = self._executor
+        if not self._is_plain_update or executor.space.is_limited or executor.hold.call is not None:
+            return None
+        begun_s = monotonic()
+        if (io := self._reader(principal, begun_s)) is None:
+            return None
+        result, statement = self._run(principal, io, values, begun_s)
+        if result is None or statement.last is None or len(io.writes) != 1:
+            return None
+        indexes = executor.engine.indexes.of(io.writes[0].namespace).values()
+        reads_files = any(index.is_stored or not index.complete for index in indexes)
+        if reads_files or statement.last.table or any(reach is not None for _, _, reach in statement.last.opened):
+            self._is_plain_update = False
+            return None
+        if not commit(executor.engine, io, result):
+            return None
+        executor.meter.repeated("update_rows", begun_s)
+        return result
+
+    def steps(self, values: list[Any]) -> Steps:
+        """Return the steps that run the function in a transaction, or else the statement as an ordinary request."""
+        template = self._template
+        executor = self._executor
+
+        async def statement(transaction: Transaction, call: Call) -> Result:
+            result = await prepared.repeat(executor.kept, transaction, call, self._shape, self._filled(values))
+            if result is not None:
+                return result
+            call.request = call.statement = template.bind(values)
+            return await executor.statement(template.command)(transaction, call)
+
+        return Steps(statement, 1, template.writes)
+
+    def _reader(self, principal: Principal, now_s: float) -> Reader | None:
+        if self._account is not None and self._account.pace is not None:
+            return None  # the statement may have to wait
+        io = self._newest.reader(now_s)
+        if io is not None:
+            io.user = principal.name
+        return io
+
+    def _run(
+        self, principal: Principal, io: Reader, values: list[Any], begun_s: float
+    ) -> tuple[Result | None, Statement]:
+        statement = self._executor.kept.statement(principal, self._shape)
+        result = statement.run(io, self._filled(values)) if statement.variants else None
+        if monotonic() - begun_s > SLOW_S:
+            statement.wasted()
+        return result, statement
+
+    def _filled(self, values: list[Any]) -> list[Any]:
+        """Return the values of all holes, also of those that never change."""
+        if len(values) == len(self._holes):
+            return values
+        holes = self._holes.copy()
+        for at, value in zip(self._template.changing, values, strict=True):
+            holes[at] = value
+        return holes
