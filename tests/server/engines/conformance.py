@@ -352,6 +352,7 @@ class Conformance:
         assert await self.keys(engine) == ["k"]
 
         await self.commit(engine, Put("a", "later", 1, clock.now() + 1_000_000))
+        clock.advance(0.1)  # a server distrusts the time of a snapshot if a request has waited for a file since then
         snapshot = engine.snapshot()
         revision, time = snapshot.revision, snapshot.time
         snapshot.close()

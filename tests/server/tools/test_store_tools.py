@@ -372,6 +372,7 @@ def test_status_of_a_stopped_store(open_folder: Opener, store: Path, monkeypatch
         "checkpoint_bytes": size,
         "checkpoint_pairs": 1,
         "history": {},
+        "erasure_waits": False,
         "ahead_s": 0,
     }
     monkeypatch.setenv("KVQL_SERVER_DATA", str(store))

@@ -29,6 +29,8 @@ from tests.servers import ADMIN, PASSWORD, WAIT_S, Server
 SHOWS_INDEXES = re.compile("EXPLAIN|DESCRIBE|pg_indexes", re.IGNORECASE)
 OF_OTHER_ROWS = re.compile("^NOTICE: .* would have another result as a time\nHINT: .*\n", re.MULTILINE)
 """A notice about a pair that does not match, which an index does not read."""
+OF_SKIPPED_FIELDS = re.compile("^NOTICE: no row has a field .*\n", re.MULTILINE)
+"""After OR, only the pairs that fail the first condition are asked for a field."""
 COMPARED = re.compile(r"\b([a-z]\w*(?:\.[a-z]\w*)*) *(?:[<>=^]|IN|LIKE|BETWEEN)", re.IGNORECASE)
 WRITERS = 64
 ADDRESSES = 300
@@ -165,6 +167,12 @@ def test_declared_fields_give_the_same_answers() -> None:
             assert plain == indexed, asked
 
 
+def without_other_rows(block):
+    """Return the output of a statement without the notices about pairs that an index does not read."""
+    shown = OF_OTHER_ROWS.sub("", block.shown())
+    return OF_SKIPPED_FIELDS.sub("", shown) if " OR " in block.statement else shown
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("path", harness.scripts(), ids=lambda path: f"{path.parent.name}/{path.stem}")
 @pytest.mark.sampled(4)
@@ -177,7 +185,7 @@ def test_golden_scripts_answer_as_without_indexes(path: Path, tmp_path: Path) ->
     def blocks(folder: Path) -> list[tuple[str, str]]:
         with kvql.connect(str(folder), autocommit=True) as first:
             made = harness.through_api(script, lambda _: kvql.Connection(first._client.sibling(), autocommit=True))
-        shown = [(block.statement, OF_OTHER_ROWS.sub("", block.shown())) for block in made]
+        shown = [(block.statement, without_other_rows(block)) for block in made]
         return [one for one in shown if not SHOWS_INDEXES.search(one[0])]
 
     expected = blocks(tmp_path / "pairs")

@@ -104,7 +104,7 @@ def test_the_plan_is_a_picture(console, admin):
 def test_a_change_shows_its_dry_run_first(console, admin):
     text = "USE stock; PUT a 1; UPDATE a (value + 1) -- one more\n; DELETE FROM orders WHERE city = 'Ulm'"
     console.run(text)
-    expect(console["dialog h2"]).to_have_text("This changes 13 pairs")
+    expect(console["dialog h2"]).to_have_text("This changes 13 pairs in 2 tables")
     expect(console["dialog li"].nth(1)).to_have_text("UPDATEa1→2")
     console.answer("Escape")
     assert admin.query("SHOW NAMESPACES").rows == [["orders", "admin", 500]]

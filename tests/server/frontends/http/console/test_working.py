@@ -148,6 +148,6 @@ def test_an_import_names_the_key_that_it_has_found(console):
 
 def test_a_query_that_writes_asks_first(console, admin):
     console.run("WITH gone AS (DELETE FROM orders RETURNING key) SELECT count(*) FROM gone")
-    expect(console["dialog h2"]).to_have_text("Carry this out?")
+    expect(console["dialog h2"]).to_have_text("This changes 500 pairs")
     console.answer("Escape")
     assert admin.query("SELECT count(*) FROM orders").rows == [[500]]
