@@ -82,6 +82,7 @@ def test_the_index_of_operations_lists_every_page() -> None:
     assert sorted(operations.PAGES) == sorted((ROOT / "docs" / "operations").glob("*.md"))
 
 
+@pytest.mark.long
 def test_the_tasks_of_operations_work_on_a_server(server: Server, tmp_path: Path) -> None:
     passwords = dict(PASSWORDS)
     found = re.findall(r"^```kvql-server user=(\w+)\n(.*?)^```", operations.TEXT, re.MULTILINE | re.DOTALL)
@@ -98,6 +99,7 @@ def test_the_tour_of_the_readme_works_in_one_session(tmp_path: Path) -> None:
     assert transcript(tour, lambda _: examples.connect(), tmp_path) == re.sub(r"\n+> ", "\n\n> ", tour).strip()
 
 
+@pytest.mark.long
 def test_the_tour_of_the_readme_works_as_typed(tmp_path: Path) -> None:
     environment = {"HOME": str(tmp_path), "PATH": os.environ["PATH"], "TERM": "xterm", "LANG": "C.UTF-8"}
     terminal = Terminal([":memory:"], environment, tmp_path)
@@ -129,6 +131,7 @@ def test_statements(block: Block) -> None:
             connection.execute(statement)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("block", blocks("python"))
 def test_program(block: Block, tmp_path: Path) -> None:
     for _ in range(2 if block.page == ROOT / "README.md" else 1):  # the README says that it can be run again

@@ -6,6 +6,8 @@ import ast
 import re
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs" / "guarantees.md").read_text(encoding="utf-8")
 TEST = re.compile(r"`(tests/[\w/]+\.py)::(\w+(?:::\w+)?)`")
@@ -25,6 +27,7 @@ def names(path: Path) -> set[str]:
     return found
 
 
+@pytest.mark.long
 def test_every_named_test_exists() -> None:
     named = TEST.findall(PAGE + (ROOT / "CONTRIBUTING.md").read_text(encoding="utf-8"))
     assert len(named) > 20

@@ -105,6 +105,7 @@ def test_every_column_is_told() -> None:
     assert [KEY, VALUE, *(f"{KEY}.{name}" for name in METADATA)] == list(COLUMNS)
 
 
+@pytest.mark.long
 def test_the_reference_is_up_to_date() -> None:
     assert make_reference.drifted(make_reference.made()) == [], "run: make reference"
 

@@ -59,6 +59,7 @@ def test_both_examples_survive_a_kill(server: Server, tmp_path: Path) -> None:
         assert dict(connection.execute("SHOW DATA").fetchall()) == files
 
 
+@pytest.mark.long
 def test_the_unicode_script_has_one_statement_for_each_character() -> None:
     unicode = example("make_unicode")
     lines = list(unicode.script("unicode"))

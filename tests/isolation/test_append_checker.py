@@ -92,6 +92,7 @@ def test_an_anomaly_names_its_transactions() -> None:
     assert "0 -rw-> 1" in found.text and "1 -rw-> 0" in found.text and "Append(key='x', element=2)" in found.text
 
 
+@pytest.mark.long
 def test_a_long_cycle_is_found() -> None:
     """The cycle is longer than Python's recursion limit."""
     n = 5000

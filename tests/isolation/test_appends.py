@@ -111,6 +111,7 @@ def test_without_guards_updates_are_lost(engine: str, tmp_path: Path, monkeypatc
     assert {"lost", "incompatible order"} <= names_of_a_run(engine, tmp_path)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 def test_without_ranges_there_are_phantoms(engine: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     owner, name, answer = NO_RANGES[engine]
@@ -120,6 +121,7 @@ def test_without_ranges_there_are_phantoms(engine: str, tmp_path: Path, monkeypa
     assert found.isdisjoint({"lost", "incompatible order", "G0", "G1a", "G1b", "G1c"}), "keys were validated"
 
 
+@pytest.mark.quick(1)
 @pytest.mark.parametrize("engine", ENGINES)
 def test_a_changing_snapshot_is_noticed(engine: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Read always the newest state, as in READ COMMITTED. Transactions that write are still validated."""

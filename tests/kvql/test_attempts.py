@@ -55,6 +55,7 @@ def test_leaving_a_block_before_a_retry_is_an_error(target: dict[str, Any]) -> N
         assert one.execute("GET visits").fetchone() == ("visits", 11)
 
 
+@pytest.mark.long
 def test_the_pause_between_attempts_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     """If the pause always doubled, the thirtieth would last a month."""
     longest: list[float] = []

@@ -25,6 +25,7 @@ def auto(target: dict[str, Any]) -> Iterator[dbapi.Connection]:
         yield made
 
 
+@pytest.mark.long
 def test_unread_rows_do_not_abort_the_transaction(con: dbapi.Connection) -> None:
     con.executemany("PUT ? ?", ((f"k{i:05}", i) for i in range(30_000)))
     with con.cursor() as cur:
@@ -35,6 +36,7 @@ def test_unread_rows_do_not_abort_the_transaction(con: dbapi.Connection) -> None
     con.commit()
 
 
+@pytest.mark.long
 def test_rows_that_are_not_needed_are_not_sent(con: dbapi.Connection) -> None:
     con.executemany("PUT ? ?", ((f"k{i:05}", "x" * 500) for i in range(30_000)))
     con.commit()
@@ -69,6 +71,7 @@ def test_closing_in_any_order(con: dbapi.Connection) -> None:
         unread.fetchone()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("statement", ["PUT ? ?", "INSERT INTO main VALUES (?, ?)"])
 def test_the_rows_before_an_exception_are_executed(auto: dbapi.Connection, statement: str) -> None:
     def rows() -> Iterator[tuple[str, int]]:

@@ -56,6 +56,7 @@ def run(code: str, *arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True, timeout=WAIT_S, check=False)
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="this system has no fork")
 @pytest.mark.parametrize(
     "place",
@@ -96,6 +97,7 @@ owner = Owner()
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("work", ["writes", "nothing"])
 def test_a_connection_can_be_closed_while_python_exits(target: dict[str, Any], work: str) -> None:
     done = run(EXIT, json.dumps(target), work)
@@ -137,6 +139,7 @@ if sys.argv[1] == "generator":
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("finalizer", ["object", "generator"])
 def test_a_finalizer_can_run_the_first_statement_of_its_kind(finalizer: str) -> None:
     done = run(LAST_WORDS, finalizer)
@@ -190,6 +193,7 @@ print([name for name in set(sys.modules) - before if name.startswith("kvql_serve
 """
 
 
+@pytest.mark.long
 def test_no_statement_imports_after_all_is_loaded() -> None:
     """A server relies on this."""
     done = run(ALL, *STATEMENTS)
@@ -213,6 +217,7 @@ OPTIONAL = (
 """Modules that are loaded by a connection, or need large or optional packages."""
 
 
+@pytest.mark.long
 def test_all_imports_inside_functions_are_listed() -> None:
     """If this fails, add the module to ``LATER`` in ``kvql.imports`` or in ``kvql_server``."""
     loaded = set(run(LOADED).stdout.split())

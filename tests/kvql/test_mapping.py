@@ -31,6 +31,7 @@ def ttl_of(store: kvql.Store, key: str) -> timedelta | None:
         return con.execute("SELECT key.ttl WHERE key = ?", [key]).fetchall()[0][0]
 
 
+@pytest.mark.long
 def test_it_agrees_with_a_dict(store: kvql.Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mapping, "PAGE_ROWS", 2)
     keys = ["a", "ann@example.com", "two words", "x'; DELETE a; --", '"', "?", "%", "1", "ü"]
@@ -177,6 +178,7 @@ def test_an_existing_namespace_keeps_its_rules(target: dict[str, Any]) -> None:
         kvql.open(**target, namespace="a\" WITH (keys = 'text') --")
 
 
+@pytest.mark.long
 def test_a_user_who_may_only_read(server: Server) -> None:
     with server.connect() as admin:
         admin.executescript(
@@ -194,6 +196,7 @@ def test_a_star_import_leaves_the_open_of_python() -> None:
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True).stdout == "True Store\n"
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="this system has no fork")
 def test_forked_workers_share_a_store(target: dict[str, Any]) -> None:
     code = """

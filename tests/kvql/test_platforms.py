@@ -37,11 +37,13 @@ def on_windows(cwd: Path, module: str, *arguments: str) -> subprocess.CompletedP
     )
 
 
+@pytest.mark.long
 def test_a_store_in_memory_works_on_windows(tmp_path: Path) -> None:
     done = on_windows(tmp_path, "kvql_shell.main", ":memory:", "-c", "PUT a 1; SELECT value WHERE key ~ '^a'")
     assert (done.returncode, done.stdout) == (0, "value\n1\n"), done.stderr
 
 
+@pytest.mark.long
 def test_columns_in_memory_work_on_windows(tmp_path: Path) -> None:
     (tmp_path / "rows.csv").write_text("n,rest\n" + "".join(f"{n},{n % 2}\n" for n in range(20_000)))
     done = on_windows(tmp_path, "kvql_shell.main", "rows.csv", "-c", "SELECT sum(rest)")
@@ -51,12 +53,14 @@ def test_columns_in_memory_work_on_windows(tmp_path: Path) -> None:
     assert (done.returncode, "columns" in done.stdout) == (0, True), done.stderr
 
 
+@pytest.mark.long
 def test_a_folder_is_refused_on_windows(tmp_path: Path) -> None:
     done = on_windows(tmp_path, "kvql_shell.main", "./shop", "-c", "PUT a 1")
     assert done.returncode != 0 and "stores in folders need Linux or macOS" in done.stderr
     assert "Traceback" not in done.stderr and not list(tmp_path.iterdir())
 
 
+@pytest.mark.long
 def test_the_server_is_refused_on_windows(tmp_path: Path) -> None:
     assert "users" in on_windows(tmp_path, "kvql_server.main", "--help").stdout
     done = on_windows(tmp_path, "kvql_server.main", "start")
@@ -64,6 +68,7 @@ def test_the_server_is_refused_on_windows(tmp_path: Path) -> None:
     assert "Traceback" not in done.stderr and not list(tmp_path.iterdir())
 
 
+@pytest.mark.long
 def test_the_server_runs_without_uvloop(tmp_path: Path) -> None:
     """It uses asyncio's own event loop until SIGTERM."""
     code = "import sys; sys.modules['uvloop'] = None; from kvql_server.main import main; main()"

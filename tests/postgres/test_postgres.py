@@ -53,6 +53,7 @@ def test_only_the_notation_may_differ() -> None:
         assert not compare.are_equal([[1], [1]], other, is_ordered=False)
 
 
+@pytest.mark.long
 def test_the_cases_cover_the_language() -> None:
     text = "\n".join(" ".join(case(seed, number)[:2]) for seed in (1, 2, 3) for number in range(COUNT))
     constructs = (

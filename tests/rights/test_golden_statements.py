@@ -68,6 +68,7 @@ def requests(rng: random.Random, count: int) -> list[pb.Request]:
     return found
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
 def test_hidden_pairs_change_no_answer(seed: int) -> None:
     full, visible = session(OWN), session(("aside", "others"))

@@ -14,6 +14,7 @@ from kvql.errors import Error
 TEXTS = st.text("ab%_\\'\ud7ff\ue000\uffff\U0010ffff", max_size=4)
 
 
+@pytest.mark.long
 @given(prefixes=st.lists(TEXTS, min_size=1, max_size=4), key=TEXTS, start=TEXTS, end=st.none() | TEXTS)
 def test_keys_with_one_of_some_prefixes(prefixes: list[str], key: str, start: str, end: str | None) -> None:
     keys, covered = Keys(prefixes), any(map(key.startswith, prefixes))
@@ -24,6 +25,7 @@ def test_keys_with_one_of_some_prefixes(prefixes: list[str], key: str, start: st
     assert ranges == sorted(ranges, key=lambda one: one[0])
 
 
+@pytest.mark.long
 @given(prefix=TEXTS, key=TEXTS)
 def test_a_grant_covers_the_keys_that_are_like_its_pattern(prefix: str, key: str) -> None:
     pattern = pattern_of(prefix)

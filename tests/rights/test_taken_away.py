@@ -176,6 +176,7 @@ class Interrupted(Work):
             then()
 
 
+@pytest.mark.quick(12)
 @pytest.mark.parametrize(("text", "taken"), combined(
     "INSERT INTO shop VALUES ('k', 1)", "INSERT INTO own SELECT key, value FROM shop",
     "UPDATE shop SET value = 0", "DELETE FROM shop WHERE value > 7 RETURNING *",

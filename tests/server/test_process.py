@@ -48,6 +48,7 @@ def command(server: Server, *arguments: str, stdin: str = "") -> subprocess.Comp
     )
 
 
+@pytest.mark.long
 def test_a_port_in_use(stopped: Server) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
@@ -80,6 +81,7 @@ asyncio.run(main())
     assert int(subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout) >= 40_090
 
 
+@pytest.mark.long
 def test_two_servers_on_one_port(stopped: Server, tmp_path: Path) -> None:
     first = Server(tmp_path / "first", engine="memory").start()
     try:
@@ -149,6 +151,7 @@ def test_made_certificates(stopped: Server) -> None:
     assert done.stdout.strip() == "server.pem: OK"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("users", "what"),
     [
@@ -177,6 +180,7 @@ def test_known_passwords_are_for_loopback_only(tmp_path: Path, stopped: Server) 
     assert start(stopped, "--data", str(tmp_path), "--listen", "0.0.0.0:0")[0] == exits.USERS
 
 
+@pytest.mark.long
 def test_plain_text_is_for_loopback_only(stopped: Server) -> None:
     assert start(stopped, "--plain-text", "--listen", "0.0.0.0:0")[0] == exits.USAGE
 
@@ -193,6 +197,7 @@ def with_plain_passwords(server: Server) -> Server:
     return server
 
 
+@pytest.mark.long
 def test_passwords_become_hashes_in_place(tmp_path: Path) -> None:
     server = with_plain_passwords(Server(tmp_path / "s", engine="memory")).start()
     try:
@@ -253,6 +258,7 @@ def test_a_password_file_that_others_can_read(tmp_path: Path) -> None:
     assert command(server, *arguments).stdout == "added user ann\n"
 
 
+@pytest.mark.long
 def test_a_folder_that_others_can_enter_is_closed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     server = Server(tmp_path)
     server.data.mkdir()
@@ -298,6 +304,7 @@ def test_sigterm_ends_open_sessions_and_keeps_commits(tmp_path: Path) -> None:
     assert server.stop() == 0
 
 
+@pytest.mark.long
 def test_garbage_on_the_port(tmp_path: Path) -> None:
     server = Server(tmp_path / "s", engine="memory").start()
     try:
@@ -317,6 +324,7 @@ def test_garbage_on_the_port(tmp_path: Path) -> None:
         assert server.stop() == 0
 
 
+@pytest.mark.long
 def test_no_secret_is_logged(tmp_path: Path) -> None:
     server = with_plain_passwords(Server(tmp_path / "s", engine="memory", arguments=("--log-format", "json"))).start()
     wire = Wire(server)

@@ -104,6 +104,7 @@ def content(error: Error, namespace: str) -> tuple[object, ...]:
     )
 
 
+@pytest.mark.quick(44)
 @pytest.mark.parametrize("namespace", ["owned", "declared"])
 @pytest.mark.parametrize("name", _variants())
 def test_another_users_namespace_looks_missing(people: dict[str, Wire], name: str, namespace: str) -> None:

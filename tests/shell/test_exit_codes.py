@@ -25,6 +25,7 @@ def test_fine(kvql: Kvql) -> None:
     assert (done.returncode, done.stdout, done.stderr) == (0, "key\tvalue\na\t1\n", "")
 
 
+@pytest.mark.long
 def test_commands_and_files_in_the_order_of_the_command_line(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "a.kvql").write_text("PUT a 1;\nGET a;\n")
     done = kvql(":memory:", "-c", "COUNT", "-f", "a.kvql", "-c", "COUNT", "--no-header")
@@ -46,6 +47,7 @@ def test_a_subcommand_must_come_first(kvql: Kvql) -> None:
     assert "must come first" in done.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["missing.kvql", "."])
 def test_a_file_that_is_not_there_or_a_folder(kvql: Kvql, name: str) -> None:
     for arguments in (("run", name, ":memory:"), (":memory:", "-c", "PUT a 1", "-f", name), ("check", name)):
@@ -55,6 +57,7 @@ def test_a_file_that_is_not_there_or_a_folder(kvql: Kvql, name: str) -> None:
         assert done.stdout == ""
 
 
+@pytest.mark.long
 def test_a_target_where_the_file_should_stand(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "a.kvql").write_text("PUT a 1;")
     (tmp_path / "store").mkdir()
@@ -70,6 +73,7 @@ def test_a_target_where_the_file_should_stand(kvql: Kvql, tmp_path: Path) -> Non
         assert secret.returncode == 1 and "hush" not in secret.stderr, "never a password in a message"
 
 
+@pytest.mark.long
 def test_a_file_where_a_folder_should_stand(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "a.kvql").write_text("PUT a 1;")
     for arguments in (("a.kvql",), ("a.kvql", "-c", "COUNT"), ("run", "a.kvql", "a.kvql"), ("ping", "a.kvql")):
@@ -113,6 +117,7 @@ def test_no_password_and_no_terminal(kvql: Kvql) -> None:
     assert "KVQL_PASSWORD" in done.stderr
 
 
+@pytest.mark.long
 def test_a_password_in_argv_is_warned_of(kvql: Kvql) -> None:
     flags = ("--username", "ann", "--password", "x")
     for arguments in (("kvql://ann:x@localhost:1/s",), ("kvql://localhost:1/s", *flags)):
@@ -151,6 +156,7 @@ def test_conflict(kvql: Kvql) -> None:
     assert exits.code(errors.error(errors.CONFLICT, "x")) == 5
 
 
+@pytest.mark.long
 def test_continue_goes_on_and_still_fails(kvql: Kvql) -> None:
     done = kvql(":memory:", "--continue", "-c", "PUT a 1; PUT a 2; PUT b 1; COUNT", "-c", "GET a")
     assert done.returncode == 3
@@ -194,6 +200,7 @@ def test_no_escape_sequences_and_no_prompt_toolkit_in_a_pipe(kvql: Kvql) -> None
     assert "kvql_shell.scripts.script" in done.stderr
 
 
+@pytest.mark.long
 def test_the_option_c_imports_little(environ: Environ) -> None:
     code = (
         "import sys; from kvql_shell.main import main; main([':memory:', '-c', 'COUNT']);"
@@ -254,6 +261,7 @@ def test_json_of_several_statements(kvql: Kvql) -> None:
     ]
 
 
+@pytest.mark.long
 def test_the_output_of_format_kvql_restores_the_pairs(kvql: Kvql) -> None:
     script = "PUT a 1, n (NULL), f (1e3), b (x'1fff'), t ('5'), d 1.50, s 'it''s; two', j {\"a\": [1, null]};"
     first = kvql(":memory:", "--format", "kvql", "-c", script, "-c", "SHOW DATA")
@@ -295,6 +303,7 @@ def test_a_start_imports_little(environ: Environ) -> None:
     assert int(done.stdout.split()[-1]) < MODULES_MAX
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("form", ["json", "jsonl"])
 @pytest.mark.parametrize("way", ["-c", "run"])
 def test_two_columns_of_one_name_are_refused_before_the_statement_is_sent(
@@ -346,6 +355,7 @@ sys.exit(main())
     assert (done.returncode, done.stderr) == (130, "")
 
 
+@pytest.mark.long
 def test_an_export_to_a_closed_pipe(kvql: Kvql, tmp_path: Path) -> None:
     """It ends as other output does, although EXPORT writes the file itself."""
     (tmp_path / "a.kvql").write_text("".join(f"PUT k{i} {i};\n" for i in range(20_000)))

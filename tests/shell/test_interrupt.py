@@ -113,6 +113,7 @@ def test_an_interrupt_is_reported_once(client: Client) -> None:
     assert summary(Outcome(done=1, failed=3, ended=True)) == "1 statement carried out, 3 failed"
 
 
+@pytest.mark.long
 def test_a_line_shows_that_a_statement_is_running(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(waiting, "_AFTER_S", 0.0)
     out = io.StringIO()

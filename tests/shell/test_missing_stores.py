@@ -45,6 +45,7 @@ def test_other_names_are_stores(name: str) -> None:
     assert not Target(name).is_missing
 
 
+@pytest.mark.long
 def test_a_missing_data_file_needs_create(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "sales.csv").write_text("n\n1\n")
     (tmp_path / "q.sql").write_text("COUNT")

@@ -67,12 +67,14 @@ def test_a_new_store_on_purpose(kvql: Kvql, tmp_path: Path) -> None:
         assert kvql(store, "--no-header", "-c", "GET a").stdout == "a\t1\n", "it opens with its plain name"
 
 
+@pytest.mark.long
 def test_the_source_of_a_copy_is_not_created(kvql: Kvql, tmp_path: Path) -> None:
     done = kvql("copy", "shpo", ":memory:")
     assert (done.returncode, os.listdir(tmp_path)) == (2, [])
     assert "there is no folder shpo" in done.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "login",
     [("--username", "nobody", "--password", "wrong"), ("--password-file", "a.kvql"), ("--ca", "ca"), ("--plain-text",)],
@@ -85,6 +87,7 @@ def test_a_login_needs_a_server(kvql: Kvql, tmp_path: Path, login: tuple[str, ..
         assert "a login needs a server, but no target is given" in done.stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("store", [":memory:", "./shop"])
 def test_a_login_for_a_store_without_a_server_is_ignored_with_a_warning(kvql: Kvql, store: str) -> None:
     done = kvql(store, "--user", "nobody", "--no-header", "-c", "PUT a 1; GET a")

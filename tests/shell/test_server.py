@@ -79,12 +79,14 @@ def remote(server: Server, kvql: Kvql) -> Kvql:
     return run
 
 
+@pytest.mark.long
 def test_fine(server: Server, remote: Kvql) -> None:
     done = remote(f"{server.url}/fine", "-c", "PUT a 1; GET a; COUNT")
     assert (done.returncode, done.stdout) == (0, "key\tvalue\na\t1\ncount\n1\n"), done.stderr
     assert remote(server.url, "-c", "COUNT").returncode == 3
 
 
+@pytest.mark.long
 def test_failed_and_syntax(server: Server, remote: Kvql) -> None:
     done = remote(f"{server.url}/failed", "-c", "PUT a 1; PUT a 2; COUNT")
     assert (done.returncode, done.stdout) == (3, "")
@@ -93,6 +95,7 @@ def test_failed_and_syntax(server: Server, remote: Kvql) -> None:
     assert remote(f"{server.url}/failed", "-c", "GET a; SELCT").returncode == 4
 
 
+@pytest.mark.long
 def test_login(server: Server, kvql: Kvql, tmp_path: Path) -> None:
     wrong = kvql(server.url, "-c", "COUNT", env={"KVQL_PASSWORD": "wrong", "KVQL_CA": server.ca})
     assert wrong.returncode == 2
@@ -116,6 +119,7 @@ def test_a_certificate_that_is_not_trusted(server: Server, kvql: Kvql, tmp_path:
     assert done.stderr.startswith("ERROR 08001: ")
 
 
+@pytest.mark.long
 def test_a_server_without_tls(kvql: Kvql, tmp_path: Path) -> None:
     """The error names the option that connects."""
     plain = PlainServer(tmp_path / "plain", arguments=("--plain-text",)).start()
@@ -140,6 +144,7 @@ def test_ping(server: Server, remote: Kvql) -> None:
     assert remote("ping", "kvql://admin@localhost:1").returncode == 2
 
 
+@pytest.mark.long
 def test_conflict(server: Server, remote: Kvql, environ: Environ) -> None:
     target = f"{server.url}/conflict"
     assert remote(target, "-c", "PUT a 1").returncode == 0
@@ -163,6 +168,7 @@ def test_conflict(server: Server, remote: Kvql, environ: Environ) -> None:
     assert "ERROR 40001" in stderr
 
 
+@pytest.mark.long
 def test_run_is_exact(server: Server, remote: Kvql, tmp_path: Path) -> None:
     script = tmp_path / "many.kvql"
     lines = [f"PUT k{i} {i};" for i in range(5000)]
@@ -178,6 +184,7 @@ def test_run_is_exact(server: Server, remote: Kvql, tmp_path: Path) -> None:
     assert remote(f"{server.url}/exact", "--no-header", "-c", "COUNT LIKE 'x%'").stdout == "3000\n"
 
 
+@pytest.mark.long
 def test_run_with_continue(server: Server, remote: Kvql, tmp_path: Path) -> None:
     script = tmp_path / "some.kvql"
     script.write_text("PUT a 1;\nPUT a 2;\nSELCT;\nPUT b 3;\nGET b;\nGET c;\n")
@@ -198,6 +205,7 @@ def big(server: Server) -> str:
     return target
 
 
+@pytest.mark.long
 def test_a_long_result_takes_bounded_memory(server: Server, big: str, environ: Environ) -> None:
     code = (
         "import resource, sys; from kvql_shell.main import main; code = main(sys.argv[1:]);"
@@ -219,6 +227,7 @@ def test_a_long_result_takes_bounded_memory(server: Server, big: str, environ: E
     assert resource.getpagesize() > 0
 
 
+@pytest.mark.long
 def test_interrupt_cancels_in_the_server(server: Server, big: str, environ: Environ) -> None:
     """The statements after the cancelled one do not run, and the connection stays usable."""
     process = subprocess.Popen(

@@ -51,6 +51,7 @@ def test_a_second_shell(first: Terminal, terminal: Callable[..., Terminal], kvql
     first.wait_for("     3\n(1 row)")
 
 
+@pytest.mark.long
 def test_a_watch_survives_the_first_shell(first: Terminal, store: Path) -> None:
     with connect(store) as writer, connect(store) as watcher:
         with watcher.watch("WATCH main") as events:

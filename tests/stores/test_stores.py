@@ -34,6 +34,7 @@ def test_constraints_sequences_and_views_still_work(tmp_path: Path) -> None:
                 connection.execute(f"INSERT INTO task_lists VALUES ({row})")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("made", STORES, ids=lambda path: path.name)
 def test_users_log_in(made: Path, tmp_path: Path) -> None:
     server = Server(tmp_path)

@@ -16,6 +16,7 @@ def tables() -> Tables:
     return Tables(compiled())
 
 
+@pytest.mark.long
 def test_builders_take_the_children_of_their_rules(tables: Tables) -> None:
     assert check_builders(tables) == []
 

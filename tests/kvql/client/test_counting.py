@@ -16,6 +16,7 @@ CALLERS, TIMES = 64, 5
 COUNT = "UPSERT visits (coalesce(value, 0) + 1)"
 
 
+@pytest.mark.long
 def test_64_tasks_on_8_connections(target: dict[str, Any]) -> None:
     async def count(con: kvql.aio.Connection) -> None:
         for _ in range(TIMES):
@@ -65,6 +66,7 @@ def test_executemany_counts_each_set_of_parameters(target: dict[str, Any], autoc
         assert (con.get("a"), con.get("b")) == (7, 10)
 
 
+@pytest.mark.long
 def test_a_script_counts_each_statement(target: dict[str, Any]) -> None:
     with open_client(**target) as client:
         statements = kvql.parse("PUT a 0;" + "UPDATE a (value + 1);" * 500 + "UPSERT a (value + 1), b (key);" * 2)

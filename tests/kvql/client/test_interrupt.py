@@ -135,12 +135,14 @@ def everywhere(client: Client, work: Callable[[], object]) -> None:
         check(client, pressed_at(number, work))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("statement", ["GET k7", "UPSERT k7 1", "COUNT LIKE '%5%5%'", "SELECT key WHERE value > 5"])
 def test_a_statement_at_every_moment(client: Client, statement: str) -> None:
     client.run_rows("UPSERT ? ?", [(f"k{i}", i) for i in range(500)])
     everywhere(client, lambda: list(client.run(statement).rows))
 
 
+@pytest.mark.long
 def test_a_transaction_at_every_moment(client: Client) -> None:
     client.run("UPSERT k5 5")
 
@@ -152,6 +154,7 @@ def test_a_transaction_at_every_moment(client: Client) -> None:
     everywhere(client, work)
 
 
+@pytest.mark.long
 def test_many_statements_at_every_moment(client: Client) -> None:
     client.run("UPSERT k5 5")
     statements = [(statement, None) for statement in kvql.parse("UPSERT a 1; UPSERT b 2; GET a; UPSERT c 3; GET b;")]

@@ -114,6 +114,7 @@ def script(rng: random.Random) -> str:
     return "".join(made)
 
 
+@pytest.mark.quick(12)
 @pytest.mark.parametrize("seed", range(20))
 def test_the_same_messages_and_the_same_outcomes(seed: int) -> None:
     compare(script(random.Random(seed)))

@@ -77,6 +77,7 @@ def test_names_are_written_once() -> None:
     assert list(program.names) == ["age"] and len(program.steps) == 1001
 
 
+@pytest.mark.long
 def test_neither_length_nor_depth_overflows() -> None:
     wide = ast.Chain(L(0), tuple(("+", L(i)) for i in range(100_000)))
     assert len(compile_expression(wide, Parameters()).steps) == 200_001

@@ -68,6 +68,7 @@ def csv_of(rng: random.Random, pairs: dict[str, dict[str, Any]]) -> tuple[str, s
     return end.join(above + lines) + rng.choice([end, ""]), lines[-1]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(5))
 def test_tables(load: Importer, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     rng = random.Random(seed)
@@ -92,6 +93,7 @@ def value(rng: random.Random, depth: int) -> Any:
     return None if kind == "null" else cell(rng, kind)
 
 
+@pytest.mark.quick(1)
 @pytest.mark.parametrize("seed", range(5))
 def test_json(load: Importer, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     rng = random.Random(seed)

@@ -114,6 +114,7 @@ def definition(client: Client, namespace: str) -> list[Any]:
 # ── .kvql ─────────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("clause", ["", "TTL 1h"])
 def test_a_copy(client: Client, clause: str) -> None:
     fill(client, [*MEMBERS, *OTHERS, "\x01\r'\\" * 10 + "\x02" * 900_000], clause)
@@ -185,6 +186,7 @@ def test_a_damaged_definition(client: Client, tmp_path: Path, text: str) -> None
 # ── losses ────────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("form", ["csv", "tsv", "json", "ndjson"])
 def test_a_file_comes_back_the_same_or_has_a_notice(client: Client, form: str) -> None:
     chance, outcomes = random.Random(form), set()

@@ -63,6 +63,7 @@ def test_timeout(folder: Path) -> None:
         con.execute("IMPORT FROM 'many.csv'", timeout=0.001)
 
 
+@pytest.mark.long
 async def test_asyncio(folder: Path) -> None:
     async with kvql.aio.connect(":memory:", files=folder) as con:
         statement = "IMPORT FROM 'many.csv' INTO other ON CONFLICT DO NOTHING"

@@ -42,6 +42,7 @@ def test_the_message_has_the_types_and_no_escape_sequence(tmp_path: Path) -> Non
         assert run(client, f"IMPORT FROM '{tmp_path}/a.csv'")[0] == exits.FAILED
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "data"),
     [("-", b"key;n\na;1\n"), ("/dev/stdin", gzip.compress(b'{"key":"a","n":1}'))],
@@ -53,6 +54,7 @@ def test_standard_input(tmp_path: Path, name: str, data: bytes) -> None:
     assert done.stdout == b"n\n1\n"
 
 
+@pytest.mark.long
 def test_control_c(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Ctrl-C ends an IMPORT. The same statement with ON CONFLICT DO NOTHING writes the rest."""
     (tmp_path / "many.csv").write_text("key,value\n" + "".join(f"k{i},{i}\n" for i in range(30_000)))

@@ -180,6 +180,7 @@ QUERIES = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["a.jsonl", "a.csv"])
 @pytest.mark.parametrize("columnar_rows", [1, 10**9], ids=["vectors", "lists"])
 def test_a_file_answers_as_its_import(
@@ -240,6 +241,7 @@ async def test_asyncio(tmp_path: Path) -> None:
             await con.execute("FROM 'none.csv'")
 
 
+@pytest.mark.long
 def test_on_a_server(tmp_path: Path, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     """Only the named columns travel, also in several requests, and need no right to write."""
     varied(tmp_path, 5000)

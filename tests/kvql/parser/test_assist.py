@@ -52,6 +52,7 @@ def test_examples_of_offers() -> None:
     assert expected("PUT k 'an open te", 17).keywords == ()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_colours_cover_everything(seed: int) -> None:
     for text in [*derived.statements(seed, 150), *derived.broken(seed, 250)]:

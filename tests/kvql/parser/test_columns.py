@@ -102,6 +102,7 @@ def quick(stream: Iterable[str]) -> tuple[list[Read], int]:
     return found, taken
 
 
+@pytest.mark.quick(15)
 @pytest.mark.parametrize("seed", range(60))
 def test_columns_and_statements_read_the_same(seed: int) -> None:
     rng = random.Random(seed)
@@ -188,6 +189,7 @@ def test_ordinary_scripts_are_read_as_columns() -> None:
     assert len(sizes) < 10
 
 
+@pytest.mark.long
 def test_small_texts() -> None:
     """Try every short text of some characters. Where columns accept it, the parser must give the same result."""
     signs = ("a", "e", "5", " ", "'", ";", "-", "/", "*", "?", ":", ",", "\n")

@@ -115,10 +115,12 @@ def states() -> States:
     return States(read_grammar(), "script")
 
 
+@pytest.mark.long
 def test_no_word_is_taken_for_a_keyword(states: States) -> None:
     assert states.word_leaks() == set()
 
 
+@pytest.mark.long
 def test_no_terminal_hides_another(states: States) -> None:
     assert states.sample_leaks() == set()
 

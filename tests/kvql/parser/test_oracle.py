@@ -59,11 +59,13 @@ def same(text: str) -> None:
         assert mine == theirs, text
 
 
+@pytest.mark.quick(275)
 @pytest.mark.parametrize("text", corpus.valid())
 def test_corpus(text: str) -> None:
     same(text)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_derived(seed: int) -> None:
     for text in derived.statements(seed, COUNT // 4):
@@ -76,6 +78,7 @@ def test_broken(seed: int) -> None:
         same(text)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_the_fast_parser_accepts_the_same_texts(seed: int) -> None:
     """Both must find syntax errors in the same texts. Other errors come from later checks."""

@@ -86,6 +86,7 @@ def test_derived_statements(seed: int) -> None:
     agree(texts, texts + list(derived.broken(seed, 400)))
 
 
+@pytest.mark.long
 def test_the_corpus() -> None:
     texts = corpus.valid() + corpus.invalid()
     for some in itertools.batched(texts, 40) if hasattr(itertools, "batched") else [texts]:

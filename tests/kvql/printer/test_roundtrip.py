@@ -34,12 +34,14 @@ def check(text: str) -> bool:
     return bool(parsed)
 
 
+@pytest.mark.long
 @ANY
 @given(seeds)
 def test_statements_from_the_grammar(seed: int) -> None:
     check(grammar().statement(random.Random(seed)))
 
 
+@pytest.mark.long
 @ANY
 @given(seeds)
 def test_changed_statements_that_are_still_valid(seed: int) -> None:
@@ -65,6 +67,7 @@ def test_names_have_quotes_where_necessary(text: str, printed: str) -> None:
     assert check(text)
 
 
+@pytest.mark.long
 @ANY
 @given(st.text(min_size=1, max_size=30), st.one_of(st.text(max_size=30), st.integers(), st.booleans(), st.none()))
 def test_keys_and_values_of_any_text(key: str, value: object) -> None:
@@ -82,6 +85,7 @@ def test_keys_and_values_of_any_text(key: str, value: object) -> None:
     assert parse(unparse(ast.Get((pair.key,)))) == (ast.Get((pair.key,)),)
 
 
+@pytest.mark.long
 def test_lines_keep_the_meaning(monkeypatch: pytest.MonkeyPatch) -> None:
     """``kvql fmt`` can break every statement into short lines, and does not change them again."""
     monkeypatch.setattr(layout, "WIDTH", 20)
@@ -101,6 +105,7 @@ def test_lines_keep_the_meaning(monkeypatch: pytest.MonkeyPatch) -> None:
     assert broken > 100
 
 
+@pytest.mark.long
 def test_the_property_is_not_empty() -> None:
     rng = random.Random(7)
     assert sum(check(grammar().statement(rng)) for _ in range(400)) > 150

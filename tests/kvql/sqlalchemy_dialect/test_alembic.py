@@ -61,6 +61,7 @@ def differences(con: sa.Connection, meta: sa.MetaData) -> Any:
     return autogenerate.compare_metadata(context(con, meta), meta)
 
 
+@pytest.mark.long
 def test_generated_migrations_reach_the_model(con: sa.Connection) -> None:
     for meta in (model(), model(later=True), model()):
         steps = autogenerate.produce_migrations(context(con, meta), meta).upgrade_ops
@@ -105,6 +106,7 @@ def test_a_table_of_an_earlier_release_needs_no_migration(con: sa.Connection) ->
     assert differences(con, table.metadata) == []
 
 
+@pytest.mark.long
 def test_relationships_follow_from_reflection(con: sa.Connection) -> None:
     model().create_all(con)
     base = automap_base()

@@ -193,6 +193,7 @@ def test_multiprocessing(server: Server) -> None:
         assert connection.execute("COUNT").fetchone() == (2,)
 
 
+@pytest.mark.long
 @pytest.mark.alone
 async def test_tasks(server: Server) -> None:
     target = {"target": f"{server.url}/main", "password": PASSWORD, "ca": str(server.ca)}
@@ -213,6 +214,7 @@ async def test_tasks(server: Server) -> None:
         assert (await connection.execute("SHOW DATA")).rows == [("a", 3), ("b", 2)]
 
 
+@pytest.mark.long
 def test_a_child_that_cannot_load_grpc_gets_a_hint(server: Server) -> None:
     resource = pytest.importorskip("resource")
 

@@ -152,6 +152,7 @@ async def test_a_cancelled_task_stays_cancelled(faulty: FaultyServer) -> None:
     await transport.close()
 
 
+@pytest.mark.long
 async def test_messages_that_are_being_written(faulty: FaultyServer) -> None:
     """The outcome of messages that may have been sent is unknown. All others are sent on the next connection."""
     transport = await opened(faulty)

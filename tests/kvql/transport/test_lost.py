@@ -182,6 +182,7 @@ def test_a_transaction_with_retries_is_repeated(faulty: FaultyServer) -> None:
         assert caught.value.sqlstate == "08006" and con.get("n") == 1
 
 
+@pytest.mark.long
 def test_a_transaction_with_retries_waits_for_a_server_that_restarts(
     faulty: FaultyServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -208,6 +209,7 @@ def test_a_transaction_with_retries_waits_for_a_server_that_restarts(
         assert caught.value.sqlstate == "08006"
 
 
+@pytest.mark.long
 def test_a_server_that_shuts_down(faulty: FaultyServer) -> None:
     """It refuses requests until the running ones have ended. Only open transactions fail."""
 

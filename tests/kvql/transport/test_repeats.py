@@ -58,6 +58,7 @@ def of(result: Result) -> tuple[Any, ...]:
     return result.row_count, result.completed, result.columns, list(result.rows)
 
 
+@pytest.mark.quick(38)
 @pytest.mark.parametrize("when", ["cut_before", "cut_after"])
 @pytest.mark.parametrize("cuts", [1, 3])
 @pytest.mark.parametrize("statement", STATEMENTS)
@@ -167,6 +168,7 @@ def test_runs_are_repeated(faulty: FaultyServer, client: Client, when: str) -> N
     assert client.run("SELECT DISTINCT key.version FROM main").rows == [(1,)]
 
 
+@pytest.mark.long
 def test_reads_wait_for_the_next_server(faulty: FaultyServer) -> None:
     faulty.service.keeps_outcomes, faulty.service.features = True, ["repeat_runs"]
     with connect(faulty.url, password="secret", insecure=True) as client:
@@ -193,6 +195,7 @@ def test_a_login_that_is_lost_is_repeated(faulty: FaultyServer) -> None:
         assert not service.lost_logins
 
 
+@pytest.mark.long
 def test_a_statement_that_waits_for_the_next_server_can_be_cancelled(faulty: FaultyServer) -> None:
     """Also while the connection still tries to tell a server about the statement before."""
     faulty.service.keeps_outcomes, faulty.service.features = True, ["repeat_runs"]
@@ -299,6 +302,7 @@ def test_many_tasks_on_a_connection_that_keeps_breaking(faulty: FaultyServer) ->
     asyncio.run(main())
 
 
+@pytest.mark.long
 def test_an_idempotency_key_of_the_user(target: dict[str, Any]) -> None:
     with kvql.connect(**target, autocommit=True) as con:
         con.execute("PUT stock 10")

@@ -80,6 +80,7 @@ def test_a_read_is_cancelled(server: Server, con: Any, statement: str) -> None:
         assert other.execute("GET c").fetchone() == ("c", 1), "it is committed: nothing is open in the server"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("statement", WRITES)
 def test_the_outcome_of_a_write_is_unknown(server: Server, con: Any, statement: str) -> None:
     with silence(server):
@@ -97,6 +98,7 @@ def test_an_unsent_write_was_not_executed(server: Server, con: Any) -> None:
     assert con.execute("HAS never").fetchone() == ("never", False)
 
 
+@pytest.mark.quick(1)
 @pytest.mark.parametrize("statement", ["GET a", "UPSERT d 2", "SAVEPOINT s"])
 def test_a_transaction_is_rolled_back(server: Server, con: Any, statement: str) -> None:
     con.execute("BEGIN")
@@ -115,6 +117,7 @@ def test_a_transaction_is_rolled_back(server: Server, con: Any, statement: str) 
         assert other.execute("GET c").fetchone() == ("c", 2)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("statement", "sqlstate"), [("COMMIT", "40003"), ("ROLLBACK", "57014")])
 def test_the_end_of_a_transaction(server: Server, con: Any, statement: str, sqlstate: str) -> None:
     con.execute("BEGIN")
@@ -129,6 +132,7 @@ def test_the_end_of_a_transaction(server: Server, con: Any, statement: str, sqls
         assert other.execute("GET c").fetchone() == ("c", 3)
 
 
+@pytest.mark.long
 def test_a_transaction_that_begins_by_itself(server: Server) -> None:
     with kvql.connect(server.url + "/small", password=PASSWORD, ca=str(server.ca)) as connection:
         with silence(server):

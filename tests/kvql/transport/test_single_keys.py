@@ -147,6 +147,7 @@ def test_a_request_takes_few_long_values() -> None:
     loop.close()
 
 
+@pytest.mark.long
 def test_more_than_a_message_holds(server: Server) -> None:
     async def main() -> None:
         async with connect(server, "shop") as con:

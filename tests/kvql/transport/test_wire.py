@@ -100,6 +100,7 @@ def test_certificates_that_are_not_trusted(shared: Server, tmp_path: Path, monke
     assert name.sqlstate == "08001"
 
 
+@pytest.mark.long
 def test_each_address_has_its_reason(shared: Server) -> None:
     with pytest.raises(kvql.OperationalError) as refused:
         kvql.connect(
@@ -272,6 +273,7 @@ def test_a_large_statement_is_refused_before_it_is_sent(shared: Server) -> None:
         assert sum(len(value) for _, value in con.execute("SHOW DATA")) == 7_000_000
 
 
+@pytest.mark.long
 def test_scripts_stop_at_exactly_the_statement_that_failed(shared: Server) -> None:
     statements = [(s, None) for i in range(9000) for s in kvql.parse(f"PUT k{i} {i}" if i != 7001 else "PUT k5 x")]
     with connect(f"{shared.url}/shop", password=PASSWORD, ca=str(shared.ca)) as client:
@@ -376,6 +378,7 @@ for thread in threads:
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["dropped", "kept", "early", "in flight"])
 def test_a_connection_that_nobody_closed(shared: Server, how: str) -> None:
     """If warnings are enabled there is one. gRPC must not complain about event loops that have ended."""

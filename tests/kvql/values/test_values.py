@@ -20,6 +20,7 @@ WORDS = st.text(st.characters(exclude_categories=["Cs", "Zs", "Cc"]), min_size=1
 NUMBERLIKE = st.from_regex(r"\A-?[0-9]{1,25}(\.[0-9]{1,12})?\Z")
 
 
+@pytest.mark.long
 @given(WORDS | NUMBERLIKE)
 def test_the_value_of_a_bare_word_prints_as_the_word(word: str) -> None:
     assert values.display(values.bare_value(word)) == word

@@ -86,6 +86,7 @@ def test_an_idle_watch_ends_with_the_logout(owner: Wire, server: Server) -> None
 # ── in this process: a client that reads nothing ──────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("way", ["Select", "Session", "Watch"])
 @pytest.mark.parametrize("end", ["logout", "drop"])
 async def test_a_client_that_reads_nothing(here: Here, way: str, end: str) -> None:

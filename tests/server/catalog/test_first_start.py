@@ -205,6 +205,7 @@ def test_nothing_is_created_outside_loopback(tmp_path: Path) -> None:
         assert "to connect" not in process.communicate()[0]
 
 
+@pytest.mark.long
 def test_certificates_without_a_user(tmp_path: Path) -> None:
     """Outside loopback no user is created. The log contains the command that creates an administrator."""
     certs.make(tmp_path / "certs", ["localhost"])
@@ -242,6 +243,7 @@ def test_another_users_certificate_is_not_replaced(tmp_path: Path) -> None:
     assert (tmp_path / "server.pem").read_text() == "from a public authority"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("what", ["link", "readable"])
 def test_a_password_file_of_another_user_is_refused(what: str, tmp_path: Path) -> None:
     (tmp_path / "data").mkdir()

@@ -35,6 +35,7 @@ async def test_a_right_password_is_hashed_once(counted: Callable[[], int]) -> No
     verifier.close()
 
 
+@pytest.mark.long
 async def test_a_wrong_password_and_an_unknown_user_cost_the_same_each_time(counted: Callable[[], int]) -> None:
     verifier, hashed = Verifier(2, 4), hash_password("correct horse")
     assert await verifier.verify("correct horse", hashed)
@@ -48,6 +49,7 @@ async def test_a_wrong_password_and_an_unknown_user_cost_the_same_each_time(coun
     assert not passwords._HASHER.check_needs_rehash(passwords._NOBODY)
 
 
+@pytest.mark.long
 async def test_a_changed_password_is_not_cached(counted: Callable[[], int]) -> None:
     verifier, old, new = Verifier(2, 4), hash_password("old"), hash_password("new")
     assert await verifier.verify("old", old)
@@ -57,6 +59,7 @@ async def test_a_changed_password_is_not_cached(counted: Callable[[], int]) -> N
     verifier.close()
 
 
+@pytest.mark.long
 async def test_a_full_queue_refuses_only_uncached_passwords() -> None:
     verifier, hashed = Verifier(1, 2), hash_password("correct horse")
     assert await verifier.verify("correct horse", hashed)
@@ -70,6 +73,7 @@ async def test_a_full_queue_refuses_only_uncached_passwords() -> None:
     verifier.close()
 
 
+@pytest.mark.long
 async def test_the_cache_is_limited(monkeypatch: pytest.MonkeyPatch, counted: Callable[[], int]) -> None:
     monkeypatch.setattr(Verifier, "KNOWN_MAX", 2)
     verifier, hashes = Verifier(1, 2), [hash_password(str(n)) for n in range(3)]

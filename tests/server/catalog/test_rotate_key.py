@@ -71,6 +71,7 @@ def test_a_token_signed_with_the_key_of_a_backup(stored: Server, tmp_path: Path)
     thief.close()
 
 
+@pytest.mark.long
 def test_only_administrators_replace_the_key(stored: Server) -> None:
     user = Wire(stored, "user")
     assert user.refusal(ROTATE).sqlstate == "42501"

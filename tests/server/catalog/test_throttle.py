@@ -49,6 +49,7 @@ def logins() -> Logins:
     return Logins()
 
 
+@pytest.mark.long
 async def test_10_000_sequential_guesses_all_fail(logins: Logins) -> None:
     for number in range(9_999):
         assert await logins.log_in("ann", f"guess {number}") != "in"
@@ -122,6 +123,7 @@ async def test_refused_attempts_do_not_count(logins: Logins) -> None:
     assert await logins.log_in("ann", RIGHT) == "in"
 
 
+@pytest.mark.long
 async def test_memory_is_limited(logins: Logins) -> None:
     for number in range(22_000):
         name = f"{number:05}".ljust(128, "\N{GRINNING FACE}")

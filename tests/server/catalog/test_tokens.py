@@ -215,6 +215,7 @@ class Watched(float):
     __ge__, __le__ = __gt__, __lt__
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("left_s", [-10.0, 600.0], ids=["ended", "under way"])
 def test_a_logout_after_300_000_others_checks_only_few(tokens: Tokens, left_s: float) -> None:
     """The event loop can do nothing else during this search."""

@@ -263,6 +263,7 @@ async def _serve_and_kill(engine: Any) -> None:
         await con.execute("PUT mine 2")
 
 
+@pytest.mark.long
 def test_a_killed_client_leaves_no_open_transaction(engine: Any) -> None:
     asyncio.run(_serve_and_kill(engine))
 

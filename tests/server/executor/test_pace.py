@@ -28,6 +28,7 @@ def test_statements_wait(slow: Wire) -> None:
         assert slow.rows(get("a", namespace="mine")) == [("a", 1)]
 
 
+@pytest.mark.long
 def test_a_session_is_refused_and_goes_on(slow: Wire, admin: Wire) -> None:
     session = slow.session()
     session.ask(request("mine", id=1, write=write(PUT, [(f"s{number}", 1) for number in range(2_000)], each=True)))

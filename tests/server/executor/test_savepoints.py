@@ -150,6 +150,7 @@ def test_the_number_of_savepoints_is_bounded(local: LocalSession) -> None:
     local.execute(act(COMMIT))
 
 
+@pytest.mark.long
 def test_a_savepoint_in_a_loop_over_many_writes(local: LocalSession) -> None:
     """This is how psycopg's nested blocks work. Copying the writes for each savepoint would copy 100 million pairs."""
     local.execute(act(BEGIN))

@@ -87,6 +87,7 @@ def test_fill_delete_half_and_write_again_at_once(store: SmallStore) -> None:
     assert store.held <= LIMIT * 1.01
 
 
+@pytest.mark.quick(3)
 @pytest.mark.parametrize(
     "statement", ["DELETE FROM bob", "TRUNCATE NAMESPACE bob", "DROP NAMESPACE bob", "DROP NAMESPACE bob PURGE"]
 )
@@ -125,6 +126,7 @@ def test_expiry_frees_space(store: SmallStore) -> None:
     assert fill(bob, count) > count + 50
 
 
+@pytest.mark.long
 def test_one_user_cannot_displace_the_history_of_another(store: SmallStore) -> None:
     bob, carol = user(store, "bob"), user(store, "carol")
     carol("PUT precious 1; PUT other 1; DELETE precious")

@@ -281,6 +281,7 @@ def test_a_cancelled_statement_changes_nothing(
             assert stop is _cancelled, "it cannot have been in time"  # the cancel may have come too late
 
 
+@pytest.mark.quick(1)
 @pytest.mark.parametrize("stop", [_cancelled, _overdue])
 def test_a_cancelled_statement_fails_its_transaction(
     running: Server, stop: Callable[[kvql.Connection, str], None]

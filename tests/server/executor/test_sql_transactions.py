@@ -84,6 +84,7 @@ def _operation(random_: random.Random) -> str:
     )
 
 
+@pytest.mark.quick(18)
 @pytest.mark.parametrize("seed", range(30))
 def test_a_transaction_sees_the_state_after_its_commit(store: Open, seed: int) -> None:
     random_ = random.Random(seed)
@@ -326,6 +327,7 @@ def test_a_namespace_that_was_dropped_meanwhile(store: Open, change: str) -> Non
     assert rows(one, "SHOW NAMESPACES") == ([] if "CREATE" not in change else [("t", "admin", 0)])
 
 
+@pytest.mark.long
 def test_half_read_rows_keep_their_snapshot(store: Open) -> None:
     one = store()
     other = store()

@@ -52,6 +52,7 @@ class Counted:
 # ── one text with many statements ─────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("way", ["Execute", "Session"])
 async def test_others_are_answered_while_a_long_text_runs(here: Here, monkeypatch: Any, way: str) -> None:
     ann, bob = await metadata_of(here.stub, "ann"), await metadata_of(here.stub, "bob")
@@ -87,6 +88,7 @@ async def test_a_long_text_ends_with_the_server(here: Here, monkeypatch: Any) ->
         await call
 
 
+@pytest.mark.long
 async def test_a_text_ends_with_its_deadline(here: Here, monkeypatch: Any) -> None:
     ann = await metadata_of(here.stub, "ann")
     request = text_of("SELECT 1;" * MANY, deadline_ms=1)
@@ -169,6 +171,7 @@ async def test_others_are_answered_while_one_row_is_computed(here: Here) -> None
             await asyncio.sleep(0.001)
 
 
+@pytest.mark.long
 async def test_a_row_ends_with_its_deadline(here: Here) -> None:
     ann = await metadata_of(here.stub, "ann")
     request = select(searches(10_000))
@@ -178,6 +181,7 @@ async def test_a_row_ends_with_its_deadline(here: Here) -> None:
     assert error_of(failure.value).sqlstate == errors.CANCELLED
 
 
+@pytest.mark.long
 @pytest.mark.alone
 def test_a_row_is_no_longer_than_a_message() -> None:
     store = BusyStore()
@@ -230,6 +234,7 @@ def many(kind: str) -> pb.Request:
             return pb.Request(write=write(UPSERT, PAIRS))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["GET each", "HAS", "PUT each", "UPDATE each", "UPSERT", "DELETE"])
 def test_a_command_of_many_keys_yields_to_others(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kvql_server.request.scheduler.TURN_S", 0)  # now every check of the time yields
@@ -260,6 +265,7 @@ def test_a_command_of_many_keys_yields_to_others(kind: str, monkeypatch: pytest.
             assert result.row_count == 40_000
 
 
+@pytest.mark.long
 def test_a_long_run_names_the_statement_that_failed() -> None:
     store = BusyStore()
     store.run("PUT k30000 0")

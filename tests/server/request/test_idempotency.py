@@ -318,6 +318,7 @@ def test_others_are_served_during_a_long_run(server: Server, key: bytes) -> None
     other.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("way", ["idempotency key", "repeat key"])
 def test_the_same_run_from_several_clients(server: Server, key: bytes, way: str) -> None:
     """Three clients send the same run at once. Each pair must be written once, and all must get the same answer."""

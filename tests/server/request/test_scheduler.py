@@ -258,6 +258,7 @@ def test_four_long_requests_have_one_turn_at_a_time(store: Store, text: str) -> 
     assert max(one[0] for one in turns) < min(one[-1] for one in turns), "none of them waited for the end of another"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("text", ["ROLLBACK TO s", "ROLLBACK", "DRY RUN DELETE FROM t"])
 def test_undoing_many_writes_has_turns(store: Store, text: str, monkeypatch: pytest.MonkeyPatch) -> None:
     pauses: list[Work] = []
@@ -363,6 +364,7 @@ def test_the_rest_of_a_failed_text_is_freed_in_turns() -> None:
     assert len(rounds.turns) >= count // 100
 
 
+@pytest.mark.long
 def test_reading_many_own_writes_has_turns(store: Store) -> None:
     lane, rounds = Lane("t"), Rounds()
     commit = compile_statement(parse("COMMIT")[0])

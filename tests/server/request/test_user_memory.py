@@ -73,6 +73,7 @@ def refusal(response: pb.Response) -> tuple[str, bool]:
     return response.error.sqlstate, " bytes of memory" in response.error.message
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("balanced")
 def test_open_transactions(admin: Wire, other: Wire, wires: dict[str, Wire]) -> None:
     one, two = sessions(wires["user"], 2)
@@ -103,6 +104,7 @@ def test_open_transactions(admin: Wire, other: Wire, wires: dict[str, Wire]) -> 
     one.close()
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("balanced")
 def test_queries(admin: Wire, other: Wire, wires: dict[str, Wire]) -> None:
     """A window without partitions holds its rows, here 40 MB, until the client has read them."""
@@ -126,6 +128,7 @@ def test_queries(admin: Wire, other: Wire, wires: dict[str, Wire]) -> None:
     second.close()
 
 
+@pytest.mark.long
 def test_stored_results(admin: Wire, other: Wire, wires: dict[str, Wire]) -> None:
     user = wires["user"]
     admin.execute(command("ALTER USER user SET (memory = '1MB')"))
@@ -150,6 +153,7 @@ def test_stored_results(admin: Wire, other: Wire, wires: dict[str, Wire]) -> Non
     assert not any(update(other, "theirs", number) for number in range(40))
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("balanced")
 def test_results_that_nobody_reads(admin: Wire, other: Wire, wires: dict[str, Wire]) -> None:
     for number in range(10):
@@ -168,6 +172,7 @@ def test_results_that_nobody_reads(admin: Wire, other: Wire, wires: dict[str, Wi
         session.close()
 
 
+@pytest.mark.long
 async def test_answers_that_nobody_reads(
     admin: Wire, other: Wire, wires: dict[str, Wire], server: Server, balanced: None
 ) -> None:

@@ -53,6 +53,7 @@ def damage(request: pb.Request, chance: random.Random) -> None:
         value.extend([chance.choice(value)])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_damaged_requests(seed: int) -> None:
     chance, store, codes = random.Random(seed), filled(), Counter[str]()

@@ -40,6 +40,7 @@ def chain(count: int) -> str:
     return f"WITH q0 AS (SELECT 1 AS x), {named} SELECT * FROM q{count}"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("statement", "message"),
     [
@@ -63,6 +64,7 @@ def test_a_query_beyond_a_limit_fails_with_a_clear_error(
     assert error.sqlstate == "54001" and message in error.message
 
 
+@pytest.mark.long
 def test_a_query_at_the_limits_works(busy: BusyStore) -> None:
     assert busy.rows("SELECT " + "(SELECT " * 50 + "1" + ")" * 50) == [(1,)]
     assert busy.rows("SELECT " + ", ".join(["(SELECT 1)"] * 1_000)) == [(1,) * 1_000]
@@ -70,6 +72,7 @@ def test_a_query_at_the_limits_works(busy: BusyStore) -> None:
     assert busy.rows(f"SELECT count(*) FROM t t0 {joins}") == [(4,)]
 
 
+@pytest.mark.quick(3)
 @pytest.mark.parametrize(
     "statement",
     [
@@ -116,6 +119,7 @@ async def test_others_are_answered_until_the_query_is_cancelled(
             await asyncio.sleep(0.001)
 
 
+@pytest.mark.long
 def test_a_program_imports_the_planner_only_if_it_needs_it() -> None:
     program = """if True:
         import sys, kvql

@@ -43,6 +43,7 @@ def test_chains_of_any_length(busy: BusyStore, count: int) -> None:
     assert busy.rows(f"SELECT 1 {where} AND 100000 > value{' + 1' * count}") == [(1,)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [1, 16, 17, 64, 65, 130, 2_000])
 def test_wide_expressions_of_any_width(busy: BusyStore, count: int) -> None:
     numbers = range(count)
@@ -80,6 +81,7 @@ def test_null_logic_in_wide_expressions(busy: BusyStore) -> None:
                 assert busy.rows(shown) == [(either, both)], (count, at, special)
 
 
+@pytest.mark.long
 def test_many_functions_before_many_constants(busy: BusyStore) -> None:
     count = 1_000
     case = "CASE WHEN value = 1 THEN 2 END"
@@ -184,6 +186,7 @@ def test_deep_programs_are_computed_or_refused(busy: BusyStore, name: str, depth
     assert busy.rows("SELECT 1") == [(1,)]
 
 
+@pytest.mark.long
 def test_ten_thousand_nots_are_right(busy: BusyStore) -> None:
     for count, expected in ((10_000, False), (10_001, True)):
         assert busy.rows(select(DEEP["NOT"](count)))[0] == (expected,)
@@ -225,6 +228,7 @@ def test_a_value_that_takes_long_to_compute(busy: BusyStore) -> None:
     assert busy.rows("SELECT value FROM t WHERE key = 'z'") == [(9_001,)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("statement", [
     "SELECT sum(length(lower(value))) FROM big", "SELECT count(*) FROM big WHERE value LIKE '%a_a_y%'",
     "SELECT count(*) FROM big WHERE value ~ '(a+a+)+y'", "SELECT count(*) FROM big WHERE value ILIKE '%B%'",

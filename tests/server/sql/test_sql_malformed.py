@@ -56,6 +56,7 @@ def _documented(busy: BusyStore, request: pb.Request) -> None:
         assert e.sqlstate in DOCUMENTED, e
 
 
+@pytest.mark.long
 def test_absurd_commands(busy: BusyStore) -> None:
     one = program([op("CONSTANT")], constants=(1,))
     star = program([op("STAR")])

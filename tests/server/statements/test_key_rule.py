@@ -94,6 +94,7 @@ PIECES = st.one_of(
 )
 
 
+@pytest.mark.long
 @settings(deadline=None)
 @given(st.lists(PIECES, min_size=1, max_size=12).map("".join).map(str.strip), st.sampled_from(["x", 1, "two words"]))
 def test_every_allowed_key_comes_back_from_its_statements(key: str, value: Any) -> None:

@@ -114,6 +114,7 @@ def test_a_running_server_takes_a_new_certificate(tmp_path: Path) -> None:
     assert server.stop() == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("variable", ["SSL_CERT_FILE", "SSL_CERT_DIR"])
 def test_an_authority_in_the_store_of_the_system(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str
@@ -137,6 +138,7 @@ def test_an_authority_in_the_store_of_the_system(
         server.stop()
 
 
+@pytest.mark.long
 def test_a_client_reads_its_ca_file_again(tmp_path: Path) -> None:
     server = Server(tmp_path, keeps_port=True).start()
     with server.connect("shop") as connection:

@@ -39,6 +39,7 @@ def served(server: Server) -> set[str]:
     return {ssl.get_server_certificate(("localhost", port)) for port in (server.port, server.redis_port)}
 
 
+@pytest.mark.long
 def test_the_log_is_reopened(server: Server) -> None:
     log = server.logs[0]
     with server.connect() as connection:

@@ -53,6 +53,7 @@ def test_an_endless_query_fails_at_the_quota(query: str) -> None:
     assert busy.rows(SORT)[0] == (9000,)  # the failed statement has given its bytes back
 
 
+@pytest.mark.long
 def test_a_user_with_little_memory_gets_answers(server: Server) -> None:
     with server.connect() as admin:
         admin.execute("CREATE USER eve PASSWORD ?", [PASSWORD])

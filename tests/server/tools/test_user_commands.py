@@ -149,6 +149,7 @@ def test_a_certificate_without_the_name_localhost(tmp_path: Path) -> None:
         server.stop()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "arguments", [("--listen", "unix:k.sock"), ("--listen", "127.0.0.1:0", "--plain-text")], ids=str
 )
@@ -170,6 +171,7 @@ def test_a_store_that_another_program_uses(tmp_path: Path) -> None:
     assert "is in use by process" in done.stderr
 
 
+@pytest.mark.long
 def test_every_user_of_the_file_exists_after_the_first_start(tmp_path: Path) -> None:
     server = Server(tmp_path).start()
     try:

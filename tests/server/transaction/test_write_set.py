@@ -56,6 +56,7 @@ def apply(writes: WriteSet, what: str, *operands: str, number: int) -> None:
         writes.comment = operands[0]
 
 
+@pytest.mark.long
 @settings(max_examples=300, deadline=None)
 @given(STEPS)
 def test_against_copies(steps: list[tuple[str, ...]]) -> None:
@@ -93,6 +94,7 @@ def test_against_copies(steps: list[tuple[str, ...]]) -> None:
     assert saved or not writes._log, "without a mark nothing is kept to go back to"
 
 
+@pytest.mark.long
 @settings(max_examples=200, deadline=None)
 @given(STEPS, STEPS)
 def test_the_writes_at_a_mark(first: list[tuple[str, ...]], then: list[tuple[str, ...]]) -> None:

@@ -52,6 +52,7 @@ def test_a_command_begins_only_where_the_statement_can_end(entry: str, statement
 # ── somebody else's statements ────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("attack", ATTACKS)
 def test_files_pipes_and_arguments_start_no_program(kvql: Kvql, tmp_path: Path, attack: str) -> None:
     text = f"PUT a 1;\n{attack}\n"

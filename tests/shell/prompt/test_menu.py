@@ -93,6 +93,7 @@ def test_keys_while_the_menu_is_being_filled(shell: Shell, word: str, first: str
     assert not failures
 
 
+@pytest.mark.long
 def test_tab_that_arrives_with_the_word(terminal: Callable[..., Terminal]) -> None:
     t = terminal(":memory:")
     t.wait_for("@main >")

@@ -337,6 +337,7 @@ def test_names_return_with_the_server(shell: Shell) -> None:
         names.close()
 
 
+@pytest.mark.long
 def test_a_slow_server_does_not_hold_the_prompt() -> None:
     class Slow:
         def run(self, statement: object, timeout: float) -> Any:

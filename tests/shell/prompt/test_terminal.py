@@ -71,6 +71,7 @@ def test_completion_menu(terminal: Callable[..., Terminal]) -> None:
     t.wait_for("(2 rows deleted)")
 
 
+@pytest.mark.long
 def test_a_quote_that_tab_has_closed(terminal: Callable[..., Terminal]) -> None:
     t = terminal(":memory:")
     t.wait_for("@main >")
@@ -88,6 +89,7 @@ def test_a_quote_that_tab_has_closed(terminal: Callable[..., Terminal]) -> None:
     t.wait_for("1 pair put")
 
 
+@pytest.mark.long
 def test_the_last_line_shows_the_syntax_of_the_statement(terminal: Callable[..., Terminal]) -> None:
     t = terminal(":memory:")
     t.wait_for("@main >")
@@ -171,6 +173,7 @@ def test_a_folder_that_is_made(terminal: Callable[..., Terminal], tmp_path: Path
     assert t.leave() == 0
 
 
+@pytest.mark.long
 def test_the_end_of_a_watch_is_a_line_of_its_own(terminal: Callable[..., Terminal]) -> None:
     t = terminal(":memory:")
     t.wait_for("@main >")
@@ -236,6 +239,7 @@ def test_control_c_in_the_pager_does_not_end_the_shell(terminal: Callable[..., T
     assert t.leave() == 0
 
 
+@pytest.mark.long
 def test_an_error_in_a_long_line(terminal: Callable[..., Terminal]) -> None:
     """The terminal never wraps the line with the mistake, so that the caret stands below the right word."""
     t = terminal(":memory:")

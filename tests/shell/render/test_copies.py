@@ -56,6 +56,7 @@ def source(tmp_path: Path) -> Path:
     return folder
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "statement",
     ["SHOW DATA", "SHOW DATA FROM main LIKE '%'", "SELECT *", "SELECT value, key", "SELECT * FROM main ORDER BY value",
@@ -97,6 +98,7 @@ def test_expired_pairs_are_not_written(tmp_path: Path, monkeypatch: pytest.Monke
         assert con.execute("SELECT key, key.event FROM HISTORY OF main WHERE key = 'other'").fetchall() == []
 
 
+@pytest.mark.long
 def test_a_copy_by_watch(server: Server, kvql: Kvql, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The script gives the same state, whether it runs at once or after some pairs have expired."""
     with server.connect("shop") as writer:

@@ -221,6 +221,7 @@ def test_the_events_of_a_watch_fit_on_a_line() -> None:
 # ── single rows and JSON values ───────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 @given(OBJECTS, SCREENS)
 @settings(deadline=None)
 def test_a_json_value_over_several_lines(value: Json, columns: int) -> None:
@@ -286,6 +287,7 @@ def test_numbers_that_people_copy_have_no_separators() -> None:
     assert text.splitlines()[2].split() == ["a", "|", "123456", "|", "123456", "|", "2026", "|", "123,456"]
 
 
+@pytest.mark.long
 @given(ITEMS)
 @settings(deadline=None)
 def test_json_on_one_line_is_exact(value: Any) -> None:

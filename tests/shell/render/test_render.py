@@ -131,6 +131,7 @@ def test_markdown() -> None:
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("form", list(Format))
 @pytest.mark.alone
 def test_a_result_of_any_length_streams(form: Format) -> None:

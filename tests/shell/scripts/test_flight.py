@@ -133,6 +133,7 @@ def test_statements_with_messages_are_not_sent_as_columns(monkeypatch: pytest.Mo
     assert seen == [False, True, True, False]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("remote", [True, False])
 def test_an_interrupted_load_reports_how_many_statements_have_run(remote: bool, tmp_path: Path) -> None:
     """The count in the last line must match the data. The script is endless, so the interrupt always comes in time."""

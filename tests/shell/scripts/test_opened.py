@@ -75,6 +75,7 @@ def test_a_write_gets_a_notice_that_the_file_is_unchanged(kvql: Kvql, tmp_path: 
     assert ((tmp_path / "orders.csv").read_bytes() == ORDERS) == ("EXPORT" not in text)
 
 
+@pytest.mark.long
 def test_folders_stay_stores(kvql: Kvql, tmp_path: Path) -> None:
     assert kvql("./x.csv", "--create", "-c", "PUT a 1").returncode == 0
     assert (tmp_path / "x.csv").is_dir()
@@ -117,6 +118,7 @@ def answer(client: Client, query: str) -> Any:
         return e.sqlstate, e.message
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["a.jsonl", "a.csv"])
 @pytest.mark.parametrize("columnar_rows", [1, 10**9], ids=["vectors", "lists"])
 def test_queries_read_the_file_as_they_read_its_pairs(
@@ -147,6 +149,7 @@ def test_queries_read_the_file_as_they_read_its_pairs(
         file.close()
 
 
+@pytest.mark.long
 def test_a_cancelled_import_begins_again(tmp_path: Path) -> None:
     (tmp_path / "a.csv").write_text("n,t\n" + "".join(f"{n},{'x' * (1 << 20 if n == 7 else 1)}\n" for n in range(5000)))
     with connect(":memory:") as client:
@@ -160,6 +163,7 @@ def test_a_cancelled_import_begins_again(tmp_path: Path) -> None:
         file.close()
 
 
+@pytest.mark.long
 def test_each_query_reports_rejected_rows(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "a.csv").write_text("id,n\n1,1\n2,2\n4,4,4\n")
     done = kvql("a.csv", "-c", "SELECT sum(n); SELECT 1; COUNT; PUT b 1; FROM a")
@@ -171,6 +175,7 @@ def test_each_query_reports_rejected_rows(kvql: Kvql, tmp_path: Path) -> None:
         assert console.query("FROM 'a.csv'").failure[1] == "0A000"
 
 
+@pytest.mark.long
 def test_files_after_from(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "own").mkdir()
     for path in ("orders.csv", "own/orders.csv"):

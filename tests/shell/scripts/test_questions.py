@@ -296,6 +296,7 @@ def test_the_statement_that_undoes_a_change_of_keys(change: str, restored: str) 
     assert len(pairs) == 2 and pairs[0] == pairs[1], again
 
 
+@pytest.mark.long
 def test_the_prompt_suggests_the_statement_that_undoes_the_last_change(terminal: Open) -> None:
     t = opened(terminal)
     for number, change in enumerate(("RESTORE a AS OF REVISION 1", "DELETE b"), 1):  # the history has another RESTORE
@@ -323,6 +324,7 @@ def test_statements_without_a_question() -> None:
     assert not asked and "(1 row deleted)\n" in shown
 
 
+@pytest.mark.long
 def test_enter_without_a_semicolon_begins_a_new_line(prompt: Terminal) -> None:
     prompt.keys("DELETE FROM main\r")
     prompt.wait_for("... type ; to run this change")
@@ -360,6 +362,7 @@ def test_a_pasted_script_with_bracketed_paste(terminal: Open) -> None:
     t.wait_for("(1 row)")
 
 
+@pytest.mark.long
 def test_a_pasted_script_without_bracketed_paste(prompt: Terminal) -> None:
     """The pasted lines do not answer the question, and a no drops the rest of them."""
     prompt.keys("DELETE FROM main;\rPUT d 4;\rDELETE FROM main;\rPUT e 5;\r")
@@ -371,6 +374,7 @@ def test_a_pasted_script_without_bracketed_paste(prompt: Terminal) -> None:
     count(prompt, 1)
 
 
+@pytest.mark.long
 def test_a_pasted_yes_is_not_an_answer(prompt: Terminal) -> None:
     prompt.keys("DELETE FROM main;\ry\ryes\r")
     prompt.wait_for("this deletes all 3 pairs of main. Go on? [y/N]")
@@ -379,6 +383,7 @@ def test_a_pasted_yes_is_not_an_answer(prompt: Terminal) -> None:
     count(prompt, 3)
 
 
+@pytest.mark.long
 def test_scripts_and_pipes_are_not_asked(kvql: Kvql) -> None:
     text = "PUT a 1; DELETE FROM main; PUT a 1; DROP NAMESPACE main"
     for done in (kvql(":memory:", "-c", text), kvql(":memory:", input=text), kvql("run", "-", ":memory:", input=text)):

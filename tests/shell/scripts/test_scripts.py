@@ -32,6 +32,7 @@ def script(request: pytest.FixtureRequest, kvql: Kvql, tmp_path: Path) -> Callab
     return run
 
 
+@pytest.mark.long
 def test_let(script: Callable[[str], tuple[int, str, str]]) -> None:
     code, out, err = script("""
         PUT a 1, b 7;
@@ -50,6 +51,7 @@ def test_let_reads_the_state_of_its_transaction(script: Callable[[str], tuple[in
     assert (code, out) == (exits.FINE, "5\n")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("statement", "message", "place"),
     [
@@ -86,6 +88,7 @@ def test_the_prompt_names_the_namespace_that_a_file_has_filled(tmp_path: Path) -
     shell.session.close()
 
 
+@pytest.mark.long
 def test_source_is_relative_to_its_file(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "sub").mkdir()
     (tmp_path / "all.kvql").write_text("LET a = 1; SOURCE 'sub/one.kvql'; SELECT :a + :b;")
@@ -97,6 +100,7 @@ def test_source_is_relative_to_its_file(kvql: Kvql, tmp_path: Path) -> None:
         assert (done.returncode, done.stdout) == (exits.FINE, "three\n11\n"), done.stderr
 
 
+@pytest.mark.long
 def test_an_error_in_another_file(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "other.kvql").write_text("UPSERT a 1;\nPUT a 2;\nUPSERT b 3;\n")
     done = kvql("run", "-", ":memory:", input="SOURCE 'other.kvql'; UPSERT c 4;")
@@ -107,6 +111,7 @@ def test_an_error_in_another_file(kvql: Kvql, tmp_path: Path) -> None:
     assert (done.returncode, done.stdout) == (exits.FAILED, "a\t1\nb\t3\nc\t4\n")
 
 
+@pytest.mark.long
 def test_files_that_read_each_other(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "a.kvql").write_text("UPSERT depth (coalesce(value, 0) + 1); SOURCE 'b.kvql';")
     (tmp_path / "b.kvql").write_text("SOURCE 'a.kvql';")

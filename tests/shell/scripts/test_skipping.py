@@ -145,6 +145,7 @@ def test_a_file_that_another_one_reads_is_repeated(tmp_path: Path, monkeypatch: 
         assert client.run("SHOW KEYS").rows == [("a",), ("x",)]
 
 
+@pytest.mark.long
 def test_ctrl_c_prints_where_to_go_on(kvql: Kvql, environ: Callable[..., dict[str, str]], tmp_path: Path) -> None:
     (tmp_path / "main.kvql").write_text("PUT a 1;\nWATCH main WITH INITIAL;\n\nPUT b 1;\n")
     process = subprocess.Popen(

@@ -27,6 +27,7 @@ def pairs(folder: Path, namespace: str = "main") -> list[Any]:
 # ── somebody else's files ─────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 def test_a_script_uses_only_files_beside_it(kvql: Kvql, tmp_path: Path) -> None:
     secret, folder = tmp_path / "secret.csv", tmp_path / "downloads"
     folder.mkdir()
@@ -77,6 +78,7 @@ def one_package(request: pytest.FixtureRequest, kvql: Kvql, tmp_path: Path) -> K
     return without(kvql, tmp_path, "pyarrow" if request.param == "duckdb" else "duckdb")
 
 
+@pytest.mark.long
 def test_parquet_of_others(one_package: Kvql, tmp_path: Path) -> None:
     """Columns become fields. Types that JSON does not have become text, and rows that cannot be read are rejected."""
     import duckdb
@@ -113,6 +115,7 @@ def test_parquet_of_others(one_package: Kvql, tmp_path: Path) -> None:
     assert '"price": 1.50' in value
 
 
+@pytest.mark.quick(1)
 def test_parquet_of_pandas(one_package: Kvql, tmp_path: Path) -> None:
     """The types of Arrow that a file of pandas names beside those of Parquet do not change the result."""
     import pandas as pd
@@ -128,12 +131,14 @@ def test_parquet_of_pandas(one_package: Kvql, tmp_path: Path) -> None:
     ]
 
 
+@pytest.mark.long
 def test_parquet_that_cannot_be_used(one_package: Kvql, tmp_path: Path) -> None:
     (tmp_path / "a.parquet").write_bytes(b"PAR1 nothing else")
     done = one_package("./s", "-c", "IMPORT FROM 'a.parquet'")
     assert done.returncode == exits.FAILED and "ERROR 22023: a.parquet: " in done.stderr
 
 
+@pytest.mark.long
 def test_parquet_without_a_package(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "a.parquet").touch()
     for statement in ("IMPORT FROM 'a.parquet'", "EXPORT TO 'b.parquet'"):

@@ -116,6 +116,7 @@ def test_pairs_that_are_older_than_a_limit(copy: Run) -> None:
     assert (ask("./b", "COUNT"), definition("./b", "main")) == ([(2,)], definition("./a", "main"))
 
 
+@pytest.mark.long
 def test_the_login_of_a_source(copy: Run, server_of: Callable[[str], Server]) -> None:
     server = server_of("memory")
     server.drop_namespaces()

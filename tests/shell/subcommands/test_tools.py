@@ -41,6 +41,7 @@ def test_check_reports_unknown_functions(kvql: Kvql, tmp_path: Path) -> None:
     )
 
 
+@pytest.mark.long
 def test_check_reports_invalid_utf_8(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "a.kvql").write_bytes(b"PUT a 1;\nPUT b \xe9;\n")
     done = kvql("check", "a.kvql")
@@ -128,6 +129,7 @@ def test_fmt_refuses_syntax_errors() -> None:
     assert caught.value.render(where="f").startswith("ERROR 42601 at f:2:1: ")
 
 
+@pytest.mark.long
 def test_fmt_on_files(kvql: Kvql, tmp_path: Path) -> None:
     path = tmp_path / "a.kvql"
     path.write_text("put a 1")
@@ -143,6 +145,7 @@ def test_fmt_on_files(kvql: Kvql, tmp_path: Path) -> None:
     assert path.read_text() == "put a 1; selct"
 
 
+@pytest.mark.long
 def test_scripts_of_odd_forms(kvql: Kvql, tmp_path: Path) -> None:
     path = tmp_path / "a.kvql"
     path.write_bytes("\ufeffPUT a 'x;y';\r\nPUT b 'two\r\nlines';\r\n\r\n-- end\r\nGET a".encode())
@@ -157,6 +160,7 @@ def test_scripts_of_odd_forms(kvql: Kvql, tmp_path: Path) -> None:
     assert "is not name=value" in done.stderr
 
 
+@pytest.mark.long
 def test_a_statement_that_is_too_long(kvql: Kvql, tmp_path: Path) -> None:
     path = tmp_path / "a.kvql"
     path.write_text(f"PUT a 1;\nPUT b '{'x' * (4 * 1024 * 1024)}';\nPUT c 1;\n")
@@ -167,6 +171,7 @@ def test_a_statement_that_is_too_long(kvql: Kvql, tmp_path: Path) -> None:
     assert len(done.stderr) < 2000
 
 
+@pytest.mark.long
 def test_an_open_transaction_is_reported(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "a.kvql").write_text("BEGIN;\nPUT a 1;\nSELCT;\n")
     done = kvql("run", "a.kvql", "./store")
@@ -194,6 +199,7 @@ def test_a_script_that_ends_inside_a_transaction_fails(kvql: Kvql, tmp_path: Pat
     assert kvql("store", "--no-header", "-c", "HAS a").stdout == "a\tfalse\n"
 
 
+@pytest.mark.long
 def test_a_wrong_ttl_in_a_pipelined_run_is_its_own_statements_error(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "a.kvql").write_text("PUT a 1;\nPUT b 1 TTL 0s;\nPUT c 1;\nPUT d 1 TTL :t;\nCOUNT;\n")
     done = kvql("run", "a.kvql", ":memory:", "--continue", "--no-header")

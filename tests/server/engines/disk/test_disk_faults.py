@@ -118,6 +118,7 @@ def test_a_server_without_its_lock_exits(folder: Path) -> None:
     assert second.stop() == 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mode", ["interval", "checkpoint"])
 def test_a_log_that_fails_in_the_background_stops_the_server(mode: Any) -> None:
     """In these modes commits are confirmed before they are on the disk. No later commit may be accepted."""

@@ -96,6 +96,7 @@ async def test_a_replaced_leader_can_neither_write_nor_answer() -> None:
     await old.close()
 
 
+@pytest.mark.long
 async def test_no_answer_leaves_while_the_lease_is_uncertain() -> None:
     etcd = FakeEtcd()
     engine = opened(etcd, lease_s=1)

@@ -239,6 +239,7 @@ def disagree(open_folder: Opener, seed: int, *, unique: bool = False) -> None:
         asyncio.run(run(Both(open_folder, random.Random(seed))))
 
 
+@pytest.mark.long
 @seeds(12, quick=1)
 def test_others_never_see_a_part_of_it(open_folder: Opener, seed: int) -> None:
     disagree(open_folder, seed)

@@ -105,6 +105,7 @@ async def test_truncated_pairs(untidy: Untidy) -> None:
     assert untidy.largest_step(lambda: len(pairs)) == FREE_STEP
 
 
+@pytest.mark.long
 def test_a_store_that_is_only_opened_for_short_times_stays_small(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

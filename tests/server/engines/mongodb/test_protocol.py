@@ -97,6 +97,7 @@ async def work(engines, seed, rounds):
 LOSSY = Faults(0.03, 0.03, 0.03, 0.001)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 async def test_nothing_is_lost_or_doubled(three, seed):
     _, engines = await three(LOSSY, Faults(0.1, 0.1, 0.1, 0.001), seed)

@@ -83,6 +83,7 @@ def document(rng, odd):
     return f'{{"city": "{rng.choice(["Ulm", "Bonn", "Kiel", "𝄞"])}", "total": {rng.randrange(50)}{rare}}}'
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("seed", "odd"), [(1, 0), (2, 0.02), (3, 0.2)])
 async def test_random_queries(sessions, seed, odd, monkeypatch):
     monkeypatch.setattr(reading, "PART_PAIRS", 70)

@@ -129,6 +129,7 @@ async def test_2_000_requests_in_flight(server: Server) -> None:
     other.close()
 
 
+@pytest.mark.long
 async def test_a_client_that_reads_nothing_costs_little(tmp_path: Path) -> None:
     """The growth varies by some MiB, so this takes the median of three servers."""
     grown = []

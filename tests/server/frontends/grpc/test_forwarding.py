@@ -77,6 +77,7 @@ def call(channel: grpc.aio.Channel, method: str, **options: Any) -> Any:
     return channel.stream_stream(f"/kvql.v1.Kvql/{method}")(**options)
 
 
+@pytest.mark.long
 async def test_a_slow_client_takes_no_memory(road: Any) -> None:
     leader, _, channel = road
     query = call(channel, "Select", metadata=(("authorization", "Bearer a"), ("kvql-origin", "forged")))

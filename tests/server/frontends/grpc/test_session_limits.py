@@ -46,6 +46,7 @@ def outcome(response: pb.Response) -> str:
     return response.error.sqlstate if response.WhichOneof("outcome") == "error" else "ok"
 
 
+@pytest.mark.long
 def test_a_transaction_with_a_refused_statement_does_not_commit(session: Session) -> None:
     for id in range(1, IN_FLIGHT + 1):
         watch(session, id)
@@ -91,6 +92,7 @@ def test_an_id_cannot_be_reused_during_its_request(session: Session) -> None:
     assert sorted(outcomes) == ["22023", "ok"]
 
 
+@pytest.mark.long
 def test_the_server_waits_for_a_client_that_does_not_read(admin: Wire, session: Session) -> None:
     """Requests of four megabytes can ask for gigabytes of answers."""
     admin.execute(put([("big", "x" * 2**20)]))

@@ -26,6 +26,7 @@ def outcome(response: pb.Response) -> str:
     return response.error.sqlstate if response.WhichOneof("outcome") == "error" else "ok"
 
 
+@pytest.mark.long
 def test_a_lane_answers_in_order(session: Session) -> None:
     session.send(
         *[put([(f"k{i}", i)], id=i, lane=1) for i in range(1, 20)], request(id=20, lane=1, list=pb.ListCommand())

@@ -186,6 +186,7 @@ def test_rights_and_the_end_of_a_login(admin: Wire, wires: dict[str, Wire], serv
     assert Watch(other, watch("mine", from_revision=position.revision)).rows(1)[0][2] == "theirs"
 
 
+@pytest.mark.long
 def test_limits_have_names(busy: Server) -> None:
     user, admin = Wire(busy, "user"), Wire(busy)
     user.execute(put([("a", 1)]))
@@ -237,6 +238,7 @@ def test_a_large_message_counts_as_memory_of_the_user(admin: Wire, wires: dict[s
         admin.execute(pb.Request(text=pb.TextCommand(text="ALTER USER user SET (memory = NULL)")))
 
 
+@pytest.mark.long
 def test_progress_without_events(busy: Server) -> None:
     wire = Wire(busy)
     wire.execute(put([("a", 1)]))
@@ -286,6 +288,7 @@ def test_a_client_outlives_its_tokens(forgetful: Server) -> None:
         assert found == list(range(1, n + 1))
 
 
+@pytest.mark.long
 def test_a_stopping_server_ends_watches_with_an_error(busy: Server) -> None:
     wire = Wire(busy)
     wire.execute(put([("a", 1)]))
@@ -298,6 +301,7 @@ def test_a_stopping_server_ends_watches_with_an_error(busy: Server) -> None:
     wire.close()
 
 
+@pytest.mark.long
 def test_closing_ends_it_in_the_server(busy: Server) -> None:
     """A user may have two watches. If a closed one stayed open on the server, the next would be refused."""
     url = f"kvql://user@localhost:{busy.port}/shop"

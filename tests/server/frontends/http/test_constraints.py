@@ -1,9 +1,12 @@
 """Statements over HTTP obey the constraints of a table."""
 
+import pytest
+
 from tests.server.executor.test_counting import FIRMS
 from tests.server.statements.constraints.test_constraints import REFUSED, TABLES
 
 
+@pytest.mark.long
 def test_each_statement_is_checked(admin):
     admin.run(";".join(TABLES))
     try:

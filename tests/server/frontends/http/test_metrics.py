@@ -23,6 +23,7 @@ def scraped(port):
     return {(one.name.removeprefix("kvql_"), *one.labels.values()): one.value for one in samples}
 
 
+@pytest.mark.long
 def test_statements_of_all_protocols_are_counted(admin, web):
     before = scraped(web.http_port)
     with web.connect("shop") as first, web.connect("shop") as second:

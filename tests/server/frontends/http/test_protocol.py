@@ -30,6 +30,7 @@ def post(client, headers, body, target="/v1/query?namespace=shop", version="1.1"
     return f"POST {target} HTTP/{version}\r\n{known}\r\n{headers}\r\n\r\n{body}"
 
 
+@pytest.mark.long
 def test_an_offer_of_another_protocol_is_ignored(client):
     first = post(client, f"{OFFER}\r\nContent-Length: 7", "PUT a 1")
     second = post(client, f"{OFFER}\r\nTransfer-Encoding: chunked", "3\r\nPUT\r\n4\r\n b 2\r\n0\r\n\r\n")

@@ -92,6 +92,7 @@ def test_a_long_answer_is_whole(client):
     assert [n for n, _ in rows] == list(range(1, 20001))
 
 
+@pytest.mark.long
 def test_a_late_error_cannot_be_taken_for_success(client):
     reply = client.query(FAILS_LATE, format="ndjson")
     assert reply.status == 200 and reply.lines[-1]["error"]["sqlstate"] == "22012"

@@ -481,6 +481,7 @@ def test_a_program_reads_on_a_full_disk_and_writes_when_there_is_space(
 # ── damage ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.quick(6)
 @pytest.mark.parametrize("cure", ["DROP NAMESPACE cache PURGE", "TRUNCATE NAMESPACE cache"])
 @pytest.mark.parametrize("piece", ["block", "bucket", "expiry"])
 @pytest.mark.parametrize(

@@ -26,6 +26,7 @@ def run(store: LocalStore, text: str) -> Any:
     return result.rows
 
 
+@pytest.mark.long
 def test_the_snapshot_of_a_result_is_closed_while_no_other_thread_uses_the_store(store: LocalStore) -> None:
     run(store, "INSERT INTO main VALUES " + ", ".join(f"('k{n}', {n})" for n in range(10_000)))
     results, lock = [run(store, "SHOW DATA")], store._shared.lock

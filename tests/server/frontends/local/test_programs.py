@@ -117,6 +117,7 @@ def test_a_run_that_was_refused_leaves_nothing_in_the_index(program: Program) ->
     assert one.execute("SELECT key WHERE n = 7").fetchall() == [("k7",)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [200, pytest.param(1500, marks=pytest.mark.long)])
 @pytest.mark.parametrize("kind", [Client, IndexedClient])
 def test_transactions_are_strictly_serializable(program: Program, kind: type[Client], count: int) -> None:
@@ -385,6 +386,7 @@ def test_a_reader_follows_programs_that_come_and_go(program: Program, folder: Pa
         assert reader.get("n") == (0 if n == 1 else n)
 
 
+@pytest.mark.long
 def test_a_reader_refuses_writes_and_hides_expired_pairs(program: Program, folder: Path) -> None:
     assert "there is no" in refusal(lambda: program(read_only=True)).message and not folder.exists()
     assert refusal(lambda: kvql.connect(":memory:", read_only=True)).sqlstate == "0A000"

@@ -39,6 +39,7 @@ async def test_only_always_syncs_each_commit(sync: str, tmp_path: Path, monkeypa
         assert store == {"n": 20}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("sync", LATE)
 def test_an_exit_without_close_loses_nothing(sync: str, tmp_path: Path) -> None:
     done = run("store = kvql.open(sys.argv[1], sync=sys.argv[2]); store['a'] = 1", tmp_path, sync)
@@ -47,6 +48,7 @@ def test_an_exit_without_close_loses_nothing(sync: str, tmp_path: Path) -> None:
         assert store == {"a": 1}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("first", "second"), [("always", "interval"), ("interval", "always")])
 def test_modes_do_not_mix(first: str, second: str, tmp_path: Path) -> None:
     with kvql.open(tmp_path, sync=first) as store:
@@ -56,6 +58,7 @@ def test_modes_do_not_mix(first: str, second: str, tmp_path: Path) -> None:
         assert store.incr("n") == 1
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="this system has no fork")
 def test_a_forked_child_writes_nothing(tmp_path: Path) -> None:
     code = """

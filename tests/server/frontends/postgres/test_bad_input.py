@@ -139,6 +139,7 @@ def test_damaged_values_and_rows_raise_only_known_errors():
             assert all(len(cells) == 1 for cells in rows.take(is_last=True)) and not rows.data
 
 
+@pytest.mark.long
 async def test_damaged_messages_leave_the_session_usable(door):
     client, rng = await door.log_in(), random.Random(2)
     for _ in range(300):

@@ -19,6 +19,7 @@ def vera(port, con):
     con.execute("DROP USER vera")
 
 
+@pytest.mark.long
 def test_the_password_logs_in_and_its_verifier_does_not(port, con, vera):
     with pytest.raises(psycopg.errors.InvalidParameterValue, match="MD5"):
         con.execute(f"ALTER USER vera PASSWORD '{con.pgconn.encrypt_password(b'x', b'vera', b'md5').decode()}'")

@@ -27,6 +27,7 @@ async def pipeline(wire: Wire, commands: list[Any]) -> list[Any]:
     return [await wire.reply() for _ in commands]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("setup", SETUPS)
 async def test_the_same_as_one_by_one(door: Door, setup: str) -> None:
     rng, root, wire, seen = random.Random(setup), await door.log_in("root"), await door.log_in(), []

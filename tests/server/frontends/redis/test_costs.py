@@ -115,6 +115,7 @@ async def test_patterns_for_fields(door: Door) -> None:
 # ── time ──────────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 async def test_slow_patterns_let_others_run(door: Door) -> None:
     busy, other = await door.log_in(), await door.log_in()
     await busy("MSET", *(part for n in range(200) for part in ("a" * 500 + str(n), n)))

@@ -18,6 +18,7 @@ from tests.server.frontends.redis.wire import Door, Wire, request
 from tests.servers import WAIT_S, until
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "data",
     [b"*2147483647\r\n", b"*2\r\n$999999999\r\n", b"*1\r\n$-5\r\n", b"*x\r\n", b"*1\r\n+OK\r\n", b"*" + b"1" * 5_000,
@@ -76,6 +77,7 @@ async def test_a_slow_login(door: Door, monkeypatch: pytest.MonkeyPatch) -> None
     assert await (await door.log_in())("PING") == b"PONG"
 
 
+@pytest.mark.long
 async def test_a_large_request(door: Door) -> None:
     wire, other = await door.log_in(), await door.log_in()
     assert await wire("MSET", *(part for n in range(3) for part in (n, b"x" * 1_000_000))) == b"OK"

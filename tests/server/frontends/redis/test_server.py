@@ -43,6 +43,7 @@ def test_redis_py(server: Server, tls: bool, protocol: int) -> None:
         redis.Redis(port=server.redis_port, username="x", password="x", protocol=protocol, retry=once, **secure).ping()
 
 
+@pytest.mark.long
 def test_both_protocols_show_the_same_pairs(server: Server) -> None:
     with redis.Redis(port=server.redis_port, username=ADMIN, password=PASSWORD) as client:
         client.mset({"pages.home": 5, "pages.help": "many"})

@@ -10,6 +10,7 @@ from kvql_server.system.accounts import Pace
 from tests.server.frontends.redis.wire import Door
 
 
+@pytest.mark.long
 async def test_logins(door: Door) -> None:
     wire = await door.connect()
     assert await wire("GET a") == "NOAUTH Authentication required."

@@ -52,6 +52,7 @@ async def standby() -> AsyncIterator[Standby]:
         leader.close()
 
 
+@pytest.mark.long
 async def test_commands(standby: Standby) -> None:
     wire = await standby.door.log_in()
     assert await wire("SET", "k", "v") == b"OK"

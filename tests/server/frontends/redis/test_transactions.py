@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from tests.server.frontends.redis.wire import Door, Wire
 
 QUEUED = b"QUEUED"
@@ -75,6 +77,7 @@ async def test_watch(door: Door) -> None:
     assert await wire("EXEC") == []
 
 
+@pytest.mark.long
 async def test_counters_of_many_clients(door: Door) -> None:
     """Conflicts are resolved in the server, so no client sees one and no step is lost."""
     wires = [await door.log_in() for _ in range(8)]

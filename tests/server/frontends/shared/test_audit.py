@@ -52,6 +52,7 @@ def as_text(*statements: str, namespace: str = "admins", id: int = 0) -> pb.Requ
     return pb.Request(id=id, namespace=namespace, text=pb.TextCommand(text="; ".join(statements)))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("way", ["typed", "texts", "one text", "session", "text of a session"])
 def test_every_way_is_logged(fresh: Server, way: str) -> None:
     admin, other = Wire(fresh), Wire(fresh, "other")
@@ -176,6 +177,7 @@ ENTRIES = [
 ]
 
 
+@pytest.mark.long
 def test_entries_say_what_was_changed(server: Server) -> None:
     log, found = Log(server), []
     with server.connect() as connection:
@@ -200,6 +202,7 @@ def test_the_end_of_a_transaction_is_logged(server: Server, end: str) -> None:
     assert outside == ["truncate"]
 
 
+@pytest.mark.long
 def test_flushdb_is_logged(server: Server) -> None:
     def client(user: str, password: str) -> Any:
         tls: dict[str, Any] = {"ssl": True, "ssl_ca_certs": str(server.ca)}

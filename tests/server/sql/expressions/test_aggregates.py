@@ -97,6 +97,7 @@ def test_sum_equals_the_model(case: tuple[list[Any], list[Any], Callable[[int], 
         assert result == (type(expected), group_key(expected))
 
 
+@pytest.mark.long
 @given(shuffled(integers | decimals))
 def test_avg_is_the_division_of_the_operators(case: tuple[list[Any], list[Any], Callable[[int], int]]) -> None:
     values, others, cut = case
@@ -144,6 +145,7 @@ def test_count_and_count_distinct(case: tuple[list[Any], list[Any], Callable[[in
     assert aggregate("count", others, cut, distinct=True) == len(set(map(group_key, given_ones)))
 
 
+@pytest.mark.long
 @given(shuffled(integers | decimals | floats))
 def test_sum_distinct(case: tuple[list[Any], list[Any], Callable[[int], int]]) -> None:
     values, _, cut = case

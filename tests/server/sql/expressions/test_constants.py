@@ -50,6 +50,7 @@ def keys(connection, text, *parameters):
     return [key for (key,) in connection.execute(text, parameters)]
 
 
+@pytest.mark.quick(4)
 @pytest.mark.parametrize("kind", STORED)
 @pytest.mark.parametrize("way", ["rows", "index", "columns"])
 def test_a_constant_finds_the_row_into_which_it_was_inserted(connection, kind, way):
@@ -112,6 +113,7 @@ IN_FIELDS = [*SPELLED, [], [1], 1, 0.1, None]
 ASKED = [*HOURS, *SPELLED, [1], 0.1, Decimal("0.1")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("field", ["f", "value"])
 @pytest.mark.parametrize("seed", range(2))
 def test_indexes_and_columns_answer_as_rows_do(connection, field, seed):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 from kvql_server.sql.expressions.library.match import compiled_regex, fixed_text
@@ -9,6 +10,7 @@ from kvql_server.sql.expressions.library.match import compiled_regex, fixed_text
 from kvql.errors import Error
 
 
+@pytest.mark.long
 @settings(max_examples=500, deadline=None)
 @given(st.text("aab7@.*+^$\n", min_size=1, max_size=8), st.lists(st.text("ab7@\n", max_size=8), min_size=5))
 def test_each_match_contains_the_fixed_text(pattern: str, texts: list[str]) -> None:

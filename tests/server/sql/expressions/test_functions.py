@@ -264,11 +264,13 @@ def test_time_is_linear(run: Callable[[], Any]) -> None:
     assert time.process_time() - start < 10
 
 
+@pytest.mark.long
 def test_searches_that_each_read_the_whole_text_are_stopped() -> None:
     with pytest.raises(errors.OperationalError, match="too large for a text"):
         call("regexp_count", "a" * MIB, "a*b|a")
 
 
+@pytest.mark.long
 def test_containment_of_many_objects_is_stopped() -> None:
     many = Json.dump([{"n": n} for n in range(10_000)])
     with pytest.raises(errors.OperationalError, match="too large for @>"):

@@ -96,6 +96,7 @@ def test_the_order_is_that_of_the_operators(a: Any, b: Any) -> None:
     assert compared is None or compared == order(a, b)
 
 
+@pytest.mark.long
 @given(jsons, jsons)
 def test_json_has_a_total_order_too(a: Json, b: Json) -> None:
     assert operators.compare(a, b) == order(a, b)

@@ -314,6 +314,7 @@ FORMS = ["§ = ?", "? <> §", "§ < ?", "? < §", "§ IN (?, ?)", "§ BETWEEN ? 
          "coalesce(§, ?) = ?", "(§) || ? = ?", "nullif(§, ?) IS NULL", "greatest(§, ?) = §", "§ @> ?"]  # fmt: skip
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_columns_and_kept_plans_answer_as_new_plans_for_rows_do(seed):
     chance = random.Random(seed)

@@ -161,6 +161,7 @@ class Maker:
         )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_random_commands(seed: int) -> None:
     executor, lane, maker = Executor(Oracle(), start_namespace="t"), Lane("t"), Maker(seed)

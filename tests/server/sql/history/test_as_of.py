@@ -262,6 +262,7 @@ def test_reading_earlier_states_is_no_conflict(store: TimedStore) -> None:
     assert store("SELECT * FROM main WHERE key = 'sum'") == [("sum", 0)]
 
 
+@pytest.mark.long
 def test_rows_stay_the_same_while_the_namespace_changes(store: TimedStore) -> None:
     """A half-read result must stay the same while others write and the history is deleted."""
     from kvql_server.executor import step

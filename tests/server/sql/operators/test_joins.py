@@ -34,6 +34,7 @@ def filled(count: int, length: int = 1) -> BusyStore:
     return busy
 
 
+@pytest.mark.long
 def test_many_rows_block_nobody() -> None:
     busy = filled(20_000)
     assert len(busy.rows(JOIN)) == 20_000
@@ -42,6 +43,7 @@ def test_many_rows_block_nobody() -> None:
     ]
 
 
+@pytest.mark.long
 def test_long_values_block_nobody() -> None:
     """The rows of a page are divided by the length of all their values, and not only of those that were scanned."""
     busy = filled(300, 300_000)

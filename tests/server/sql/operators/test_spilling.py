@@ -165,6 +165,7 @@ def test_on_a_server(spilled: Counter[str]) -> None:
             assert answers[0] == answers[1] and spilled[operator], text
 
 
+@pytest.mark.long
 @WAYS
 def test_a_row_that_limit_leaves_out_causes_no_error(tmp_path: Path, spilled: Counter[str], way: str) -> None:
     failing = "(SELECT id + 0 / (2999 - id) AS n FROM t) AS q"
@@ -197,6 +198,7 @@ def test_sorted_values_from_layers(tmp_path: Path, spill_bytes: str) -> None:
     assert rows == [(key, {"n": n}) for n, key in expected]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("on", ["b.key = a.other", "b.other = a.key"])
 def test_a_write_with_a_large_join(tmp_path: Path, on: str) -> None:
     with both(tmp_path, "columns", 20_000) as (usual, small):

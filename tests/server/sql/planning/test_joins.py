@@ -105,6 +105,7 @@ def query(chance: random.Random) -> str:
     )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 @pytest.mark.parametrize("whole", [True, False], ids=["all keys", "some keys"])
 @pytest.mark.parametrize("seed", range(3))
@@ -115,6 +116,7 @@ def test_the_same_rows_as_in_sqlite(tmp_path: Path, engine: str, whole: bool, se
         twins.same(query(chance))
 
 
+@pytest.mark.quick(1)
 @pytest.mark.parametrize("seed", range(3))
 def test_a_transaction_joins_its_own_writes(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tables, "GUARDED_MAX", 5)
@@ -130,6 +132,7 @@ def test_a_transaction_joins_its_own_writes(tmp_path: Path, seed: int, monkeypat
     twins.same("SELECT o.key, u.city FROM orders o LEFT JOIN users u ON o.user = u.key")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_insert_select_writes_the_same_rows(tmp_path: Path, seed: int) -> None:
     chance = random.Random(seed)

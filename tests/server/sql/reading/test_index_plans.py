@@ -223,6 +223,7 @@ def connections(monkeypatch):
         one.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 4)]])
 def test_the_answers_are_those_of_a_scan(connections, monkeypatch, seed):
     stores = Stores(connections, monkeypatch, seed)
@@ -238,6 +239,7 @@ def test_the_answers_are_those_of_a_scan(connections, monkeypatch, seed):
         stores.compare(stores.chance.choice(["COMMIT", "ROLLBACK"]))
 
 
+@pytest.mark.long
 def test_short_statements_read_no_table_whole(connections, monkeypatch):
     stores = Stores(connections[:1], monkeypatch, 0)
     for text in SHORT:
@@ -245,6 +247,7 @@ def test_short_statements_read_no_table_whole(connections, monkeypatch):
         assert not any(step[1].startswith(("full", "columns")) for step in plan), text
 
 
+@pytest.mark.long
 def test_short_statements_with_changing_values_run_as_functions(connections, monkeypatch):
     stores, run, results = Stores(connections[:1], monkeypatch, 0), kept.Statement.run, []
     monkeypatch.setattr(kept.Statement, "run", lambda *given: results.append(run(*given)) or results[-1])

@@ -39,6 +39,7 @@ def con() -> Iterator[Any]:
         yield made
 
 
+@pytest.mark.long
 def test_users_see_only_what_they_may_read(server: Server) -> None:
     name = str(USERS[1]["username"])
     with server.connect() as admin, server.connect(user=name) as user:

@@ -20,6 +20,7 @@ from tests.server.sql.vectors.test_columns import store as store
 from tests.server.timed import TimedStore
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("length", [1, 2100])
 def test_many_different_texts_are_searched(store: TimedStore, length: int) -> None:
     """Columns do not store long texts."""
@@ -66,6 +67,7 @@ def test_a_search_finds_what_a_regular_expression_finds(
             )
 
 
+@pytest.mark.long
 def test_bytes_are_no_texts(store: TimedStore) -> None:
     """JSON stores them as text, but searches skip them."""
     store("CREATE NAMESPACE files (hash BYTES)")
@@ -75,12 +77,14 @@ def test_bytes_are_no_texts(store: TimedStore) -> None:
         assert store(question) == without_columns(store, question)
 
 
+@pytest.mark.long
 def test_a_text_is_found_among_many(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
     store("UPDATE main SET source = CASE WHEN n = 3 THEN 'direct' ELSE key END")
     monkeypatch.delattr(Snapshot, "scan")
     assert store("SELECT count(*) FROM main WHERE source = 'direct'") == [(MANY // 10,)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("source", ["memory", "log", "checkpoint"])
 @pytest.mark.parametrize("is_bulk", [False, True])
 def test_a_table_records_its_longest_value(store: TimedStore, is_bulk: bool, source: str) -> None:

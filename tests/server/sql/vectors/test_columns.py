@@ -210,12 +210,14 @@ def has_columns(store: TimedStore) -> bool:
 COUNT = "SELECT count(*) FROM main WHERE n = 3 AND city <> 'c1'"
 
 
+@pytest.mark.long
 def test_explain_names_the_columns(store: TimedStore) -> None:
     assert store(f"EXPLAIN {COUNT}")[0] == ("read", "columns city, n of namespace main")
     assert store("EXPLAIN DELETE FROM main WHERE n = 3")[0] == ("read", "columns n of namespace main")
     assert store("EXPLAIN SELECT * FROM main WHERE key = 'k1'")[0][1].startswith("point")
 
 
+@pytest.mark.long
 def test_columns_are_freed_when_nobody_uses_them(store: TimedStore) -> None:
     (before,) = store(COUNT)
     assert has_columns(store)
@@ -227,6 +229,7 @@ def test_columns_are_freed_when_nobody_uses_them(store: TimedStore) -> None:
     assert has_columns(store)
 
 
+@pytest.mark.long
 def test_columns_are_freed_first_when_memory_is_short(store: TimedStore) -> None:
     (before,) = store(COUNT)
     history = {name: size for name, _, size in store.engine.usage()}["main"]
@@ -253,6 +256,7 @@ class Counting(Scheduler):
         return True
 
 
+@pytest.mark.long
 def test_making_columns_takes_turns(store: TimedStore) -> None:
     scheduler = Counting()
     step(_answer(store, Lane("main"), COUNT, scheduler))
@@ -290,6 +294,7 @@ def test_the_upkeep_adds_changed_pairs_unless_there_are_many(store: TimedStore) 
     assert store(COUNT) == without_columns(store, COUNT)
 
 
+@pytest.mark.long
 def test_the_upkeep_reaches_the_columns_while_others_write(store: TimedStore) -> None:
     store(COUNT)
     frame = store.engine._store.tables["main"].frame
@@ -318,6 +323,7 @@ async def _all(pages: Any) -> list[Any]:
     return [row async for page in pages for row in page]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("no_scans")
 def test_a_planned_statement_keeps_its_snapshot(store: TimedStore) -> None:
     expected = store(COUNT)
@@ -332,6 +338,7 @@ def test_a_planned_statement_keeps_its_snapshot(store: TimedStore) -> None:
     assert asyncio.run(count()) == expected
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("no_scans")
 def test_an_older_statement_can_follow_a_newer_one(store: TimedStore) -> None:
     expected = store(COUNT)
@@ -346,6 +353,7 @@ def test_an_older_statement_can_follow_a_newer_one(store: TimedStore) -> None:
     assert asyncio.run(count_twice()) == (expected, store(COUNT))
 
 
+@pytest.mark.long
 def test_a_pair_that_changes_twice_has_one_row(store: TimedStore) -> None:
     store(COUNT)
     with columns.forced({columns.frame: {"CHANGES": 2}}):
@@ -372,6 +380,7 @@ def test_expired_pairs_are_not_in_the_columns(store: TimedStore) -> None:
     assert has_columns(store)
 
 
+@pytest.mark.long
 def test_fields_with_unusual_names(store: TimedStore) -> None:
     store("UPDATE main SET value = ? WHERE n = 3", [Json.dump({'a"b': 1, "a\\b": 2, "a\tb": 3, "ä b": 4, "0": 5})])
     store("UPDATE main SET value = [6] WHERE n = 4")
@@ -381,6 +390,7 @@ def test_fields_with_unusual_names(store: TimedStore) -> None:
         assert len(store(question)) == 1
 
 
+@pytest.mark.long
 def test_replaced_pairs_are_freed(store: TimedStore) -> None:
     store(COUNT)
     frame = store.engine._store.tables["main"].frame
@@ -401,6 +411,7 @@ def test_writes_of_the_transaction_are_a_difference(store: TimedStore) -> None:
     assert store(COUNT) == [(before,)]
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("no_scans")
 def test_the_past_is_a_difference(store: TimedStore) -> None:
     before, ((revision,),) = store(COUNT), store("SELECT max(key.revision) FROM main")
@@ -424,6 +435,7 @@ def _calls(rows: list[Any], name: str) -> int:
     return int(found[1].replace(",", "")) if found else 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("condition", "name"), [("length(key || n) > 5", "||"), ("jsonb_exists(value, 'new')", "jsonb_exists")]
 )
@@ -435,6 +447,7 @@ def test_a_function_runs_again_only_for_changed_pairs(store: TimedStore, conditi
     assert store(question) == without_columns(store, question)
 
 
+@pytest.mark.long
 def test_the_results_of_functions_are_not_shared_between_users(store: TimedStore) -> None:
     request = compile_statement(parse("EXPLAIN ANALYZE SELECT count(*) FROM main WHERE length(key || n) > 5")[0])
     calls = []
@@ -444,6 +457,7 @@ def test_the_results_of_functions_are_not_shared_between_users(store: TimedStore
     assert calls == [MANY, 0, MANY]
 
 
+@pytest.mark.long
 def test_the_results_of_a_function_outlive_the_columns_of_another_namespace(store: TimedStore) -> None:
     store("CREATE NAMESPACE other; INSERT INTO other SELECT key, value FROM main")
     store("UPDATE main SET m = substr(key, 2)::integer; UPDATE other SET m = substr(key, 2)::integer")
@@ -453,6 +467,7 @@ def test_the_results_of_a_function_outlive_the_columns_of_another_namespace(stor
     assert store("SELECT count(DISTINCT m::text), max(m::text) FROM other") == [(MANY, "9999")]
 
 
+@pytest.mark.long
 def test_the_results_of_functions_take_no_more_memory_than_the_pairs(store: TimedStore) -> None:
     table = store.engine._store.tables["main"]
     for number in range(6):
@@ -462,6 +477,7 @@ def test_the_results_of_functions_take_no_more_memory_than_the_pairs(store: Time
     assert sum(kept) <= table.bytes * 1.1
 
 
+@pytest.mark.long
 def test_columns_take_no_more_memory_than_the_pairs(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(frame_cache, "_BYTES_FREE", 0)
     question = "SELECT " + ", ".join([f"max(key || '{n}')" for n in range(5)]) + " FROM main"
@@ -476,6 +492,7 @@ def test_columns_take_no_more_memory_than_the_pairs(store: TimedStore, monkeypat
     assert store(question) == expected
 
 
+@pytest.mark.long
 def test_an_open_transaction_cannot_make_the_columns_grow(store: TimedStore, monkeypatch: pytest.MonkeyPatch) -> None:
     """While it is open, the upkeep frees nothing."""
     monkeypatch.setattr(frame_cache, "_BYTES_FREE", 0)
@@ -507,6 +524,7 @@ def test_a_key_prefix_is_a_part_of_the_columns(store: TimedStore, monkeypatch: p
     assert not re.search("columns|one by one", str(ann(f"EXPLAIN ANALYZE {question}")))
 
 
+@pytest.mark.long
 def test_a_transaction_conflicts_if_what_columns_told_it_changes(store: TimedStore) -> None:
     other = store.session()
     store("BEGIN")
@@ -603,6 +621,7 @@ def test_an_update_reports_the_first_pair_that_fails(store: TimedStore) -> None:
         assert store.first.refusal(f"UPDATE main SET n = n + 1 WHERE {condition}").sqlstate == "42804"
 
 
+@pytest.mark.long
 def test_an_error_marks_the_first_of_equal_conditions(store: TimedStore) -> None:
     question = "SELECT key FROM main WHERE CASE WHEN n THEN n WHEN n THEN TRUE END"
     with pytest.raises(kvql.Error) as with_them:

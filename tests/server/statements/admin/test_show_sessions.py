@@ -59,6 +59,7 @@ def select(**fields: Any) -> pb.Request:
     return command("SELECT * FROM busy WHERE value <> 'secret'", "busy", **fields)
 
 
+@pytest.mark.long
 def test_administrators_see_all_sessions_and_others_their_own(
     admin: Wire, user: Session, wires: dict[str, Wire]
 ) -> None:
@@ -71,6 +72,7 @@ def test_administrators_see_all_sessions_and_others_their_own(
     assert [one.user for one in shown(wires["other"], "other")] == ["other"]  # the call that asks
 
 
+@pytest.mark.long
 def test_it_shows_what_runs_and_never_its_text(admin: Wire, user: Session) -> None:
     user.send(select(id=2, lane=2), act(BEGIN, id=3, lane=3), command("WATCH busy", id=4, lane=4))
     wait_until(lambda: shown(admin)[0].running == "select" and shown(admin)[0].watches == 1)
@@ -96,6 +98,7 @@ def test_cancel_stops_everything_and_the_session_goes_on(admin: Wire, user: Sess
     assert shown(admin)[0][4:9] == (None, None, None, 0, 0)
 
 
+@pytest.mark.long
 def test_cancel_rolls_back_a_transaction_whose_statement_runs(admin: Wire, user: Session) -> None:
     user.ask(act(BEGIN, id=2, lane=2))
     user.send(select(id=3, lane=2))
@@ -107,6 +110,7 @@ def test_cancel_rolls_back_a_transaction_whose_statement_runs(admin: Wire, user:
     assert "the session was cancelled" in refusal.message
 
 
+@pytest.mark.long
 def test_a_user_cancels_own_sessions_from_within(user: Session, wires: dict[str, Wire]) -> None:
     user.ask(act(BEGIN, id=2, lane=2))
     number = shown(wires["user"])[0].session
@@ -114,6 +118,7 @@ def test_a_user_cancels_own_sessions_from_within(user: Session, wires: dict[str,
     assert code(user.ask(get("k1", namespace="busy", id=4, lane=2))) == errors.TRANSACTION_ABORTED
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", ["Select", "Watch"])
 def test_single_calls_end(admin: Wire, user: Session, wires: dict[str, Wire], method: str) -> None:
     wire = wires["user"]
@@ -126,6 +131,7 @@ def test_single_calls_end(admin: Wire, user: Session, wires: dict[str, Wire], me
     assert refused(lambda: list(call)).sqlstate == errors.CANCELLED
 
 
+@pytest.mark.long
 def test_sessions_of_others_look_like_none(admin: Wire, user: Session, wires: dict[str, Wire]) -> None:
     number = shown(admin)[0].session
     foreign = wires["other"].refusal(command(f"CANCEL {number}"))

@@ -106,6 +106,7 @@ async def test_limits_are_stored_and_reset(here: Here) -> None:
 # ── what a new password ends ──────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 def test_a_new_password_ends_all_logins(ann: Wire, admin: Wire) -> None:
     session = ann.session()
     assert session.ask(put([("a", 1)], "anns", id=1)).HasField("done")
@@ -124,6 +125,7 @@ def test_a_new_password_ends_all_logins(ann: Wire, admin: Wire) -> None:
     assert ann.rows(get("a", namespace="anns")) == [("a", 1)]
 
 
+@pytest.mark.long
 def test_dropping_a_user_ends_all_logins(ann: Wire, admin: Wire) -> None:
     session = ann.session()
     assert session.ask(command("SELECT 1", id=1)).HasField("done")
@@ -133,6 +135,7 @@ def test_dropping_a_user_ends_all_logins(ann: Wire, admin: Wire) -> None:
     assert refused(lambda: log_in(ann, "ann", "ann-1")).sqlstate == "28P01"
 
 
+@pytest.mark.long
 def test_the_login_that_changes_its_own_password_goes_on(server: Server, ann: Wire) -> None:
     """Its access token ends, but its refresh token gives a new one. All other logins of the user end."""
     other = Wire(server, "ann")

@@ -88,6 +88,7 @@ def _outcome(con: kvql.Connection, write: str, value: Any) -> str:
     return str(stored)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", TYPES)
 def test_every_statement_has_the_same_rules(con: kvql.Connection, kind: str) -> None:
     con.execute(f"CREATE TABLE t (f {kind})")

@@ -119,6 +119,7 @@ def test_an_export_keeps_it_when_run_as_a_script(con: Any, tmp_path: Path) -> No
     assert con.execute(COUNTS).fetchall() == ALL_NULL
 
 
+@pytest.mark.long
 def test_a_copy_keeps_it(kvql: Kvql, tmp_path: Path) -> None:
     source, target = str(tmp_path / "a"), str(tmp_path / "b")
     with connect(source, autocommit=True) as con:

@@ -249,6 +249,7 @@ class Side:
             return e.sqlstate, str(e), e.hint, e.item, e.part, self.connection.transaction_state
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 4)]])
 def test_generated_statements_answer_alike_prepared_and_not(seed, tmp_path, monkeypatch, answered):
@@ -398,6 +399,7 @@ def test_functions_hold_no_pairs(con, answered):
     assert not [one for one in found if isinstance(one, Entry) or (isinstance(one, str) and "hidden" in one)]
 
 
+@pytest.mark.long
 def test_a_user_with_many_statements_forgets_only_own_functions(con, answered):
     usual = "SELECT value FROM n WHERE key = 'a'"
     for user in ("ann", "eve"):

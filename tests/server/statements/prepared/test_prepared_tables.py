@@ -90,6 +90,7 @@ def bound(text, chance):
     ]
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore")
 @pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 6)]])
 def test_generated_statements_answer_alike_prepared_and_not(seed, monkeypatch):
@@ -204,6 +205,7 @@ def test_a_row_without_a_parent_does_not_rely_on_its_definition(two):
     assert other.execute("SELECT id FROM c WHERE p IS NULL").fetchall() == [(11,)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "text",
     [

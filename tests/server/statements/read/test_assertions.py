@@ -92,6 +92,7 @@ def test_a_subquery_that_the_request_does_not_have(local: LocalSession, command:
         local.execute(made)
 
 
+@pytest.mark.long
 def test_the_number_of_subqueries_is_limited(local: LocalSession) -> None:
     def of(count: int) -> pb.AssertCommand:
         steps = [pb.Step(op=SUBQUERY, argument=i) for i in range(count)]

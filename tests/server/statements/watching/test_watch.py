@@ -178,6 +178,7 @@ def test_with_initial(store: Watched) -> None:
     assert [e.revision for e in found] == [revision - 2] * 3 + [revision - 1, revision]
 
 
+@pytest.mark.long
 def test_from_revision_excludes_that_revision(store: Watched) -> None:
     first = store.run("PUT a 1").revision
     store.run("PUT b 2")
@@ -323,6 +324,7 @@ def test_writes_to_other_keys_are_not_read(store: Watched, condition: str) -> No
         assert event is not None and (event.key, event.value) == (key, value)
 
 
+@pytest.mark.long
 def test_watches_of_some_keys_get_the_same_events_as_a_watch_of_all(store: Watched) -> None:
     store.run("PUT a 0")
     whole = store.connection.watch("WATCH main")

@@ -69,6 +69,7 @@ def test_an_exact_copy_over_kill_9(tmp_path: Path) -> None:
         server.stop()
 
 
+@pytest.mark.long
 def test_a_copy_of_the_keys_that_a_user_may_read(server: Server) -> None:
     with server.connect("shop") as admin:
         admin.executemany("PUT ? ?", [(f"{letter}{n}", n) for letter in "abc" for n in range(3_000)])
@@ -164,6 +165,7 @@ def test_large_values_are_loaded_in_portions(admin: Wire) -> None:
     one.call.cancel()
 
 
+@pytest.mark.long
 def test_progress_as_often_as_the_client_asks(admin: Wire) -> None:
     """The server's own interval is ten seconds, so the test would need a minute without ``progress_ms``."""
     revision = admin.execute(put([("a", 1)])).responses[-1].done.revision

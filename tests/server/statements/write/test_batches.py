@@ -265,6 +265,7 @@ def test_a_user_who_may_write_some_keys(server: Server) -> None:
         assert values(admin) == [0] * (PAIRS - 10)
 
 
+@pytest.mark.long
 def test_the_refusal_of_a_large_change_names_batches(tmp_path: Path) -> None:
     (tmp_path / "settings.toml").write_text("statement_bytes_max = 20000\n")
     server = Server(tmp_path, "memory", ("--config", "settings.toml")).start()

@@ -103,6 +103,7 @@ def outcome(con, text):
         return e.sqlstate
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 6)]])
 def test_random_statements_do_the_same_as_in_memory(tmp_path, commits, seed, monkeypatch):
     choices = random.Random(seed)
@@ -131,6 +132,7 @@ def test_random_statements_do_the_same_as_in_memory(tmp_path, commits, seed, mon
     assert not examine(OsReader(), str(tmp_path)).findings
 
 
+@pytest.mark.long
 def test_a_bulk_commit_can_be_undone(con, commits):
     before = con.execute("SELECT key, value FROM t")
     rows = before.fetchall()
@@ -150,6 +152,7 @@ with kvql.connect(sys.argv[1], autocommit=True) as con:
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("history", ["1h", "0s"])
 def test_another_program_sees_the_commit_and_goes_on(con, tmp_path, history):
     con.execute(f"ALTER NAMESPACE t SET (history = '{history}')")
@@ -186,6 +189,7 @@ def test_a_full_disk_fails_only_the_statement(con, commits, tmp_path, monkeypatc
     assert con.execute("UPDATE t SET g = 1").rowcount == COUNT and len(commits) == 1
 
 
+@pytest.mark.long
 def test_other_members_keep_their_stored_form(monkeypatch):
     for other in (
         "1e2",
@@ -210,6 +214,7 @@ def test_other_members_keep_their_stored_form(monkeypatch):
         assert found[0] == found[1]
 
 
+@pytest.mark.long
 def test_an_import_keeps_few_pairs_in_memory_and_finds_keys_that_exist(tmp_path, monkeypatch):
     from kvql_server.engines.hashtable.layers import engine
     from kvql_server.frontends import local

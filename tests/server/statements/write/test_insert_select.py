@@ -23,6 +23,7 @@ def filled(count: int, settings: Settings | None = None) -> BusyStore:
     return busy
 
 
+@pytest.mark.long
 def test_many_rows_block_nobody() -> None:
     busy = filled(20_000)
     assert busy.run("INSERT INTO copy SELECT key, value FROM t").row_count == 20_000

@@ -306,6 +306,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 @given(STEPS, st.randoms(use_true_random=False))
 @settings(deadline=None, max_examples=30)
@@ -459,6 +460,7 @@ def test_a_pair_that_the_transaction_has_deleted_is_not_restored(store: TimedSto
     assert pairs(store) == {"b": 2}
 
 
+@pytest.mark.long
 def test_deletions_among_many_pairs(store: TimedStore) -> None:
     """The pairs, their earlier state and the deletions are read in pages, which end at different keys."""
     store("INSERT INTO main VALUES " + ", ".join(f"('k{n:05}', {n})" for n in range(10_000)))

@@ -61,6 +61,7 @@ def _truth(random_: random.Random, depth: int) -> str:
     )
 
 
+@pytest.mark.long
 def test_a_name_that_does_not_decide_is_harmless() -> None:
     """If a pair matches without the field, it must match with every value of it. Otherwise the field must exist."""
     random_, harmless = random.Random(7), 0
@@ -95,6 +96,7 @@ def wide() -> BusyStore:
     return busy
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("condition", ["custmers IS NULL", "total > 5 OR custmers IS NULL", "paid.att IS NULL"])
 def test_a_large_namespace_is_searched_in_turns(wide: BusyStore, condition: str) -> None:
     assert wide.refused(f"DELETE FROM t WHERE {condition}").sqlstate == UNKNOWN_COLUMN

@@ -107,6 +107,7 @@ def half(request, tmp_path, monkeypatch):
     made.engine.close_now()
 
 
+@pytest.mark.long
 def test_erasure_waits_for_room_and_writes_go_on(half, caplog):
     saved = half.manifest.revision
     for _ in range(12):
@@ -121,6 +122,7 @@ def test_erasure_waits_for_room_and_writes_go_on(half, caplog):
     assert not (has_secret(half.folder) or says_it_waits(half.folder) or half.engine.status()["erasure_waits"])
 
 
+@pytest.mark.long
 def test_a_failed_merge_removes_its_file_and_is_not_repeated_at_once(half):
     half.disk.is_quota = True
     half.tend(20)
@@ -138,6 +140,7 @@ def test_a_merge_with_too_low_an_estimate_leaves_space(half, monkeypatch):
     assert half.has_only_layers and says_it_waits(half.folder)
 
 
+@pytest.mark.long
 def test_an_unfinished_merge_gives_way_to_a_write(half):
     half.begin_merge()
     half.add(44)
@@ -213,6 +216,7 @@ def purge_without_room(con):
     assert ("erasure_waits", None, None, 1) in con.execute("SHOW STATUS").fetchall()
 
 
+@pytest.mark.long
 def test_programs_on_a_half_full_disk(tmp_path, monkeypatch):
     fill(tmp_path)
     disk = SmallDisk(tmp_path, 20 * MIB, monkeypatch.setattr)

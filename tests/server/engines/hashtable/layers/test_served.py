@@ -69,6 +69,7 @@ async def answers(engine: Any, snapshot: Any, seed: float) -> list[Any]:
     return found
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 4))])
 @pytest.mark.sampled(2)
 async def test_answers_are_right_beside_saves_merges_and_loads(seed: int) -> None:
