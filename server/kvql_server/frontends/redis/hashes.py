@@ -8,7 +8,7 @@ is kept as ``{"$base64": "…"}``.
 from __future__ import annotations
 
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain
 from typing import Any, Final, TypeVar
@@ -16,7 +16,9 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from kvql import errors
-from kvql.values import Json
+from kvql.values import Json, Type
+from kvql.values.sql_types import TYPE_NAMES
+from kvql_server.catalog.records import Field
 from kvql_server.engines.base import Entry
 from kvql_server.frontends.redis.glob import LENGTH_MAX, TOGETHER, matcher
 from kvql_server.frontends.redis.pairs import Pairs
@@ -108,7 +110,7 @@ async def _change(pairs: Pairs, key: bytes, function: Callable[[Fields], T], cou
         result, new = _changed(value, function)
     if new is not None:
         if value is None or new.text != value.text:
-            await pairs.replace(name, entry, new, pairs.nulls(entry))
+            await pairs.replace(name, entry, *_as_row(pairs.fields, value, new))
     elif value is not None and value.text != "{}":  # a KVQL client has stored it empty, so no field was deleted
         await pairs.delete((name,))
     return result
@@ -118,6 +120,24 @@ def _changed(value: Json | None, function: Callable[[Fields], T]) -> tuple[T, Js
     fields: Fields = {} if value is None else value.load()
     result = function(fields)
     return result, _dump(fields) if fields else None
+
+
+def _as_row(columns: Sequence[Field], old: Json | None, new: Json) -> tuple[Json, frozenset[str]]:
+    """Return a changed hash for a table, and the columns that it keeps. A changed column gets the client's text, which
+    it reads as its own type."""
+    if not columns:
+        return new, frozenset()
+    before, row = {} if old is None else old.load(), new.load()
+    kept = set[str]()
+    for column in columns:
+        name, stored = column.name, TYPE_NAMES[column.type]
+        if old is not None and before.get(name) == row.get(name):
+            kept.add(name)
+        elif stored is Type.BYTES and type(row.get(name)) is dict:
+            row[name] = "\\x" + _bytes_of(row[name]).hex()
+        elif stored not in (Type.JSON, Type.NULL) and type(row.get(name)) is int:
+            row[name] = str(row[name])
+    return _dump(row), frozenset(kept)
 
 
 def _is_long(value: Json | None, count: int) -> bool:

@@ -47,7 +47,7 @@ async def _move(pairs: Pairs, key: bytes, new: bytes, *, over: bool) -> int:
         return 0
     if name != to:
         await pairs.delete((name,))
-        await pairs.put({to: entry.value}, entry.expires_at, pairs.nulls(entry))
+        await pairs.put({to: entry.value}, entry.expires_at, pairs.columns)
     return 1
 
 
@@ -80,11 +80,11 @@ async def _copy(pairs: Pairs, key: str, namespace: str, new: str, *, over: bool)
     if (namespace, new) == (pairs.namespace, key):
         raise Refusal("ERR source and destination objects are the same")
     entry = await pairs.get(key)
-    nulls = pairs.nulls(entry)
+    kept = pairs.columns
     with pairs.using(namespace):
         if entry is None or (not over and await pairs.get(new) is not None):
             return 0
-        await pairs.put({new: entry.value}, entry.expires_at, nulls)
+        await pairs.put({new: entry.value}, entry.expires_at, kept)
     return 1
 
 

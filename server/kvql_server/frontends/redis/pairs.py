@@ -10,16 +10,14 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from kvql import errors
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Json
 from kvql_server.catalog.auth import READ, WRITE
-from kvql_server.catalog.records import NAMESPACE, Namespace
+from kvql_server.catalog.records import NAMESPACE, Field, Namespace
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Page
 from kvql_server.frontends.redis.replies import Refusal
 from kvql_server.frontends.redis.values import key_of
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import Reach, denied
 from kvql_server.request.context import Call
-from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.statements.key_rule import padded
 from kvql_server.statements.keys import AT_ONCE_MAX
 from kvql_server.statements.write import writes
@@ -189,17 +187,17 @@ class Pairs:
     # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────
 
     async def put(
-        self, pairs: Mapping[str, Any], expires_at: int | None = DEFAULT, nulls: frozenset[str] = frozenset()
+        self, pairs: Mapping[str, Any], expires_at: int | None = DEFAULT, kept: frozenset[str] = frozenset()
     ) -> None:
         """Insert or replace pairs. They expire at ``expires_at`` (microseconds since 1970), or never if it is None.
-        The declared fields in ``nulls`` get no default."""
+        ``kept`` names the declared fields that come from a stored row."""
         if expires_at:
             rules.check_ttl(max(1, (expires_at - self.now) // 1000))
         keys, values = list(pairs), list(pairs.values())
         for at in range(0, len(keys), AT_ONCE_MAX):
             await self.call.work.turn()
             some = keys[at : at + AT_ONCE_MAX]
-            run = Run(pb.WRITE_MODE_UPSERT, some, values[at : at + AT_ONCE_MAX], [len(some)], 0, stop=True, nulls=nulls)
+            run = Run(pb.WRITE_MODE_UPSERT, some, values[at : at + AT_ONCE_MAX], [len(some)], 0, stop=True, kept=kept)
             await writes.carry_out(self.transaction, self.call, run)
             keys[at : at + AT_ONCE_MAX] = run.keys  # numbers may have been padded
         self._is_readable = None  # this may have created the namespace
@@ -207,21 +205,24 @@ class Pairs:
             for key in keys:
                 await self._expire(key, expires_at)
 
-    def nulls(self, entry: Entry | None) -> frozenset[str]:
-        """Return the declared fields that a pair lacks. Call this after reading it, and before ``use``."""
-        fields = () if self._record is None else self._record.fields
-        if not fields or entry is None or type(entry.value) is not Json:
-            return frozenset()
-        return frozenset(field.name for field in fields).difference(json_python(entry.value))
+    @property
+    def fields(self) -> Sequence[Field]:
+        """The declared fields. They are known after a read, and until ``use``."""
+        return () if self._record is None else self._record.fields
+
+    @property
+    def columns(self) -> frozenset[str]:
+        """The names of the ``fields``."""
+        return frozenset(field.name for field in self.fields)
 
     async def _expire(self, key: str, expires_at: int | None) -> None:
         [entry] = await self.transaction.written(self.namespace, (key,))
         assert entry is not None
         self.transaction.put(self.namespace, key, entry.value, expires_at)
 
-    async def replace(self, key: str, old: Entry | None, value: Any, nulls: frozenset[str] = frozenset()) -> None:
+    async def replace(self, key: str, old: Entry | None, value: Any, kept: frozenset[str] = frozenset()) -> None:
         """Write a new value. If the pair exists, it keeps its time of expiry."""
-        await self.put({key: value}, DEFAULT if old is None else old.expires_at, nulls)
+        await self.put({key: value}, DEFAULT if old is None else old.expires_at, kept)
 
     async def delete(self, keys: Sequence[str]) -> int:
         """Delete those of the pairs that exist, and return their number."""

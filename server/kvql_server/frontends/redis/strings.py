@@ -128,7 +128,7 @@ async def getex(pairs: Pairs, key: bytes, *options: bytes) -> bytes | None:
     value = _string(entry)
     at = expires_at(pairs, words[0], options[1], "getex") if is_timed else None
     if entry is not None and words:
-        await pairs.put({name: entry.value}, at, pairs.nulls(entry))
+        await pairs.put({name: entry.value}, at, pairs.columns)
     return value
 
 

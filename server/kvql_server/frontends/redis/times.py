@@ -54,7 +54,7 @@ async def expire(command: str, unit: bytes, pairs: Pairs, key: bytes, number: by
         return 0
     if at <= pairs.now:
         return await pairs.delete((name,))
-    await pairs.put({name: entry.value}, at, pairs.nulls(entry))
+    await pairs.put({name: entry.value}, at, pairs.columns)
     return 1
 
 
@@ -63,7 +63,7 @@ async def persist(pairs: Pairs, key: bytes) -> int:
     entry = await pairs.get(name)
     if entry is None or entry.expires_at is None:
         return 0
-    await pairs.put({name: entry.value}, None, pairs.nulls(entry))
+    await pairs.put({name: entry.value}, None, pairs.columns)
     return 1
 
 

@@ -24,7 +24,7 @@ from kvql.names import ROW_FUNCTIONS, SESSION_NAMES
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NESTING_MAX, Type, from_micros, type_of
-from kvql.values.sql_types import SQL_TYPES, named, spelling
+from kvql.values.sql_types import SQL_TYPES, SqlType, named, spelling
 from kvql_server.catalog.records import Field
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions import conditions, own_order, quantifiers, runtime, traps, values
@@ -182,6 +182,8 @@ class Builder:
         their names."""
         self.seen: dict[tuple[str, ...], OperandType | None] = {}
         """For SET under PostgreSQL's rules: the types of the fields in the documents, by their paths."""
+        self.literal_types: dict[Known[Any], SqlType] = {}
+        """The types to which literals were cast under PostgreSQL's rules."""
         self._decode: dict[str, Decoder] = {}
         self.now = now
         self._steps_left = steps_max
@@ -243,11 +245,18 @@ class Builder:
 
     def for_field(self, item: Item, field: Field) -> Item:
         """Return a value for a declared field, after the conversions that depend on the type of its expression."""
-        if not self.rules.dialect.casts_on_assignment:
-            return item
-        from kvql_server.sql.expressions.postgres import conversions
+        from kvql_server.sql.expressions.library.assigning import adapter
 
-        return conversions.assigned(self, item, named(field.type))
+        if self.rules.dialect.casts_on_assignment:
+            from kvql_server.sql.expressions.postgres import conversions
+
+            return conversions.assigned(self, item, field)
+        source = item.type.declared if item.type.origin is Origin.JSONB else None  # a column can have a JSON scalar
+        if source is None or (adapt := adapter(source, field, self.rules)) is None:
+            return item
+        self.settle(item)
+        function = self.bind(lambda value: None if value is None else adapt(value))
+        return Item(f"{function}({item.code})", item.depth + 1)
 
     def known(self, known: Known[Any], kind: Type | None = None) -> Item:
         """Return the Python code for a value that was computed from constants."""

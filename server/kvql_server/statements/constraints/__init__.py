@@ -20,7 +20,9 @@ async def finish(transaction: Transaction, call: Call) -> None:
     checks, request = transaction.checks, call.request
     command = request.WhichOneof("command") or "write"
     if (checks.touched or checks.cleared) and (COMMANDS[command].right == "WRITE" or command == "writing_select"):
+        from kvql_server.sql.expressions.library.environment import rules_of
         from kvql_server.statements.constraints.checking import check
 
-        await check(transaction, command, call.work.turn, in_batches=request.update_rows.HasField("batch_size"))
+        in_batches = request.update_rows.HasField("batch_size")
+        await check(transaction, command, call.work.turn, rules_of(call.statement), in_batches=in_batches)
     checks.forget()

@@ -15,23 +15,18 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.values import Json
 from kvql_server.catalog import records
-from kvql_server.catalog.records import (
-    CASCADE,
-    NAMESPACE,
-    NO_ACTION,
-    RESTRICT,
-    SET_DEFAULT,
-    SET_NULL,
-    Constraint,
-    Index,
-)
+from kvql_server.catalog.records import CASCADE, NAMESPACE, NO_ACTION, RESTRICT, SET_DEFAULT, Constraint, Index
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, Put
 from kvql_server.model.key_ranges import denied
 from kvql_server.model.rules import value_error
 from kvql_server.sql.expressions.fields import kvql
+from kvql_server.sql.expressions.library.assigning import assigned
+from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.statements.constraints import declared, defaults, rules, violations
+from kvql_server.statements.constraints import declared, violations
 from kvql_server.statements.constraints.rows import Row, Table, Turn, Values, table_of, values_of
+from kvql_server.statements.constraints.rules import check as check_row
+from kvql_server.statements.constraints.rules import completer
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.write_set import PAGE_WRITES
 
@@ -52,9 +47,11 @@ async def _pages(items: Iterable[T], turn: Turn) -> AsyncIterator[list[T]]:
         yield page
 
 
-async def check(transaction: Transaction, command: str, turn: Turn, *, in_batches: bool = False) -> None:
+async def check(
+    transaction: Transaction, command: str, turn: Turn, rules: Rules = OWN, *, in_batches: bool = False
+) -> None:
     """Finish the writes since the last call, or raise the error of a constraint."""
-    checker = _Checker(transaction, turn)
+    checker = _Checker(transaction, turn, rules)
     try:
         with transaction.unrestricted():
             await checker.run(command, in_batches)
@@ -93,7 +90,9 @@ async def validate(transaction: Transaction, call: Call, table: str, name: str) 
 
 
 class _Checker:
-    def __init__(self, transaction: Transaction, turn: Turn, *, may_defer: bool = True) -> None:
+    def __init__(self, transaction: Transaction, turn: Turn, rules: Rules = OWN, *, may_defer: bool = True) -> None:
+        self._rules = rules
+        """The rules of the statement, for the values that its cascades assign."""
         self._transaction, self._checks, self._turn = transaction, transaction.checks, turn
         self._may_defer = may_defer and transaction.is_block
         self._reaches = self._checks.reaches
@@ -248,12 +247,13 @@ class _Checker:
         entry: Any = await transaction.get(child.name, name)
         row, given = json_python(entry.value), dict(zip(key.columns, map(kvql, values), strict=False))
         for field in [one for one in fields if one.name in key.columns]:
-            new = defaults.value_of(field, transaction.time) if action == SET_DEFAULT else given.get(field.name)
-            row[field.name] = declared.assigned(field, None if action == SET_NULL else new)
-        nulls = {field.name for field in fields}
-        value = declared.conform(fields, Json.dump(row), transaction.time, is_stored=True, nulls=nulls)
-        complete = rules.completer(child.name, child.record)
-        value = value if complete is None else complete(value)
+            if action == SET_DEFAULT:
+                row[field.name] = declared.default_of(field, transaction.time, self._rules.zone)
+            else:
+                row[field.name] = assigned(field, given[field.name] if action == CASCADE else None, self._rules)
+        value = declared.dump_row(fields, row)
+        if (complete := completer(child.name, child.record, self._rules.zone)) is not None:
+            value = complete(value, row.keys() - key.columns)
         if (error := value_error(value, False, 0)) is not None:
             raise error
         transaction.put(child.name, name, value, entry.expires_at)
@@ -326,7 +326,7 @@ class _Checker:
                 changes = _as_new(table, [(key, entry.value) for key, entry in page])
                 if constraint is not None and constraint.kind == records.CHECK:
                     for change in changes:
-                        rules.check(table.name, table.record.fields, constraint, change[1])
+                        check_row(table.name, table.record.fields, constraint, change[1])
                 elif constraint is not None and constraint.parent:
                     await self._parents(table, constraint, changes, seen)
                 else:

@@ -15,12 +15,13 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.names import listed, nearest, short
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Json, type_of
+from kvql.values import Json, Type, type_of
+from kvql.values.sql_types import TYPE_NAMES
 from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions.fields import kvql
+from kvql_server.sql.expressions.library.assigning import assigned, storer
 from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.sql.expressions.library.storing import storer
 from kvql_server.statements.constraints import defaults
 
 
@@ -28,17 +29,16 @@ def conform(
     fields: Sequence[Field],
     value: Any,
     now: int,
+    zone: str = "",
     *,
-    is_stored: bool = False,
     takes_scalars: bool = False,
-    nulls: Container[str] = (),
+    kept: Container[str] = (),
 ) -> Json:
     """Convert a value for a namespace with declared fields: to a JSON object with the fields in their declared order.
-    Absent fields get their defaults, for which ``now`` is the time of the statement. With ``takes_scalars``, a field of
-    type JSON keeps a number, or a text that does not begin like an object or an array.
+    Absent fields get their defaults, for the time ``now`` in the ``zone`` of the session. With ``takes_scalars``, a
+    field of type JSON keeps a number, or a text that does not begin like an object or an array.
 
-    A stored row may lack the member for a NULL. ``nulls`` names the fields for which an absent member means this: they
-    get no default, unless they are NOT NULL.
+    ``kept`` names the fields that come from a stored row. In them, JSON stays as it is, and an absent member is NULL.
 
     Errors name the field: 42804 for a wrong type, 42703 for an unknown field, 23502 for a missing one, and any error of
     converting text to the type of the field."""
@@ -52,17 +52,16 @@ def conform(
         )
     try:
         given = {name: kvql(piece) for name, piece in json_python(value).items()}
-        # PostgreSQL's rules can store a number or a text as JSON, and such a row must survive a change or a copy
-        if is_stored or takes_scalars:
-            fields = [
-                replace(one, type="any")
-                if one.type in ("json", "jsonb")
-                and one.name in given
-                and (is_stored or not _spells_json(given[one.name]))
-                else one
-                for one in fields
-            ]
-        return build(fields, given, now, nulls=nulls)
+        as_they_are = {
+            one.name
+            for one in fields
+            if one.type in ("json", "jsonb")
+            and one.name in given
+            and (one.name in kept or (takes_scalars and not _spells_json(given[one.name])))
+        }
+        if as_they_are:
+            fields = [replace(one, type="any") if one.name in as_they_are else one for one in fields]
+        return build(fields, given, now, Rules(zone=zone), kept)
     except Error as e:
         e.item, e.part = 0, pb.PART_VALUE
         raise
@@ -73,10 +72,29 @@ def _spells_json(value: Any) -> bool:
 
 
 def build(
-    fields: Sequence[Field], given: Mapping[str, Any], now: int, rules: Rules = OWN, nulls: Container[str] = ()
+    fields: Sequence[Field], given: Mapping[str, Any], now: int, rules: Rules = OWN, kept: Container[str] = ()
 ) -> Json:
     """Build the JSON object to store from ``given``, which has a value for each field name. If a value is wrong, the
     error contains its position in ``given``, counted from 1."""
+    _check_names(fields, given)
+    out: dict[str, Any] = {}
+    for field in fields:
+        name = field.name
+        if field.generated:
+            continue
+        try:
+            if name in given:
+                out[name] = assigned(field, given[name], rules)
+            elif field.not_null or ((field.default or field.sequence) and name not in kept):
+                out[name] = default_of(field, now, rules.zone)
+        except Error as e:
+            e.item = list(given).index(name) + 1 if name in given else 0
+            e.part = pb.PART_VALUE
+            raise
+    return Json.dump(out)
+
+
+def _check_names(fields: Sequence[Field], given: Iterable[str]) -> None:
     names = [f.name for f in fields]
     for name in given:
         if name not in names:
@@ -87,32 +105,26 @@ def build(
                 hint=f"did you mean {near}?" if near else f"the fields are {listed(names)}",
                 part=pb.PART_VALUE,
             )
+
+
+def dump_row(fields: Sequence[Field], row: Mapping[str, Any]) -> Json:
+    """Encode a stored row that was decoded and changed. Its new members must be results of ``assigned``; the others are
+    not converted again."""
     out: dict[str, Any] = {}
     for field in fields:
-        gets_default = (field.default or field.sequence) and field.name not in nulls
-        if (field.name in given or field.not_null or gets_default) and not field.generated:
-            try:
-                value = given[field.name] if field.name in given else defaults.value_of(field, now, rules.zone)
-                out[field.name] = assigned(field, value, rules)
-            except Error as e:
-                e.item = list(given).index(field.name) + 1 if field.name in given else 0
-                e.part = pb.PART_VALUE
-                raise
+        if field.name in row:
+            piece = row[field.name]
+            # a FLOAT is decoded as a DECIMAL, which has another spelling
+            is_float = type(piece) is Decimal and TYPE_NAMES[field.type] is Type.FLOAT
+            out[field.name] = float(piece) if is_float else piece
+    if len(out) < len(row):
+        _check_names(fields, row)
     return Json.dump(out)
 
 
-def assigned(field: Field, value: Any, rules: Rules = OWN) -> Any:
-    """Convert a value to JSON for a declared field. If the value is text and the field has another type, read the text
-    as a value of that type. NaN is NULL, as in pandas, except under PostgreSQL's rules."""
-    if value is None or (type(value) is float and value != value and rules.dialect.nan_is_null):
-        if field.not_null:
-            raise errors.error(errors.NOT_NULL, f"null value in column {field.name} violates not-null constraint")
-        return None
-    piece = storer(field.name, field.type, field.arguments, rules)(value)
-    if piece is None and rules.dialect.has_json_scalars:
-        hint = "store SQL's NULL instead; in SQLAlchemy, declare JSON(none_as_null=True)"
-        raise errors.error(errors.NOT_SUPPORTED, f"column {field.name}: a lone JSON null cannot be stored", hint=hint)
-    return piece
+def default_of(field: Field, now: int, zone: str) -> Any:
+    """Return the member for a field that gets its default, at the time ``now`` in the ``zone`` of the session."""
+    return assigned(field, defaults.value_of(field, now, zone), defaults.declared_rules(field, zone))
 
 
 def build_all(
@@ -125,8 +137,10 @@ def build_all(
     for field in fields:
         if field.generated or not (field.name in given or field.not_null or field.default):
             continue
-        column = given.get(field.name) or [defaults.value_of(field, now, rules.zone) for _ in range(count)]
-        if field.type in ("json", "jsonb") or not {NoneType, float}.isdisjoint(map(type, column)):
+        column = given.get(field.name)
+        if column is None:
+            column = [default_of(field, now, rules.zone) for _ in range(count)]
+        elif field.type in ("json", "jsonb") or not {NoneType, float}.isdisjoint(map(type, column)):
             column = [assigned(field, value, rules) for value in column]
         else:
             column = list(map(storer(field.name, field.type, field.arguments, rules), column))

@@ -11,7 +11,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from kvql import errors
-from kvql.dialects import KVQL, dialect_of
+from kvql.dialects import dialect_of
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions import Builder, Scope
@@ -32,10 +32,16 @@ def is_word(expression: pb.Expression) -> bool:
     return len(steps) == len(names) == 1 and steps[0].op == pb.OP_COLUMN and names[0].lower() == "default"
 
 
-def encoded(expression: pb.Expression, now: int) -> str:
-    """Check a default, and return it as the catalog stores it. For DEFAULT NULL, this is an empty text."""
+def encoded(expression: pb.Expression, now: int, field: Field, zone: str) -> str:
+    """Check a default that is declared at the time ``now`` in a ``zone``, and return it as the catalog stores it. For
+    DEFAULT NULL, this is an empty text."""
     if len(expression.steps) <= _STEPS_MAX and expression.ByteSize() <= _BYTES_MAX:
-        translated(expression, now, None, "")
+        builder = _builder(now, field, zone)
+        builder.program(expression)
+        if builder.rules.dialect.infers_literal_types:
+            from kvql_server.sql.expressions.postgres.pinning import pinned
+
+            expression = pinned(builder, expression, field)
         text = sql.text(expression)
         if len(text) <= sql.TEXT_MAX:  # DESCRIBE and EXPORT need the whole text
             return "" if text == "NULL" else b64encode(expression.SerializeToString(deterministic=True)).decode()
@@ -47,7 +53,13 @@ def shown(field: Field) -> str:
     return sql.text(decoded(field.default))
 
 
-def value_of(field: Field, now: int, zone: str = "") -> Any:
+def declared_rules(field: Field, zone: str) -> Rules:
+    """Return the rules for a default or a generated column: the dialect of its declaration, in the writer's zone."""
+    dialect = dialect_of(field)
+    return Rules(dialect, zone if dialect.has_time_zones else "")
+
+
+def value_of(field: Field, now: int, zone: str) -> Any:
     """Compute the default of a field for one pair, or None if it has no default. ``now`` is the time of the statement,
     in microseconds since 1970."""
     if field.sequence:
@@ -70,13 +82,15 @@ def _function(field: Field, now: int, zone: str) -> Callable[..., Any]:
 
 
 def translated(
-    expression: pb.Expression, now: int, field: Field | None, zone: str, constants: Constants | None = None
+    expression: pb.Expression, now: int, field: Field, zone: str, constants: Constants | None = None
 ) -> tuple[Builder, str]:
     """Return the Python code of a default, and its builder."""
+    builder = _builder(now, field, zone, constants)
+    return builder, builder.for_field(builder.program(expression), field).code
+
+
+def _builder(now: int, field: Field, zone: str, constants: Constants | None = None) -> Builder:
     scope = Scope(hint="a default cannot refer to columns; write text in single quotes")
-    builder = Builder(scope, now, _STEPS_MAX, shared=constants)
-    dialect = KVQL if field is None else dialect_of(field)
+    builder = Builder(scope, now, _STEPS_MAX, shared=constants, rules=declared_rules(field, zone))
     builder.clause = "DEFAULT expressions"
-    builder.rules = Rules(dialect, zone if dialect.has_time_zones else "")
-    item = builder.program(expression)
-    return builder, (item if field is None else builder.for_field(item, field)).code
+    return builder

@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from functools import lru_cache
 from threading import get_ident
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Protocol
 
 from kvql.dialects import Dialect, dialect_of
 from kvql.values import Json
 from kvql_server.catalog.records import CHECK, Constraint, Field, Namespace
 from kvql_server.sql.expressions import Builder, Scope
+from kvql_server.sql.expressions.library.assigning import assigned
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.partial import decoded
-from kvql_server.statements.constraints import violations
-from kvql_server.statements.constraints.declared import assigned
+from kvql_server.statements.constraints import defaults, violations
+from kvql_server.statements.constraints.declared import dump_row
 
 _STEPS_MAX: Final = 10_000
 
@@ -40,18 +41,47 @@ def check(table: str, fields: tuple[Field, ...], constraint: Constraint, value: 
         raise violations.failed_check(table, constraint, list(map(json_python(value).get, constraint.columns)))
 
 
-def completer(table: str, record: Namespace) -> Callable[[Json], Json] | None:
-    """Return a function that adds the generated columns to a row and checks it; None if there is nothing to do."""
+class Generator(NamedTuple):
+    """Computes the member of a generated column from a row. ``reads`` are the columns that it needs."""
+
+    compute: Callable[[Json], Any]
+    reads: frozenset[str | int]
+
+
+def generator(table: str, fields: tuple[Field, ...], field: Field, zone: str) -> Generator:
+    """Return the generator of a column, for this thread. Only the assignment of its result depends on the ``zone``."""
+    return _generator(table, fields, field, zone, get_ident())
+
+
+@lru_cache(maxsize=1024)
+def _generator(table: str, fields: tuple[Field, ...], field: Field, zone: str, _thread: int) -> Generator:
+    builder = Builder(Scope(table, fields), 0, _STEPS_MAX, rules=Rules(dialect_of(field)))
+    item = builder.program(decoded(field.generated), 0)
+    builder.rules = rules = defaults.declared_rules(field, zone)
+    function = builder.compiled(builder.for_field(item, field).code)
+    reads = frozenset(path[0] for _, path in builder.paths if path)
+    return Generator(lambda row: assigned(field, function(None, _Row(row)), rules), reads)
+
+
+class Completer(Protocol):
+    def __call__(self, value: Json, kept: Container[Any] = (), /) -> Json:
+        """Add the generated columns to a row, and check it. A generated column keeps its member if it reads only
+        ``kept`` columns, which the statement has not assigned."""
+
+
+def completer(table: str, record: Namespace, zone: str) -> Completer | None:
+    """Return the function that completes the rows of a table, or None if there is nothing to do."""
     fields, generated = record.fields, [field for field in record.fields if field.generated]
     checks = sorted([one for one in record.constraints if one.kind == CHECK], key=lambda one: one.name)
 
-    def completed(value: Json) -> Json:
+    def completed(value: Json, kept: Container[Any] = ()) -> Json:
         if generated:
             row = json_python(value)
             for field in generated:
-                compute = _compiled(table, field.generated, fields, dialect_of(field), get_ident())
-                row[field.name] = assigned(field, compute(None, _Row(value)), Rules(dialect_of(field)))
-            value = Json.dump({field.name: row[field.name] for field in fields if field.name in row})
+                compute, reads = generator(table, fields, field, zone)
+                if field.name not in row or not all(name in kept for name in (field.name, *reads)):
+                    row[field.name] = compute(value)
+            value = dump_row(fields, row)
         for constraint in checks:
             check(table, fields, constraint, value)
         return value

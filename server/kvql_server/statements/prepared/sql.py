@@ -19,14 +19,13 @@ from kvql_server.request.context import step
 from kvql_server.request.memory import weight
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.index_terms import definition
+from kvql_server.sql.expressions.library.assigning import assigned, storer
 from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.sql.expressions.library.glue import Glued
-from kvql_server.sql.expressions.library.storing import storer
 from kvql_server.sql.expressions.partial import decoded
 from kvql_server.sql.expressions.steps import steps_of
 from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements.constraints import defaults
-from kvql_server.statements.constraints.declared import assigned
 from kvql_server.statements.prepared.by_keys import KEYS_MAX, ByKeys, Ending
 from kvql_server.statements.prepared.code import need, only
 from kvql_server.statements.prepared.queries import Loops
@@ -202,7 +201,7 @@ class Statements(ByKeys):
         need(all(one.name in rows[0] for one in convert.reserved))
         for at, value in enumerate(values):
             if (name := convert.named[at % width]) not in rows[at // width]:
-                rows[at // width][name] = self._code_of(command, record, at, value)
+                rows[at // width][name] = self._code_of(command, record, at, value, convert.fields[at % width])
         tuples = [f"({', '.join([row[name] for name in convert.columns])},), " for row in rows]
         return convert, f"({''.join(tuples)})", len(rows) == 1
 
@@ -218,9 +217,10 @@ class Statements(ByKeys):
             return False
         members = []
         for one in fields:
-            field, store = code.bind(one), code.bind(storer(one.name, one.type, one.arguments, rules))
+            own = rules if one.name in given else defaults.declared_rules(one, rules.zone)
+            field, store = code.bind(one), code.bind(storer(one.name, one.type, one.arguments, own))
             value = given.get(one.name) or self._default(one, rules.zone)
-            general = f"{code.bind(assigned)}({field}, v, {code.bind(rules)})"
+            general = f"{code.bind(assigned)}({field}, v, {code.bind(own)})"
             members.append(f"{code.bind(one.name)}: type(v := {value}) in (str, int) and {store}(v) or {general}")
         code.add(f"o = {{{', '.join(members)}}}")
         code.add(f"v, ends = {code.bind(convert.admission.value)}(Json.dump(o), now, is_built=True), default")
@@ -249,16 +249,14 @@ class Statements(ByKeys):
         code.unless("{*rivals} - {k}" if conflicts.replaces else "len({*rivals}) > 1 or (e is not None and not rivals)")
         code.add(f"if rivals: e = io.get({self._storage}, k := rivals[0])")
 
-    def _code_of(self, command: pb.InsertCommand, record: Namespace, at: int, value: Any) -> str:
+    def _code_of(self, command: pb.InsertCommand, record: Namespace, at: int, value: Any, field: Field | None) -> str:
         """Return the code for one of the values after VALUES."""
         if type(value) is not pb.Expression:
             return self._code.hole(command, "values", at)
         if record.fields and defaults.is_word(value):
             self._has_default = True
             return self._code.bind(defaults.DEFAULT)
-        return insert_rows.translated(
-            self._call, self._transaction.time, value, 0, insert_rows.field_at(command, record, at)
-        )[1]
+        return insert_rows.translated(self._call, self._transaction.time, value, 0, field)[1]
 
     def _numbers(self, namespace: str, record: Namespace, field: Field, count: int) -> str:
         """Return the variable with the next numbers of a column's sequence."""

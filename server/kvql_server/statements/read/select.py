@@ -15,6 +15,7 @@ from kvql_server.request.memory import weight
 from kvql_server.sql import expressions
 from kvql_server.sql.expressions.generated import placed
 from kvql_server.sql.expressions.steps import steps_of
+from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Context, Operator
 from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.reading.explain import Stage, explained, measured
@@ -24,12 +25,15 @@ from kvql_server.transaction import Transaction
 from kvql_server.transaction.interfaces import SharedSnapshot
 
 
-async def select(transaction: Transaction, call: Call, stages: list[Stage] | None = None) -> Result:
+async def select(
+    transaction: Transaction, call: Call, stages: list[Stage] | None = None, slots: list[Slot] | None = None
+) -> Result:
     """Carry out a SELECT statement. A large result keeps a snapshot of the pairs open until all rows are read, or until
     it is closed.
 
     A statement that contains the SELECT passes an empty list for its ``stages``. Then the result has the rows even with
-    EXPLAIN and EXPLAIN ANALYZE, and the statement shows the stages together with its own."""
+    EXPLAIN and EXPLAIN ANALYZE, and the statement shows the stages together with its own. ``slots`` gets the
+    columns, with their types."""
     command, mode, insert = call.request.select, call.request.mode, call.statement.insert
     if writes := call.request.HasField("writing_select"):
         command = call.request.writing_select
@@ -39,6 +43,8 @@ async def select(transaction: Transaction, call: Call, stages: list[Stage] | Non
         planner, plan = await planned.planned(transaction, call, command, steps, closing, planned.of_select)
         context, pages, tables = planner.context, planned.rows_of(plan), planned.tables_of(planner)
         result = Result(planned.columns_of(plan))
+        if slots is not None:
+            slots += plan.slots
         if stages is not None:
             stages += plan.last.stages()
             pages = _measured(pages, plan.last, stages) if mode else pages

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Container, Sequence
 from datetime import timedelta
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kvql import errors
 from kvql_server.catalog.records import Namespace
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import denied
 from kvql_server.request.context import Call
+from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.statements.key_rule import rule_of, words_only
 from kvql_server.transaction import Transaction
+
+if TYPE_CHECKING:
+    from kvql_server.statements.constraints.rules import Completer
 
 
 def stored(value: Any) -> Any:
@@ -26,7 +30,7 @@ class Admission:
     """The rules of a namespace for keys and values, its declared fields, and the keys that the user may write. Unique
     indexes and quotas depend on other pairs, so the commit checks them."""
 
-    complete: Callable[[Any], Any] | None = None
+    complete: Completer | None = None
     """Adds the generated columns to a row, and applies the CHECKs of its table."""
 
     def __init__(self, transaction: Transaction, call: Call, namespace: str, record: Namespace) -> None:
@@ -34,10 +38,11 @@ class Admission:
         self.rule, self.words = rule_of(transaction, namespace, record), words_only(call, record)
         self.reach = transaction.reach(namespace)
         self._is_constrained = record.constrained
+        self._zone = rules_of(call.statement).zone
         if record.constrained:
             from kvql_server.statements.constraints.rules import completer
 
-            self.complete = completer(namespace, record)
+            self.complete = completer(namespace, record, self._zone)
 
     @classmethod
     def anywhere(cls) -> Admission:
@@ -53,36 +58,25 @@ class Admission:
             if error is not None:
                 raise error
 
-    def value(
-        self,
-        value: Any,
-        now: int,
-        item: int = 0,
-        *,
-        is_built: bool = False,
-        is_stored: bool = False,
-        nulls: Container[str] = (),
-    ) -> Any:
+    def value(self, value: Any, now: int, item: int = 0, *, is_built: bool = False, kept: Container[str] = ()) -> Any:
         """Return the value to store, with the declared fields in their types and their defaults for the time ``now``.
-        ``is_built`` says that ``declared.build`` has made it, and ``is_stored`` that it is a changed row. The fields
-        in ``nulls`` stay NULL if they are absent."""
+        ``is_built`` says that its members are already converted. ``kept`` names the fields that come from a stored
+        row."""
         if self.fields and not is_built:
             from kvql_server.statements.constraints import declared
 
-            value = declared.conform(
-                self.fields, value, now, is_stored=is_stored, takes_scalars=self._is_constrained, nulls=nulls
-            )
+            value = declared.conform(self.fields, value, now, self._zone, takes_scalars=self._is_constrained, kept=kept)
         if self.complete is not None:
-            value = self.complete(value)
+            value = self.complete(value, kept)
         error = rules.value_error(stored(value), self.words, item)
         if error is not None:
             raise error
         return value
 
-    def pair(self, key: str, value: Any, now: int, is_new: bool, item: int = 0, nulls: Container[str] = ()) -> Any:
+    def pair(self, key: str, value: Any, now: int, is_new: bool, item: int = 0, kept: Container[str] = ()) -> Any:
         """Check a whole pair, and return the value to store."""
         self.key(key, item, is_new)
-        value = self.value(value, now, item, nulls=nulls)
+        value = self.value(value, now, item, kept=kept)
         if self.reach is not None and not self.reach.may_write(key):
             raise denied(self.namespace, key, item)
         return value

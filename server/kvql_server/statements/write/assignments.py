@@ -10,7 +10,7 @@ from typing import Any
 from kvql import errors
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Json, Type, to_interval_micros, to_micros, type_of
+from kvql.values import Json, to_interval_micros, to_micros, type_of
 from kvql_server.catalog.records import ALWAYS, Field
 from kvql_server.engines.base import Entry
 from kvql_server.model import rules
@@ -18,16 +18,16 @@ from kvql_server.request.context import Call
 from kvql_server.request.errors import about
 from kvql_server.request.time_slices import aside
 from kvql_server.sql.expressions import Builder, Item, Scope, costs
-from kvql_server.sql.expressions.fields import plain, shown, with_member
+from kvql_server.sql.expressions.fields import kvql, plain, shown, with_member
 from kvql_server.sql.expressions.generated import cells
-from kvql_server.sql.expressions.library.casts import ALIASES
+from kvql_server.sql.expressions.library.assigning import assigned
 from kvql_server.sql.expressions.library.glue import Glued, unglued
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.misspelt_names import ANY, Program
 from kvql_server.sql.expressions.runtime import ttl_of
 from kvql_server.sql.expressions.values import call as function_call
 from kvql_server.statements.constraints import defaults
-from kvql_server.statements.constraints.declared import assigned
+from kvql_server.statements.constraints.declared import default_of, dump_row
 from kvql_server.statements.write.admission import Admission, stored
 from kvql_server.statements.write.new_fields import NewFields
 from kvql_server.statements.write.targets import EXPIRES_AT, TTL, Path, Target, from_one, position
@@ -73,7 +73,7 @@ class Assignments:
 
                 raise only_default(field.name, is_identity=False)
             else:
-                items.append(builder.new_value(assignment.expression, base, converts=self.targets[-1].field))
+                items.append(builder.new_value(assignment.expression, base, converts=self.targets[-1].declared))
             if rest := self.targets[-1].rest:
                 # the value of this assignment is a tuple: the new value, and then the rest of the path
                 steps = [
@@ -85,11 +85,10 @@ class Assignments:
             self.targets[-1].step = base
         self._check_once(base)
         self._sets_declared = all(one.field is not None and not one.rest for one in self.targets)
-        # a FLOAT is decoded as a DECIMAL, so it must be converted again
-        self._sets_declared &= all(ALIASES[one.type] is not Type.FLOAT for one in admission.fields)
-        self._keeps_json = all(one.field or len(one.path) > 1 or one.column.startswith("key.") for one in self.targets)
-        sets_whole_value = any(one.column == "value" for one in self.targets)
-        self._nulls = () if sets_whole_value else {field.name for field in admission.fields}
+        self._sets_whole = any(one.column == "value" for one in self.targets)
+        changed = {one.path[0] if one.path else None for one in self.targets if not one.column}
+        is_known = not self._sets_whole and None not in changed
+        self._kept = {field.name for field in admission.fields} - changed if is_known else ()
         self.begin(now)
         self.row = cells(builder, items)
         self.base = base
@@ -152,7 +151,7 @@ class Assignments:
         1970. Raise an error if the namespace does not allow the value."""
         value, expires_at = entry.value, entry.expires_at
         document: Any = None
-        size = 0
+        changed_inside = set[str | int]()
         target = self.targets[0]
         try:
             for target, new in zip(self.targets, values, strict=True):
@@ -162,31 +161,40 @@ class Assignments:
                     path += tuple(map(from_one if target.from_one else position, rest))
                 if type(new) is Glued:
                     new = unglued(new, None if target.column.startswith("key.") else entry.value, path)
-                elif new is defaults.DEFAULT and target.field:
-                    new = defaults.value_of(target.field, self._now, self._rules.zone)
                 if target.column == "value":
                     value = stored(new)
                 elif target.column:
                     expires_at = end_of(target.column, new, self._now)
                 else:
                     if document is None:
-                        size = len(document := _document(key, value, path))
+                        document = _document(key, value, path)
                         if self.new_fields.missing:
                             self.new_fields.look(document)
-                    field = target.field
-                    piece = plain(new) if field is None or field.generated else assigned(field, new, self._rules)
-                    with_member(document, path, piece)
+                    with_member(document, path, self._member(target.declared, new))
+                    if target.field is None:
+                        changed_inside.add(path[0])
             if document is not None:
-                value = Json.dump(document)
-            # new members must be put into the declared order
-            is_built = self._sets_declared and len(document) == size
-            value = self._admission.value(
-                value, self._now, is_built=is_built, is_stored=self._keeps_json, nulls=self._nulls
-            )
+                value = self._dump(document, changed_inside)
+            value = self._admission.value(value, self._now, is_built=not self._sets_whole, kept=self._kept)
         except Error as e:
             e.item, e.part = target.step, pb.PART_STEP
             raise
         return value, expires_at
+
+    def _member(self, field: Field | None, value: Any) -> Any:
+        if field is None:
+            return plain(value)
+        if value is not defaults.DEFAULT:
+            return assigned(field, value, self._rules)
+        return None if field.generated else default_of(field, self._now, self._rules.zone)
+
+    def _dump(self, document: Any, changed_inside: set[str | int]) -> Json:
+        if not self._admission.fields:
+            return Json.dump(document)
+        for field in self._admission.fields if changed_inside else ():
+            if field.name in changed_inside:
+                document[field.name] = assigned(field, kvql(document[field.name]), self._rules)
+        return dump_row(self._admission.fields, document)
 
 
 def _default(builder: Builder, field: Field) -> Item:

@@ -13,7 +13,6 @@ from typing import Any, Final, Protocol, TypeAlias
 
 from kvql import errors
 from kvql.codec import decode_values
-from kvql.dialects import dialect_of
 from kvql.errors import Error
 from kvql.names import counted, exact, is_slip, listed, short
 from kvql.result import Notice, Result
@@ -30,10 +29,10 @@ from kvql_server.sql.expressions import Builder, Item, Scope
 from kvql_server.sql.expressions.fields import plain
 from kvql_server.sql.expressions.generated import placed
 from kvql_server.sql.expressions.library.environment import rules_of
-from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, of_type
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.scope import nearest_column
 from kvql_server.sql.expressions.steps import steps_of
+from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.reading.explain import Stage
 from kvql_server.sql.reading.row_keys import key_of, keys_of
 from kvql_server.statements.constraints import declared, defaults
@@ -112,6 +111,9 @@ class Converter:
         command = call.request.insert
         self.named = _columns(command, record, width)
         """The columns for which the statement has values."""
+        by_name = {field.name: field for field in record.fields}
+        self.fields = [by_name.get(name) for name in self.named]
+        """The declaration of each of these columns, or None."""
         self.counted = [field for field in record.fields if field.sequence]
         self.columns = self.named + [
             f.name for f in self.counted if f.name not in self.named and VALUE not in self.named
@@ -250,12 +252,6 @@ def translated(call: Call, now: int, value: pb.Expression, base: int, field: Fie
     return builder, (item if field is None else builder.for_field(item, field)).code
 
 
-def field_at(command: pb.InsertCommand, record: Namespace, at: int) -> Field | None:
-    """Return the declared field that gets one of the values after VALUES."""
-    columns = _columns(command, record, command.width)
-    return next((field for field in record.fields if field.name == columns[at % len(columns)]), None)
-
-
 class Values:
     """The rows of ``INSERT … VALUES``."""
 
@@ -269,7 +265,7 @@ class Values:
         self._work = call.work
         self._transaction, self._call, self._now = transaction, call, transaction.time
         self._convert = Converter(transaction, call, namespace, record, command.width)
-        self._fields = {field.name: field for field in record.fields}
+        self._has_fields = bool(record.fields)
         self._values = values
         self._rows: list[Proposed] = []
         columns = len(self._convert.named)
@@ -294,10 +290,10 @@ class Values:
         return True
 
     def _computed(self, value: pb.Expression, at: int) -> Any:
-        if self._fields and defaults.is_word(value):
+        if self._has_fields and defaults.is_word(value):
             self.base += 1
             return defaults.DEFAULT
-        field = self._fields.get(self._convert.named[at % len(self._convert.named)])
+        field = self._convert.fields[at % len(self._convert.fields)]
         builder, code = translated(self._call, self._now, value, self.base, field)
         self.base += len(value.steps)
         computed = builder.compiled(code)(None, None)
@@ -337,8 +333,9 @@ class Selected:
             pb.Request(namespace=request.namespace, select=request.insert.select, mode=mode),
         )
         stages: list[Stage] = []
+        slots: list[Slot] = []
         try:
-            result = await select.select(transaction, inner, stages)
+            result = await select.select(transaction, inner, stages, slots)
         except Error as e:
             if e.part == pb.PART_NAMESPACE:
                 e.item = max(e.item, 1) + 1  # the first namespace of the statement is the one after INTO
@@ -356,10 +353,8 @@ class Selected:
                 )
             setting = "statement_bytes_max" if call.lane.transaction is None else "transaction_bytes_max"
             memory = Memory(transaction.writes.bytes_max, call.work.held, setting)
-            rows: Callable[..., Any] = partial(convert.rows, transaction, call)
-            if dialect_of(request).casts_on_assignment and record.fields:
-                rows = await _with_casts(transaction, inner, record, convert.named, rows)
-            return cls(call, result, stages, rows, memory)
+            cast = row_caster(call, transaction.time, slots, convert.fields)
+            return cls(call, result, stages, lambda page: convert.rows(transaction, call, cast(page)), memory)
         except BaseException:
             _close(result)
             raise
@@ -393,22 +388,21 @@ class Selected:
         _close(self._result)
 
 
-async def _with_casts(
-    transaction: Transaction, call: Call, record: Namespace, named: Sequence[str], convert: Callable[..., Any]
-) -> Callable[..., Any]:
-    """Return a function that casts a page of a SELECT for the columns ``named``, and then calls ``convert``."""
-    from kvql_server.statements.read.described import columns_of
-
-    query = pb.Request()
-    query.CopyFrom(call.statement)
-    query.select.CopyFrom(call.request.select)
-    query.mode = pb.MODE_RUN
-    columns = await columns_of(transaction, call.other(query, call.lane, call.principal, call.work)) or ()
-    builder, fields = Builder.of(call, Scope(), transaction.time, places=False), {f.name: f for f in record.fields}
-    items = [Item(f"e[{at}]", type=of_type(one.type) if one.is_known else ANY_TYPE) for at, one in enumerate(columns)]
-    items = [builder.for_field(i, fields[name]) if name in fields else i for i, name in zip(items, named, strict=True)]
-    cast = builder.run(f"def row(k, e):\n return ({builder.spread([item.code for item in items])})\n", "row")
-    return lambda page: convert([cast(None, row) for row in page])
+def row_caster(
+    call: Call, now: int, slots: Sequence[Slot | None], fields: Sequence[Field | None]
+) -> Callable[[Sequence[Any]], Sequence[Any]]:
+    """Return the function that does ``Builder.for_field`` for the rows of a query. A cell without a slot or a field
+    stays as it is."""
+    builder = Builder.of(call, Scope(), now, places=False)
+    given = [f"e[{at}]" for at in range(len(slots))]
+    codes = [
+        code if slot is None or field is None else builder.for_field(Item(code, type=slot.type), field).code
+        for code, slot, field in zip(given, slots, fields, strict=True)
+    ]
+    if codes == given:
+        return lambda rows: rows
+    cast = builder.run(f"def row(k, e):\n return ({builder.spread(codes)})\n", "row")
+    return lambda rows: [cast(None, row) for row in rows]
 
 
 def _close(result: Result) -> None:

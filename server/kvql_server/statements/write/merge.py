@@ -6,24 +6,25 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 from copy import copy
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from kvql import errors
 from kvql.codec import decode_values, encode_values
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import WRITE
-from kvql_server.catalog.records import Namespace
-from kvql_server.request.context import Call
+from kvql_server.catalog.records import Field, Namespace
+from kvql_server.request.context import PIECE_ROWS, Call
 from kvql_server.sql.expressions import Builder, Scope
+from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.reading.explain import Stage, explained, with_totals
 from kvql_server.statements.constraints import defaults
 from kvql_server.statements.read import select as reading
 from kvql_server.statements.write import insert
 from kvql_server.statements.write.admission import Admission
 from kvql_server.statements.write.assignments import Assignments, time_of
-from kvql_server.statements.write.insert_rows import Converter
-from kvql_server.statements.write.sequences import whole
+from kvql_server.statements.write.insert_rows import Converter, row_caster
+from kvql_server.statements.write.sequences import fill, whole
 from kvql_server.transaction import Transaction
 
 _NAMING: Final = (pb.OP_COLUMN, pb.OP_STAR_OF, pb.OP_FIELD, pb.OP_CALL, pb.OP_CAST, pb.OP_JSON_ARRAY)
@@ -70,10 +71,17 @@ async def merge(transaction: Transaction, call: Call) -> Result:
     except errors.Error as e:
         e.item = e.part = 0  # these would be positions in the queries, not in the statement
         raise
-    count = sum([len(rows) for _, rows in found])
+    count = sum([len(one.rows) for _, one in found])
     if call.request.mode == pb.MODE_EXPLAIN_ANALYZE:
         return with_totals(made.stages, count, started)
     return Result(row_count=count, notices=list(dict.fromkeys(made.notices)))
+
+
+class _Found(NamedTuple):
+    """The rows for a clause: the key of the matched pair, and then the values to write. DEFAULT has no slot."""
+
+    rows: list[Any]
+    slots: list[Slot | None]
 
 
 class _Merge:
@@ -86,8 +94,7 @@ class _Merge:
     def _is_default(self, expression: pb.Expression) -> bool:
         return bool(self._record.fields) and defaults.is_word(expression)
 
-    async def rows(self, at: int) -> list[Any]:
-        """Return the rows for a clause: the key of the matched pair, and then the values to write."""
+    async def rows(self, at: int) -> _Found:
         command, clause, inner = self._command, self._command.clauses[at], copy(self._call)
         if clause.action not in (("UPDATE", "DELETE") if clause.matched else ("INSERT",)):
             raise errors.error(errors.SYNTAX, "WHEN MATCHED can update or delete, and WHEN NOT MATCHED can insert")
@@ -120,15 +127,32 @@ class _Merge:
         skipped = list(map(self._is_default, values))
         for number, value in enumerate(values):
             query.projections.add(expression=key if skipped[number] else value)
-        result = await whole(await reading.select(self._transaction, inner, self.stages), inner)
+        slots: list[Slot] = []
+        result = await whole(await reading.select(self._transaction, inner, self.stages, slots), inner)
         self.notices += result.notices
-        if request.mode == pb.MODE_EXPLAIN or not any(skipped):
-            return list(result.rows)
-        return [[defaults.DEFAULT if skipped[at] else one for at, one in enumerate(row)] for row in result.rows]
+        rows: list[Any] = list(result.rows)
+        if request.mode != pb.MODE_EXPLAIN and any(skipped):
+            rows = [[defaults.DEFAULT if skipped[at] else one for at, one in enumerate(row)] for row in rows]
+        return _Found(rows, [None if skipped[at] else slot for at, slot in enumerate(slots)])
 
-    async def change(self, clause: pb.MergeClause, rows: list[Any]) -> None:
+    async def _cast(self, found: _Found, fields: Sequence[Field | None]) -> list[Any]:
+        """Return the rows of a clause, with the values in the types of their fields."""
+        cast = row_caster(self._call, self._transaction.time, found.slots, [None, *fields])
+        return [row async for some in self._call.work.pieces(found.rows, PIECE_ROWS) for row in cast(some)]
+
+    async def _numbered(self, rows: list[Any], fields: Sequence[Field | None]) -> list[Any]:
+        """Replace DEFAULT by the next numbers, in the fields that have a sequence."""
+        for at, field in enumerate(fields, 1):
+            if field is not None and field.sequence and rows and rows[0][at] is defaults.DEFAULT:
+                await fill(self._transaction, self._call, field.sequence, numbers := [None] * len(rows), None)
+                rows = [(*row[:at], number, *row[at + 1 :]) for row, number in zip(rows, numbers, strict=True)]
+        return rows
+
+    async def change(self, clause: pb.MergeClause, found: _Found) -> None:
         transaction, call, namespace = self._transaction, self._call, self._namespace
         assignments = self._assignments(clause) if clause.action == "UPDATE" else None
+        fields = [] if assignments is None else [target.declared for target in assignments.targets]
+        rows = await self._numbered(await self._cast(found, fields), fields)
         async for some in call.work.pieces(rows, 64):
             entries = await transaction.get_many(namespace, [row[0] for row in some])
             for (key, *values), entry in zip(some, entries, strict=True):
@@ -157,7 +181,7 @@ class _Merge:
             raise errors.error(errors.NOT_SUPPORTED, "in MERGE, SET supports only constants in brackets")
         return made
 
-    async def insert(self, clause: pb.MergeClause, rows: list[Any]) -> None:
+    async def insert(self, clause: pb.MergeClause, found: _Found) -> None:
         transaction, call, namespace, record = self._transaction, copy(self._call), self._namespace, self._record
         command = pb.InsertCommand(columns=clause.columns, overriding=clause.overriding)
         call.request = pb.Request(insert=command, mode=call.request.mode)
@@ -166,6 +190,7 @@ class _Merge:
             raise errors.error(errors.SYNTAX, "INSERT needs as many values as there are columns")
         now = time_of(transaction, call)
         conflicts = insert.Conflicts(transaction, call, namespace, record, 0, now)
+        rows = await self._cast(found, convert.fields[: len(clause.values)])
         proposed = await convert.rows(transaction, call, [row[1:] or [defaults.DEFAULT] * width for row in rows])
         await insert.write_rows(
             transaction, call, namespace, conflicts, proposed, insert.default_end(call, record, now)

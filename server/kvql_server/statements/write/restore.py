@@ -278,9 +278,9 @@ class _Restoring:
             return
         if difference.now is None:
             self.admission.key(key)
-        nulls = {field.name for field in self.record.fields if then.revision > self.added.get(field.name, 0)}
+        kept = {field.name for field in self.record.fields if then.revision > self.added.get(field.name, 0)}
         try:
-            value = self.admission.value(then.value, self.transaction.time, is_stored=True, nulls=nulls)
+            value = self.admission.value(then.value, self.transaction.time, kept=kept)
         except Error as e:
             e.message = f"key {key}: {e.message}"
             e.item, e.part = item, pb.PART_KEY if item else pb.PART_UNSPECIFIED

@@ -51,8 +51,8 @@ class Run:
     """Whether a new value may depend on the old one, as in ``UPDATE visits (value + 1)``."""
     not_computed: dict[int, Error] = field(default_factory=dict)
     """The errors of statements whose values cannot be computed, by the index of the statement."""
-    nulls: frozenset[str] = frozenset()
-    """The declared fields that get no default, because a Redis command writes a row again in which they were NULL."""
+    kept: frozenset[str] = frozenset()
+    """The declared fields that a Redis command has taken from a stored row."""
 
     @property
     def count(self) -> int:
@@ -183,7 +183,7 @@ def _admit(run: Run, admission: Admission, now: int, failures: dict[int, Error])
         for item, at in enumerate(range(start, end) if index not in failures else (), 1):
             key = run.keys[at]
             try:
-                run.values[at] = admission.pair(key, run.values[at], now, run.mode != UPDATE, item, run.nulls)
+                run.values[at] = admission.pair(key, run.values[at], now, run.mode != UPDATE, item, run.kept)
                 if run.mode == PUT and key in seen:
                     raise exists(key, item)
             except Error as e:

@@ -12,6 +12,7 @@ from kvql.dialects import KVQL, Dialect
 from kvql.names import short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NESTING_MAX, type_of
+from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.items import malformed
 from kvql_server.sql.expressions.scope import Scope, is_meant
@@ -30,7 +31,7 @@ class Target:
     """The left side of an assignment: a column such as ``key.ttl``, or a field or an item inside a JSON value. In the
     second case, ``path`` has the names and indexes that lead to it, and ``column`` is empty."""
 
-    __slots__ = ("column", "field", "from_one", "is_meant", "path", "rest", "step")
+    __slots__ = ("column", "declared", "field", "from_one", "is_meant", "path", "rest", "step")
 
     def __init__(self, scope: Scope, assignment: pb.Assignment, dialect: Dialect = KVQL) -> None:
         parts, inside = _read(assignment)
@@ -48,6 +49,11 @@ class Target:
         """The steps after ``path``, from the first that is computed for each pair."""
         self.column = "" if self.path or self.rest else found.column
         self.field = None if inside else found.declared
+        """The declared field that gets the value as a whole."""
+        self.declared = self.field
+        """The declaration that converts the value: that of the field, or one for an item of its array."""
+        if inside and self.from_one and (array := found.declared) is not None:
+            self.declared = Field(array.name, array.type.removesuffix("[]"), array.arguments)
         self.is_meant = is_meant(parts, found.path)
         """Whether the name clearly means a field, because it begins with ``value``."""
         self.step = 0

@@ -10,11 +10,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.values import Json, Type, from_micros, type_of, zones
-from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType
+from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType, named
+from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions import values
 from kvql_server.sql.expressions.comparands import converted
 from kvql_server.sql.expressions.items import Item, deepest
-from kvql_server.sql.expressions.library import arrays, casts, operand_types
+from kvql_server.sql.expressions.library import arrays, assigning, casts, operand_types
 from kvql_server.sql.expressions.library.operand_types import Origin, of_type
 from kvql_server.sql.expressions.library.readings import DAYS_FROM_NOW
 from kvql_server.sql.expressions.library.types import class_of
@@ -115,21 +116,24 @@ def placed(builder: Builder, item: Item, sql: SqlType) -> Item:
     return cast(builder, item, sql.sized(())) if is_quoted(item) or is_float or is_moment or is_list else item
 
 
-def assigned(builder: Builder, item: Item, sql: SqlType) -> Item:
-    """Convert a value for a column, if its Python type does not tell how: a date for a text, or a time in a zone."""
-    own = sql_of(item)
-    if sql.name in JSONS and (own.name in JSONS or is_quoted(item)) and item.kind is not Json:
-        item = placed(builder, item, sql)  # wrap a JSON text, or the column would read it as JSON once more
-        if item.type.origin is Origin.JSON_NULL:
-            return builder.constant(Json("null"))
-        return computed(builder, lambda value: Json(arrays.piece_of(value)), sql, item)
-    is_time = sql.category == "D" and (is_quoted(item) or (own.category == "D" and own.name != sql.name))
-    return cast(builder, item, sql) if is_time or (sql.category == "S" and own.category in "ADTU") else item
+def assigned(builder: Builder, item: Item, field: Field) -> Item:
+    """Add the first step of an assignment to an operand: see ``library.assigning``."""
+    own, sql = sql_of(item), named(field.type)
+    if is_quoted(item):
+        return cast(builder, item, sql) if (sql.element or sql).category == "D" else item
+    if item.type.origin is Origin.JSON_NULL and sql.name in JSONS:
+        return builder.constant(Json("null"))
+    if sql.category == "S" and own is not BOOL:
+        return shown(builder, item)
+    adapt = assigning.adapter(own, field, builder.rules)
+    return item if adapt is None else computed(builder, adapt, UNKNOWN, item)
 
 
 def cast(builder: Builder, item: Item, sql: SqlType) -> Item:
     builder.settle(item)
     _check_cast(sql_of(item), sql)
+    if item.is_given and item.known is not None:
+        builder.literal_types[item.known] = sql
     item = _with_words_read(builder, item) if sql.category == "D" else item
     own = sql_of(item)
     target = record_of(sql, builder.rules)
@@ -153,7 +157,7 @@ def cast(builder: Builder, item: Item, sql: SqlType) -> Item:
 
 def _with_words_read(builder: Builder, item: Item) -> Item:
     """Replace a constant such as ``'tomorrow'`` with its moment."""
-    if item.known is None or item.kind is not str or not builder.constants.derive(_is_relative, item.known).value:
+    if item.known is None or item.kind is not str or not builder.constants.derive(is_relative, item.known).value:
         return item
     moment = builder.constants.derive(partial(_relative, builder.rules.zone), item.known, builder.constants.now)
     return marked(builder.known(moment), MOMENT)
@@ -169,7 +173,7 @@ def _check_cast(own: SqlType, sql: SqlType) -> None:
         raise errors.error("42846", f"cannot cast type {own.title} to {sql.title}")
 
 
-def _is_relative(text: str) -> bool:
+def is_relative(text: str) -> bool:
     return text.lower() in DAYS_FROM_NOW
 
 

@@ -15,7 +15,7 @@ from kvql_server.catalog.records import ALWAYS, BY_DEFAULT, CHECK, FOREIGN_KEY, 
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
 from kvql_server.statements.admin import roles
-from kvql_server.statements.admin.tables import columns, constraints, fields, rows, sequences, views
+from kvql_server.statements.admin.tables import columns, constraints, fields, retyping, rows, sequences, views
 from kvql_server.statements.admin.tables.schema import (
     INDEX,
     INVALID_DEFINITION,
@@ -37,13 +37,14 @@ _COMMENT_BYTES_MAX: Final = 10_000
 
 
 async def alter(transaction: Transaction, call: Call) -> Result:
-    """Carry out the actions of an ALTER in their order, but add its constraints last."""
+    """Carry out the actions of an ALTER in the order of ``retyping.in_order``, and add its constraints last."""
     schema, command = Schema(transaction, call), call.request.alter
     schema.check_format()
     name, added = command.name, list[pb.ConstraintDefinition]()
     kind = await schema.kind_of(name, command.kind, if_exists=command.if_exists, is_loose=True)
-    for action in command.actions if kind else ():
+    for actions in retyping.in_order(command.actions) if kind else ():
         await call.work.turn()
+        action = actions[0]
         if action.action == _DO.RENAME:
             if len(command.actions) > 1:
                 raise errors.error(errors.SYNTAX, "RENAME TO cannot be combined with other actions")
@@ -54,6 +55,8 @@ async def alter(transaction: Transaction, call: Call) -> Result:
             raise wrong_kind(name, wanted, kind)
         elif kind == SEQUENCE:
             await sequences.alter(schema, name, action.sequence)
+        elif action.action == _DO.SET_TYPE:
+            await retyping.retype(schema, name, actions)
         elif await _act(schema, name, action):
             added += action.constraints
     await constraints.add_all(schema, name, added)
@@ -104,8 +107,6 @@ async def _of_column(schema: Schema, table: str, field: Field, action: pb.Altera
             await columns.drop(schema, table, field.name, cascade=action.cascade)
         case _DO.RENAME_COLUMN:
             await columns.rename(schema, table, field.name, action.new_name)
-        case _DO.SET_TYPE:
-            await columns.retype(schema, table, field, action)
         case _DO.SET_NOT_NULL:
             await rows.require(schema, table, field.name)
         case _DO.DROP_NOT_NULL:

@@ -1,4 +1,4 @@
-"""Add, drop, rename and retype the columns of a table that may have rows.
+"""Add, drop and rename the columns of a table that may have rows.
 
 Every write has a guard for the record of its table, so none that was checked against the old columns can commit later.
 """
@@ -6,17 +6,18 @@ Every write has a guard for the record of its table, so none that was checked ag
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any
+from functools import partial
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
 from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Type, sql_types
 from kvql_server.catalog import added_columns
-from kvql_server.catalog.records import CHECK, FOREIGN_KEY, ON_NULL, Field, Index, Namespace, formula_in
+from kvql_server.catalog.records import Field, Index, Namespace, formula_in
 from kvql_server.engines.base import Entry
 from kvql_server.sql.expressions import Scope, costs
+from kvql_server.sql.expressions.library.assigning import assigned
 from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.sql.expressions.partial import decoded
 from kvql_server.statements.admin.tables import constraints, fields, formulas, rows, sequences, views
@@ -29,7 +30,8 @@ from kvql_server.statements.admin.tables.schema import (
     without,
     wrong_kind,
 )
-from kvql_server.statements.constraints import declared, defaults
+from kvql_server.statements.constraints import declared
+from kvql_server.statements.constraints.rules import generator
 
 
 def check_table(name: str, record: Namespace) -> None:
@@ -61,35 +63,52 @@ async def _fill(schema: Schema, table: str, field: Field) -> None:
     if not (count := await transaction.count(table, schema.call.work.turn)):
         return
     if field.generated:
-        scope, formula = Scope(table, (await schema.get(table)).fields), decoded(field.generated)
-        await _set(schema, table, field, await formulas.function(schema, scope, formula), formula)
+        await set_all(schema, table, [generated(schema, table, await schema.get(table), field)])
     elif field.sequence:
         from kvql_server.statements.write.sequences import fill
 
         await fill(transaction, schema.call, field.sequence, column := [None] * count, None)
-        numbers = iter(column)
-        await _set(schema, table, field, lambda *_: next(numbers), pb.Expression())
+        numbers, rules = iter(column), rules_of(schema.call.statement)
+        await set_all(schema, table, [Computed(field, lambda *_: assigned(field, next(numbers), rules), 0)])
     elif field.default:
-        await _set(schema, table, field, lambda *_: defaults.value_of(field, transaction.time), decoded(field.default))
+        default = partial(declared.default_of, field, transaction.time, schema.zone)
+        await set_all(schema, table, [Computed(field, lambda *_: default(), costs([decoded(field.default)]))])
     else:
         raise rows.has_nulls(table, field.name)
 
 
-async def _set(
-    schema: Schema, table: str, field: Field, value: Callable[[str, Entry], Any], source: pb.Expression
-) -> bool:
-    """Compute a column for all rows, with the function ``value`` of the expression ``source``."""
-    record, rules = await schema.get(table), rules_of(schema.call.statement)
+class Computed(NamedTuple):
+    """A column, with the function that computes its member from the key and the entry of a row."""
+
+    field: Field
+    member: Callable[[str, Any], Any]
+    cost: int
+
+
+def generated(schema: Schema, table: str, record: Namespace, field: Field) -> Computed:
+    def member(_key: str, entry: Any) -> Any:
+        return generator(table, record.fields, field, schema.zone).compute(entry.value)
+
+    return Computed(field, member, costs([decoded(field.generated)]))
+
+
+async def set_all(schema: Schema, table: str, columns: Sequence[Computed]) -> bool:
+    """Compute some columns for all rows, each from the old row. Return whether any row has changed."""
+    record = await schema.get(table)
 
     def change(key: str, entry: Entry, members: rows.Members) -> rows.Members:
-        piece = declared.assigned(field, value(key, entry), rules)
-        return members if piece is None and field.name not in members else members | {field.name: rows.member(piece)}
+        for field, member, _ in columns:
+            piece = member(key, entry)
+            if piece is not None or field.name in members:
+                members[field.name] = rows.member(piece)
+        return members
 
-    moves = record.keyed and record.primary_key is not None and field.name in record.primary_key.columns
-    return await rows.rewrite(schema, table, change, steps=costs([source]), moves=moves)
+    key = record.primary_key if record.keyed else None
+    moves = key is not None and any(one.field.name in key.columns for one in columns)
+    return await rows.rewrite(schema, table, change, steps=sum(one.cost for one in columns), moves=moves)
 
 
-def _indexes_on(table: str, record: Namespace, column: str) -> list[Index]:
+def indexes_on(table: str, record: Namespace, column: str) -> list[Index]:
     scope = Scope(table, record.fields)
     return [
         index
@@ -99,7 +118,7 @@ def _indexes_on(table: str, record: Namespace, column: str) -> list[Index]:
     ]
 
 
-def _generated_from(table: str, record: Namespace, column: str) -> list[Field]:
+def generated_from(table: str, record: Namespace, column: str) -> list[Field]:
     scope = Scope(table, record.fields)
     return [field for field in record.fields if column in formulas.columns_in(field.generated, scope)]
 
@@ -107,7 +126,7 @@ def _generated_from(table: str, record: Namespace, column: str) -> list[Field]:
 async def drop(schema: Schema, table: str, column: str, *, cascade: bool) -> None:
     """Drop a column with its constraints, indexes and sequences."""
     what = f"column {column} of table {table}"
-    for other in _generated_from(table, await schema.get(table), column):
+    for other in generated_from(table, await schema.get(table), column):
         schema.cascade(what, f"column {other.name} of table {table}", allowed=cascade)
         await drop(schema, table, other.name, cascade=cascade)
     record = await schema.get(table)
@@ -118,7 +137,7 @@ async def drop(schema: Schema, table: str, column: str, *, cascade: bool) -> Non
     for constraint in reversed(record.constraints):
         if column in constraint.columns:
             await constraints.drop(schema, table, constraint.name, cascade=cascade)
-    for index in _indexes_on(table, await schema.get(table), column):
+    for index in indexes_on(table, await schema.get(table), column):
         await constraints.drop_index(schema, table, index, cascade=cascade)
     await views.remove_field(schema, table, column)
     for name in await sequences.owned(schema, table, column):
@@ -148,7 +167,7 @@ async def rename(schema: Schema, table: str, old: str, new: str) -> None:
     own = [replace(one, columns=names(one.columns), check=formula(one.check)) for one in record.constraints]
     columns = changed([replace(one, generated=formula(one.generated)) for one in record.fields], old, name=new)
     await schema.change(table, fields=columns, constraints=tuple(own))
-    await build_again(schema, table, {one: index(one) for one in _indexes_on(table, record, old)})
+    await build_again(schema, table, {one: index(one) for one in indexes_on(table, record, old)})
     for child, key in await constraints.referencing(schema, table):
         theirs = changed((await schema.get(child)).constraints, key.name, parent_columns=names(key.parent_columns))
         await schema.change(child, constraints=theirs)
@@ -162,77 +181,3 @@ async def build_again(schema: Schema, table: str, new: dict[Index, Index]) -> No
     record = await schema.get(table)
     indexes = [await schema.built(table, record.fields, new[one]) if one in new else one for one in record.indexes]
     await schema.change(table, indexes=tuple(indexes))
-
-
-async def retype(schema: Schema, table: str, old: Field, action: pb.Alteration) -> None:
-    """Carry out ``ALTER COLUMN … TYPE … [USING …]``."""
-    record, column = await schema.get(table), old.name
-    new = fields.typed(old, action.field.type, action.field.type_arguments)
-    source, target = sql_types.named(old.type), sql_types.named(new.type)
-    formula = _conversion(old, source, target, action)
-    views.check_none(await views.reading(schema, table, column), f"alter type of column {column}", errors.NOT_SUPPORTED)
-    if _generated_from(table, record, column):
-        raise errors.error(errors.NOT_SUPPORTED, "cannot alter type of a column used by a generated column")
-    if old.default:
-        new = await _with_converted_default(schema, new, target)
-    if old.identity == ON_NULL and target.title not in sequences.BITS:
-        new = replace(new, identity="", sequence="")
-    elif old.identity and old.identity != ON_NULL:
-        await sequences.alter(schema, old.sequence, pb.SequenceOptions(type=new.type))
-    value = await formulas.function(schema, Scope(table, record.fields), formula)
-    await schema.change(table, fields=tuple([new if field == old else field for field in record.fields]))
-    has_changed = await _set(schema, table, new, value, formula)
-    if has_changed or old.type != new.type:
-        await build_again(schema, table, {one: one for one in _indexes_on(table, record, column)})
-        await _check_again(schema, table, column)
-    if has_changed or source.stored is not target.stored:
-        await rows.keep_layout(schema, table, record)
-
-
-def _conversion(
-    old: Field, source: sql_types.SqlType, target: sql_types.SqlType, action: pb.Alteration
-) -> pb.Expression:
-    """Return the expression for the new values of a column. Raise 42804 if it needs USING."""
-    if old.generated:
-        if action.HasField("using"):
-            raise errors.error(INVALID_DEFINITION, "cannot specify USING when altering type of generated column")
-        return _assignable(decoded(old.generated), target)
-    if action.HasField("using"):
-        return _assignable(action.using, target)
-    are_alike = source.category == target.category and (source.category != "U" or source.stored is target.stored)
-    if not (are_alike or target.category == "S" or Type.NULL in (source.stored, target.stored)):
-        message = f'column "{old.name}" cannot be cast automatically to type {target.title}'
-        raise errors.error(errors.TYPE_MISMATCH, message, hint=f"add USING {old.name}::{target.title}")
-    return _assignable(formulas.of_column(old), target)
-
-
-def _assignable(expression: pb.Expression, target: sql_types.SqlType) -> pb.Expression:
-    """Add a cast for a column of texts, which does not take other values by itself."""
-    if target.category != "S":
-        return expression
-    steps = [*expression.steps, pb.Step(op=pb.OP_CAST, arity=1, argument=len(expression.names))]
-    return pb.Expression(steps=steps, names=[*expression.names, "text"], constants=expression.constants)
-
-
-async def _with_converted_default(schema: Schema, field: Field, target: sql_types.SqlType) -> Field:
-    try:
-        fields.check_default(schema, field)
-    except errors.Error:
-        if target.category == "S":
-            return await fields.with_default(schema, field, _assignable(decoded(field.default), target))
-        message = f'default for column "{field.name}" cannot be cast automatically to type {target.title}'
-        raise errors.error(errors.TYPE_MISMATCH, message, hint="DROP DEFAULT first") from None
-    return field
-
-
-async def _check_again(schema: Schema, table: str, column: str) -> None:
-    """Check all constraints that read a column, also those of other tables."""
-    record = await schema.get(table)
-    theirs = [one for one in await constraints.referencing(schema, table) if column in one[1].parent_columns]
-    for name, one in [*[(table, one) for one in record.constraints if column in one.columns], *theirs]:
-        if one.kind == FOREIGN_KEY:
-            await constraints.check_types(schema, name, one)
-        elif one.kind == CHECK:
-            scope = Scope(table, record.fields)
-            await formulas.stored(schema, scope, decoded(one.check), "check constraint", is_truth=True)
-        await constraints.validate(schema, name, one)

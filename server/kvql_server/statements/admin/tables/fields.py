@@ -17,7 +17,7 @@ from kvql_server.request.time_slices import aside
 from kvql_server.sql.expressions import Scope, costs
 from kvql_server.sql.expressions.library import casts
 from kvql_server.statements.admin.tables import formulas, sequences
-from kvql_server.statements.admin.tables.schema import NAME_LENGTH_MAX, Schema
+from kvql_server.statements.admin.tables.schema import NAME_LENGTH_MAX, Schema, field_of
 from kvql_server.statements.constraints import declared, defaults
 
 FIELDS_MAX: Final = 1_000
@@ -92,21 +92,25 @@ async def with_default(schema: Schema, field: Field, default: pb.Expression) -> 
         return replace(field, default="", sequence=await sequences.as_default(schema, text))
 
     def checked() -> Field:
-        encoded = defaults.encoded(default, schema.transaction.time)
-        check_default(schema, new := replace(field, default=encoded, sequence="", postgres=schema.dialect.postgres))
+        new = replace(field, sequence="", postgres=schema.dialect.postgres)
+        new = replace(new, default=defaults.encoded(default, schema.transaction.time, new, schema.zone))
+        check_default(schema, new)
         return new
 
     return await aside(schema.call.work, costs([default]), checked)
 
 
 def check_default(schema: Schema, field: Field) -> None:
-    declared.assigned(replace(field, not_null=False), defaults.value_of(field, schema.transaction.time))
+    declared.default_of(replace(field, not_null=False), schema.transaction.time, schema.zone)
 
 
 async def _generate(schema: Schema, table: str, given: pb.FieldDefinition, generated: set[str]) -> None:
     schema.check_format()
-    scope = Scope(table, (await schema.get(table)).fields)
-    formula = await formulas.stored(schema, scope, given.generated, "generated column")
+    record = await schema.get(table)
+    scope = Scope(table, record.fields)
+    formula = await formulas.stored(
+        schema, scope, given.generated, "generated column", field=field_of(table, record, given.name)
+    )
     if others := generated.intersection(formulas.columns_in(formula, scope)):
         raise errors.error(_INVALID_FORMULA, f'cannot use generated column "{min(others)}" in a generated column')
     await schema.change_field(table, given.name, generated=formula, postgres=schema.dialect.postgres)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from base64 import b64encode
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final
 
 from kvql import errors
@@ -15,6 +16,7 @@ from kvql_server.request.time_slices import aside
 from kvql_server.sql.expressions import Builder, Scope, costs
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.items import names_of
+from kvql_server.sql.expressions.library.assigning import assigned
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.functions import VOLATILE
 from kvql_server.sql.expressions.partial import decoded
@@ -34,8 +36,17 @@ _CHANGING: Final = VOLATILE | {
 }  # fmt: skip
 
 
-async def stored(schema: Schema, scope: Scope, expression: pb.Expression, what: str, *, is_truth: bool = False) -> str:
-    """Check an expression, and return it as the catalog stores it. Its result must depend only on the row."""
+async def stored(
+    schema: Schema,
+    scope: Scope,
+    expression: pb.Expression,
+    what: str,
+    *,
+    field: Field | None = None,
+    is_truth: bool = False,
+) -> str:
+    """Check an expression, and return it as the catalog stores it. Its result must depend only on the row. It is
+    assigned to a ``field``, or it is a condition, or neither."""
     if len(expression.steps) > STEPS_MAX or expression.ByteSize() > _BYTES_MAX:
         message = f"a {what} has at most {STEPS_MAX:,} operators and operands, and {_BYTES_MAX:,} bytes"
         raise errors.error(errors.TOO_COMPLEX, message)
@@ -49,12 +60,16 @@ async def stored(schema: Schema, scope: Scope, expression: pb.Expression, what: 
         if used:
             hint = "the result must depend only on the columns of the row"
             raise errors.error(errors.NOT_SUPPORTED, f"cannot use {used} in {what}", hint=hint)
-    builder = Builder(scope, schema.transaction.time, STEPS_MAX, rules=Rules(schema.dialect))
+    builder = Builder(scope, schema.transaction.time, STEPS_MAX, rules=Rules(schema.dialect, schema.zone))
     builder.clause = f"{what}s"
     item = await aside(schema.call.work, costs([expression]), lambda: builder.program(expression))
     if is_truth and Type.BOOLEAN not in item.types and item.types - {Type.NULL}:
         raise errors.error(errors.TYPE_MISMATCH, "argument of CHECK must be type boolean")
-    return renamed(_encoded(expression), scope, "", "")
+    if schema.dialect.infers_literal_types and (field is not None or is_truth):
+        from kvql_server.sql.expressions.postgres.pinning import pinned
+
+        expression = await aside(schema.call.work, costs([expression]), partial(pinned, builder, expression, field))
+    return renamed(encoded(expression), scope, "", "")
 
 
 async def for_index(schema: Schema, scope: Scope, expression: pb.Expression) -> str:
@@ -91,7 +106,7 @@ def renamed(formula: str, scope: Scope, old: str, new: str) -> str:
             return written
         return [part(name) for name in (new if path[0] == old else path[0], *path[1:])]
 
-    return _encoded(_with_columns(decoded(formula), parts))
+    return encoded(_with_columns(decoded(formula), parts))
 
 
 def shown(formula: str) -> str:
@@ -100,12 +115,13 @@ def shown(formula: str) -> str:
     return sql.text(_with_columns(decoded(formula), lambda parts: [column(parts)]), most=10 * _BYTES_MAX)
 
 
-async def function(schema: Schema, scope: Scope, expression: pb.Expression) -> Callable[[str, Any], Any]:
-    """Return the function that computes an expression from the key and the entry of a row."""
+async def transform(schema: Schema, scope: Scope, using: pb.Expression, field: Field) -> Callable[[str, Any], Any]:
+    """Return the function that computes the member for a field from the key and the entry of a row."""
     builder = Builder.of(schema.call, scope, schema.transaction.time, is_checked=True, places=False)
     builder.clause = "transform expressions"
-    item = await aside(schema.call.work, costs([expression]), lambda: builder.program(expression))
-    return builder.compiled(item.code)
+    item = await aside(schema.call.work, costs([using]), lambda: builder.for_field(builder.program(using), field))
+    compute = builder.compiled(item.code)
+    return lambda key, entry: assigned(field, compute(key, entry), builder.rules)
 
 
 def _parts(expression: pb.Expression, step: pb.Step) -> list[str]:
@@ -122,8 +138,13 @@ def _with_columns(expression: pb.Expression, new: Callable[[list[str]], Sequence
     return out
 
 
-def _encoded(expression: pb.Expression) -> str:
+def encoded(expression: pb.Expression) -> str:
     return b64encode(expression.SerializeToString(deterministic=True)).decode()
+
+
+def with_cast(expression: pb.Expression, name: str) -> pb.Expression:
+    steps = [*expression.steps, pb.Step(op=pb.OP_CAST, arity=1, argument=len(expression.names))]
+    return pb.Expression(steps=steps, names=[*expression.names, name], constants=expression.constants)
 
 
 def of_column(field: Field) -> pb.Expression:

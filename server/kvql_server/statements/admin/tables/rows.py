@@ -60,7 +60,7 @@ async def require(schema: Schema, table: str, column: str) -> None:
 
 
 def member(piece: Any) -> msgspec.Raw:
-    """Return a result of ``declared.assigned`` as one of ``Members``."""
+    """Return a result of ``assigning.assigned`` as one of ``Members``."""
     return msgspec.Raw(Json.dump([piece]).text[1:-1])
 
 

@@ -21,6 +21,7 @@ from kvql_server.catalog.auth import ADMIN, READ, is_of_catalog, rights_on
 from kvql_server.catalog.records import NAMESPACE, Constraint, Field, Index, Namespace, encode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
+from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.statements import formats
 from kvql_server.transaction import Transaction
 
@@ -39,6 +40,7 @@ class Schema:
     def __init__(self, transaction: Transaction, call: Call) -> None:
         self.transaction, self.call, self.catalog = transaction, call, call.access.catalog
         self.dialect = call.dialect
+        self.zone = rules_of(call.statement).zone
         self.notices: list[Notice] = []
 
     def result(self) -> Result:

@@ -1,4 +1,10 @@
-"""Convert values for declared fields."""
+"""Assign a value to a column. Every statement and port converts values with this module.
+
+An assignment has two steps. The first depends on the type of the expression, such as a ``date`` for a ``text`` or a
+``timestamp`` for a ``timestamptz``: ``adapter`` finds it, and ``Builder.for_field`` adds it to generated code. A
+plain constant skips it. Then ``assigned`` makes the member that the row stores. A member is never assigned again when
+another column changes.
+"""
 
 from __future__ import annotations
 
@@ -9,14 +15,66 @@ from functools import lru_cache
 from typing import Any, Final
 
 from kvql import errors
-from kvql.values import Type, display, timestamp_text, type_of
+from kvql.values import Json, Type, display, timestamp_text, type_of
 from kvql.values.sql_types import SqlType, named
+from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions.fields import plain
 from kvql_server.sql.expressions.library import arrays, casts, types
 from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.readings import ANY, OF_FIELD
+from kvql_server.sql.expressions.library.types.base import Conversion
 
+_JSON: Final = ("json", "jsonb")
 _ONLY_NESTED: Final = "a field of this type holds an object or an array"
+
+
+def is_assignable(source: SqlType, target: SqlType) -> bool:
+    """Return whether PostgreSQL assigns values of one type to a column of another without a cast."""
+    if source.element is not None and target.element is not None:
+        return is_assignable(source.element, target.element)
+    if target.category == "S" or Type.NULL in (source.stored, target.stored):
+        return True
+    if "time" in (source.name, target.name):
+        other = target if source.name == "time" else source
+        return other.name in ("time", "interval") or (other is source and other.name.startswith("timestamp"))
+    is_json = source.stored is target.stored is Type.JSON
+    return source.category == target.category and (source.category != "U" or source.name == target.name or is_json)
+
+
+def adapter(source: SqlType, field: Field, rules: Rules) -> Conversion | None:
+    """Return the step that values of a type need before ``assigned``, or None. It never gets NULL. Raise 42804 if the
+    column takes no value of this type."""
+    target = named(field.type)
+    if source.name in _JSON and target.name in _JSON:
+        return _as_json
+    if not rules.dialect.casts_on_assignment:
+        return None
+    if is_assignable(source, target):
+        return types.of(target, rules).adapter(types.of(source, rules))
+    # KVQL also assigns texts and parts of documents, whose values decide whether they fit
+    if source.name not in _JSON and (casts.is_spelt(source) or source.stored not in _taken(target, rules)):
+        message = f'column "{field.name}" is of type {target.title} but expression is of type {source.title}'
+        raise errors.error(errors.TYPE_MISMATCH, message, hint=f"a cast may help: CAST(… AS {target.title})")
+    return None
+
+
+def _as_json(value: Any) -> Json:
+    """Wrap a JSON string or number, or the column would read it as a text or refuse it."""
+    return value if type(value) is Json else Json(arrays.piece_of(value))
+
+
+def assigned(field: Field, value: Any, rules: Rules = OWN) -> Any:
+    """Return the member that a row stores for a value. A text is read as a value of the field's type. NaN is NULL, as
+    in pandas, except under PostgreSQL's rules."""
+    if value is None or (type(value) is float and value != value and rules.dialect.nan_is_null):
+        if field.not_null:
+            raise errors.error(errors.NOT_NULL, f"null value in column {field.name} violates not-null constraint")
+        return None
+    piece = storer(field.name, field.type, field.arguments, rules)(value)
+    if piece is None and rules.dialect.has_json_scalars:
+        hint = "store SQL's NULL instead; in SQLAlchemy, declare JSON(none_as_null=True)"
+        raise errors.error(errors.NOT_SUPPORTED, f"column {field.name}: a lone JSON null cannot be stored", hint=hint)
+    return piece
 
 
 @lru_cache(maxsize=4096)
@@ -26,8 +84,8 @@ def storer(column: str, name: str, arguments: tuple[int, ...] = (), rules: Rules
     sql = named(name, arguments)
     target, has_length = sql.stored, (sql.element or sql).category == "S" and bool(arguments)
     cast, taken = casts.caster(name, () if has_length else arguments, rules), _taken(sql, rules)
-    if rules.dialect.has_json_scalars and sql.name in ("json", "jsonb"):
-        cast, taken = casts.json_value, OF_FIELD
+    if rules.dialect.has_json_scalars and sql.name in _JSON:
+        cast = casts.json_value
     is_plain = not arguments and not types.of(sql, rules).narrows
     as_it_is = {Type.TEXT: str, Type.INTEGER: int, Type.BOOLEAN: bool}.get(target) if is_plain else None
 
@@ -56,6 +114,8 @@ def _taken(sql: SqlType, rules: Rules) -> frozenset[Type]:
     """Return the types of the values that a column takes without a cast."""
     if sql.stored is Type.NULL:
         return ANY - {Type.BYTES}  # they would come back as a text
+    if rules.dialect.has_json_scalars and sql.name in _JSON:
+        return OF_FIELD
     if rules.dialect.casts_on_assignment and sql.category == "S":
         return ANY
     return types.of(sql).assignable | {sql.stored, Type.TEXT}

@@ -1,0 +1,49 @@
+"""Fix the meaning of the times in an expression that the catalog will store.
+
+PostgreSQL reads a literal once, when it is declared. So ``'2025-01-10 09:00'`` keeps the zone of that session, and
+``'now'`` its time. The catalog stores literals as texts, so these must be rewritten.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from kvql.codec import encode_values
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Json
+from kvql_server.catalog.records import Field
+from kvql_server.sql.expressions.builder import Builder
+from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.library import types
+from kvql_server.sql.expressions.library.environment import Rules
+from kvql_server.sql.expressions.postgres import conversions
+from kvql_server.sql.expressions.trees import Node, nodes_of
+
+
+def pinned(builder: Builder, expression: pb.Expression, field: Field | None = None) -> pb.Expression:
+    """Return an expression whose literals mean the same in every session. ``field`` is the column for its result."""
+    nodes, items = nodes_of(expression), dict[Node, Item]()
+    result = builder.translate(nodes[-1], items=items)
+    if field is not None:
+        builder.for_field(result, field)
+    out, constants = pb.Expression(steps=expression.steps, names=expression.names), list[Any]()
+    for node, step in zip(nodes, out.steps, strict=True):
+        if step.op == pb.OP_CONSTANT:
+            step.argument = len(constants)
+            constants.append(_fixed_text(builder, items[node]) or node.value)
+    encode_values(constants, out.constants)
+    return out
+
+
+def _fixed_text(builder: Builder, literal: Item) -> str | None:
+    """Return another text for a literal whose meaning depends on the session, or None."""
+    if literal.known is None or literal.kind not in (str, Json):
+        return None
+    sql = builder.literal_types.get(literal.known)
+    if sql is None or (sql.element or sql).category != "D":
+        return None
+    is_relative = literal.kind is str and conversions.is_relative(literal.known.value)
+    if (sql.element or sql).name != "timestamptz" and not is_relative:
+        return None
+    known = conversions.cast(builder, literal, sql).known
+    return known and types.of(sql, Rules(builder.rules.dialect)).text(known.value)
