@@ -22,8 +22,8 @@ from kvql.result import Notice
 from kvql.span import Span
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, check_decimal, from_micros, interval_of, to_interval_micros, to_micros
+from kvql.values.intervals import SplitInterval
 from kvql.values.json_text import JSON_NULL
-from kvql.values.times import Months
 
 NULL, FALSE, TRUE, INTEGER, DECIMAL, FLOAT, TEXT, BYTES, TIMESTAMP, JSON, INTERVAL, EXPRESSION = range(12)
 
@@ -39,7 +39,7 @@ CODE_OF_TYPE: Final[dict[Type | None, int]] = {None: NULL, Type.NULL: NULL} | {
 
 _CODES: Final[dict[type, int]] = {
     type(None): NULL, int: INTEGER, Decimal: DECIMAL, float: FLOAT, str: TEXT, bytes: BYTES, datetime: TIMESTAMP,
-    Json: JSON, timedelta: INTERVAL, Months: INTERVAL, pb.Expression: EXPRESSION,
+    Json: JSON, timedelta: INTERVAL, SplitInterval: INTERVAL, pb.Expression: EXPRESSION,
 }  # fmt: skip
 
 

@@ -56,6 +56,8 @@ class Dialect:
     """Times are read and computed in the zone of the session. Otherwise all are in UTC."""
     has_json_scalars: bool = False
     """A number, a text or ``null`` in a JSON column stays JSON. Otherwise it is the plain value."""
+    folds_intervals: bool = True
+    """Every 24 hours of an interval count as a day. Otherwise its months, days and time stay apart."""
     nan_is_null: bool = True
     """NaN is stored as NULL, as pandas means it."""
     nulls_are_largest: bool = False
@@ -121,6 +123,7 @@ class _Postgres(Dialect):
     has_exact_types = True
     has_time_zones = True
     has_json_scalars = True
+    folds_intervals = False
     nan_is_null = False
     nulls_are_largest = True
     assigns_items_from_one = True

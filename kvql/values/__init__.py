@@ -10,15 +10,16 @@ DECIMAL      ``decimal.Decimal``    exact, finite, at most 1,000 digits
 FLOAT        ``float``              IEEE double, NaN and infinities included
 TEXT         ``str``                no lone surrogates
 BYTES        ``bytes``
-TIMESTAMP    ``datetime``           aware, UTC, microseconds
+TIMESTAMP    ``datetime``           aware, UTC, microseconds; or an infinity (``times``)
 JSON         ``Json``               an object or an array, kept as text
-INTERVAL     ``timedelta``          in expressions only; ``times.Months`` if it has months
+INTERVAL     ``timedelta``          in expressions only; see ``intervals``
 ===========  =====================  ==========================================================
 
 ``types`` converts values from and to Python, and ``literals`` from and to text. ``limits`` checks them. ``times``,
-``texts`` and ``json_text`` are for single types.
+``intervals``, ``texts`` and ``json_text`` are for single types.
 """
 
+from kvql.values.intervals import interval_of, interval_text, parse_interval, to_interval_micros
 from kvql.values.json_text import Json, NotJson
 from kvql.values.limits import (
     DECIMAL_DIGITS_MAX,
@@ -33,19 +34,7 @@ from kvql.values.limits import (
 )
 from kvql.values.literals import as_json, bare_value, bare_values, display, literal
 from kvql.values.texts import quote, sum_in
-from kvql.values.times import (
-    EPOCH,
-    from_micros,
-    interval_of,
-    interval_text,
-    parse_interval,
-    parse_past,
-    parse_timestamp,
-    timestamp_text,
-    to_interval_micros,
-    to_micros,
-    utc,
-)
+from kvql.values.times import EPOCH, from_micros, parse_past, parse_timestamp, timestamp_text, to_micros, utc
 from kvql.values.types import Type, Value, encoded_size, from_python, to_python, type_of
 
 __all__ = [

@@ -8,10 +8,11 @@ from decimal import Decimal
 from json.encoder import encode_basestring
 from typing import Any, Final
 
+from kvql.values.intervals import SplitInterval, interval_text, stored_text
 from kvql.values.json_text import Json
 from kvql.values.limits import DECIMAL_DIGITS_MAX, INTEGER_MAX, INTEGER_MIN
 from kvql.values.texts import quote
-from kvql.values.times import interval_text, timestamp_text
+from kvql.values.times import timestamp_text
 from kvql.values.types import Value
 
 
@@ -56,7 +57,7 @@ def literal(value: Value | timedelta) -> str:
     if isinstance(value, datetime):
         return f"TIMESTAMP '{timestamp_text(value)}'"
     if isinstance(value, timedelta):
-        return f"INTERVAL '{interval_text(value)}'"
+        return f"INTERVAL '{stored_text(value)}'"
     return display(value)
 
 
@@ -73,7 +74,7 @@ def as_json(value: Any) -> str:
         return str(value.text)
     if kind is bytes:
         return f'"{value.hex()}"'
-    text = display(value)
+    text = stored_text(value) if kind is SplitInterval else display(value)
     if kind is bool or kind is Decimal or (kind is float and text[-1] not in "Ny"):
         return text
     return encode_basestring(text)

@@ -1,4 +1,4 @@
-"""Read the spellings of times, intervals and other types that PostgreSQL accepts, beyond ISO 8601."""
+"""Read the spellings of times and other types that PostgreSQL accepts, beyond ISO 8601."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Final
 from kvql import errors
 from kvql.errors import Error
 from kvql.values.texts import shorten
-from kvql.values.times import EPOCH, interval_of, interval_parts, parse_interval
+from kvql.values.times import EPOCH
 from kvql.values.zones import in_zone, moment_of
 
 _LENGTH_MAX: Final = 200
@@ -90,30 +90,6 @@ def _day(text: str) -> datetime:
         return datetime(*numbers, tzinfo=UTC).replace(tzinfo=None)
     except ValueError:
         raise OutOfRangeError from None
-
-
-_AMOUNT: Final = r"(?:([+-]?[\d.]+){})?"
-_ISO_INTERVAL: Final = f"p{''.join(map(_AMOUNT.format, 'ymwd'))}(?:t{''.join(map(_AMOUNT.format, 'hms'))})?"
-
-
-def read_interval(text: str) -> timedelta:
-    """Read ``'P1DT2H'``, ``'@ 2 days ago'``, ``'1-2'``, ``'3 04:05'`` or a number of seconds."""
-    if len(text) > _LENGTH_MAX:
-        raise ValueError
-    words = text.strip().lower().removeprefix("@").replace(",", " ")
-    if iso := re.fullmatch(_ISO_INTERVAL, words):
-        units = ("y", "mon", "w", "d", "h", "min", "s")
-        words = " ".join([f"{amount} {unit}" for amount, unit in zip(iso.groups(), units, strict=True) if amount])
-    sign = -1 if words.endswith(" ago") else 1
-    words = re.sub(r"(?<!\d)\.(?=\d)", "0.", re.sub(r"([+-])\s+", r"\1", words.removesuffix(" ago")))
-    words = re.sub(r"^\s*([+-]?)(\d+)-(\d+)", r"\1\2 y \1\3 mon", words)
-    words = re.sub(r"(?<!\S)([+-]?\d+)\s+(?=[+-]?\d+:)", r"\1 d ", words)
-    words = re.sub(r"(\.\d{6})\d+", r"\1", re.sub(r"(?<!\S)([+-]?[\d.]+)$", r"\1 s", words))
-    try:
-        months, micros = interval_parts(parse_interval(words, with_months=True))
-    except Error:
-        raise ValueError from None
-    return interval_of(sign * micros, sign * months)
 
 
 def unescaped_bytes(text: str) -> bytes:

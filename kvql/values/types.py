@@ -9,10 +9,11 @@ from decimal import Decimal
 from typing import Any, Final, TypeAlias
 
 from kvql import errors
+from kvql.values.intervals import SplitInterval, interval_of, to_interval_micros
 from kvql.values.json_text import Json
 from kvql.values.limits import INTEGER_MAX, INTEGER_MIN, check_decimal, check_text
 from kvql.values.scalars import plain_scalar
-from kvql.values.times import Months, interval_of, plain_utc, to_interval_micros, utc
+from kvql.values.times import plain_utc, utc
 
 
 class Type(enum.IntEnum):
@@ -47,7 +48,7 @@ _TYPE_OF: Final[dict[type, Type]] = {
     bytes: Type.BYTES,
     Json: Type.JSON,
     timedelta: Type.INTERVAL,
-    Months: Type.INTERVAL,
+    SplitInterval: Type.INTERVAL,
 }
 
 

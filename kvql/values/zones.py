@@ -10,10 +10,10 @@ from functools import cache, lru_cache
 from typing import Any, Final
 
 from kvql import errors
+from kvql.values.intervals import interval_of, interval_with, parts_of
 from kvql.values.texts import shorten
-from kvql.values.times import interval_of, interval_parts, utc
+from kvql.values.times import is_infinite, utc
 
-_DAY: Final = 86_400_000_000
 _NAME: Final = r"(?a)[A-Z][\w+-]{0,30}(?:/[A-Z][\w+-]{0,30}){0,2}"
 """Matches the names of the time zone database, but no path to another file."""
 _POSIX: Final = r"(?ai)(?:UTC|GMT|<[-+:\w]{1,9}>)?([+-]?)([01]?\d)(?::([0-5]\d))?"
@@ -61,27 +61,29 @@ def by_name(zone: str) -> str:
 
 def in_zone(zone: str, time: datetime) -> datetime:
     try:
-        return time.astimezone(zone_named(zone))
+        return time if is_infinite(time) else time.astimezone(zone_named(zone))
     except OverflowError:
         raise errors.error(errors.OVERFLOW, "timestamp out of range") from None
 
 
 def on_clocks_of(zone: str, time: datetime) -> datetime:
     """Return what the clocks of a zone show at a moment, as a time in UTC."""
-    return in_zone(zone, time).replace(tzinfo=UTC, fold=0)
+    return time if is_infinite(time) else in_zone(zone, time).replace(tzinfo=UTC, fold=0)
 
 
 def moment_of(zone: str, clock: datetime) -> datetime:
     """Return when the clocks of a zone show a time. If they show it twice or never, take the later of the two
     readings, as PostgreSQL does."""
+    if is_infinite(clock):
+        return clock
     local = clock.replace(tzinfo=zone_named(zone))
     return max(utc(local), utc(local.replace(fold=1)))
 
 
 def moved(zone: str, compute: Callable[[Any, Any], Any], time: datetime, step: timedelta) -> Any:
-    """Add or subtract an interval. Its months and whole days are those of the calendar in a zone."""
-    months, micros = interval_parts(step)
-    rest = micros % _DAY if micros >= 0 else -(-micros % _DAY)
-    if months or micros != rest:
-        time = moment_of(zone, compute(on_clocks_of(zone, time), interval_of(micros - rest, months)))
-    return compute(time, interval_of(rest))
+    """Add or subtract an interval. Its months and days are those of the calendar in a zone."""
+    months, days, micros = parts_of(step)
+    for calendar in (interval_with(months, 0, 0), interval_with(0, days, 0)):
+        if calendar:  # each step can end in an hour that the clocks skip
+            time = moment_of(zone, compute(on_clocks_of(zone, time), calendar))
+    return compute(time, interval_of(micros))

@@ -68,6 +68,12 @@ def array(word: str, items: tuple[ast.Expression, ...], *, span: Span) -> ast.Ar
     return ast.Array(items, span=span)
 
 
+def interval_in(string: str, unit: str, digits: str = "", *, span: Span) -> ast.Cast:
+    """Read ``INTERVAL '36' HOUR`` as a cast, because a constant would count 24 hours as a day."""
+    literals.interval_in(string, unit, span=span)  # for its error
+    return literals.typed_text("interval", f"{string[:-1]} {unit.lower()}'", span=span)
+
+
 def zoned_timestamp(zone: bool, string: str, *, span: Span) -> ast.Cast:
     return literals.typed_text("timestamptz" if zone else "timestamp", string, span=span)
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvql.result import Result
 from kvql.stepping import step
-from kvql.values.times import without_months
+from kvql.values.intervals import with_plain_intervals
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE
@@ -128,7 +128,7 @@ class InProcess(Newest):
             self._has_tried = True
             return None
         if statement.may_have_intervals:
-            result.rows = without_months(cast("list[Any]", result.rows))
+            result.rows = with_plain_intervals(cast("list[Any]", result.rows))
         self._count(template.command, begun_s)
         return result
 
@@ -175,7 +175,7 @@ class InProcess(Newest):
             return None
         if result is not None:
             if statement.may_have_intervals:
-                result.rows = without_months(cast("list[Any]", result.rows))
+                result.rows = with_plain_intervals(cast("list[Any]", result.rows))
             self._count(template.command, work.begun_s)
         return result
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from datetime import datetime
 from decimal import Decimal
 from typing import Any, Final, NamedTuple
 
@@ -17,6 +18,7 @@ from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import DECIMAL_DIGITS_MAX, KEY_BYTES_MAX, NAMESPACE_LENGTH_MAX, VALUE_BYTES_MAX, Json, encoded_size
 from kvql.values.texts import shorten
+from kvql.values.times import is_infinite
 
 SAVEPOINT_LENGTH_MAX: Final = 64
 COMMENT_BYTES_MAX: Final = 1024
@@ -259,6 +261,8 @@ def value_error(value: Any, words_only: bool, item: int) -> Error | None:
         )
     if (kind is str or kind is Json) and len(value if kind is str else value.text) * 4 <= VALUE_BYTES_MAX:
         return None
+    if kind is datetime and is_infinite(value):
+        return _invalid("only a declared column can store an infinite time", "store NULL instead", item, pb.PART_VALUE)
     size = encoded_size(value)
     if size > VALUE_BYTES_MAX:
         return _invalid(

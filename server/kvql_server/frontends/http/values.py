@@ -17,6 +17,7 @@ import msgspec
 from kvql import errors
 from kvql.values import Json, as_json, display, from_python, interval_of, parse_timestamp, to_interval_micros, type_of
 from kvql.values.texts import shorten
+from kvql.values.times import INFINITIES
 
 _SAFE: Final = 2**53
 _decode: Final = msgspec.json.Decoder(float_hook=Decimal).decode
@@ -26,7 +27,7 @@ _READERS: Final[dict[str, Callable[[str], Any]]] = {
     "$decimal": Decimal,
     "$float": float,
     "$bytes": bytes.fromhex,
-    "$timestamp": parse_timestamp,
+    "$timestamp": lambda text: INFINITIES.get(text) or parse_timestamp(text),
     "$interval": lambda text: interval_of(int(text)),
     "$json": Json.parse,
 }

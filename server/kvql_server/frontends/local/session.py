@@ -21,7 +21,7 @@ from kvql.imports import load_all
 from kvql.repeating import IS_REPEAT
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values.times import without_months
+from kvql.values.intervals import with_plain_intervals
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.catalog.records import NAMESPACE
 from kvql_server.engines import base
@@ -360,7 +360,7 @@ class LocalSession:
                 result.rows.close()
                 raise errors.error(errors.NOT_SUPPORTED, "a watch in process is begun by watch()")
             elif result.rows and isinstance(result.rows, list):
-                result.rows = without_months(result.rows)
+                result.rows = with_plain_intervals(result.rows)
         return results
 
     def _pages(self, pages: Pages, work: Work) -> Iterator[list[tuple[Any, ...]]]:
@@ -380,7 +380,7 @@ class LocalSession:
                     self._shared.lock.release()
                 if page is None:
                     return
-                yield without_months(page)
+                yield with_plain_intervals(page)
             raise errors.InterfaceError("the query began before this process was forked", sqlstate="08003")
         finally:
             if not self._shared.is_inherited:

@@ -6,7 +6,7 @@ While an expression is computed, an absent field has the value MISSING. In the r
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from datetime import timedelta
+from datetime import datetime, timedelta
 from decimal import Decimal
 from itertools import islice
 from typing import Any, Final
@@ -17,6 +17,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.names import quoted, short
 from kvql.values import INTEGER_MAX, INTEGER_MIN, Json, check_decimal, display
+from kvql.values.times import is_infinite
 from kvql_server.sql.expressions.library.ordering import json_python, narrow_decoder
 
 NAMES_KEPT_MAX: Final = 200
@@ -70,6 +71,8 @@ def plain(value: Any) -> Any:
         raise errors.error(errors.INVALID, "an interval cannot be stored", hint="store a timestamp: now() + 5m")
     if kind is float and (value != value or value in (float("inf"), float("-inf"))):
         raise errors.error(errors.INVALID, f"JSON cannot represent {value}", hint="store NULL or a text")
+    if kind is datetime and is_infinite(value):
+        raise errors.error(errors.INVALID, f"JSON cannot represent {display(value)}", hint="store NULL or a text")
     if value is None or kind in (bool, int, float, Decimal, str):
         return value
     return display(value)

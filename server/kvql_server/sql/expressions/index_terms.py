@@ -21,7 +21,7 @@ import msgspec
 from kvql.dialects import KVQL, dialect_of
 from kvql.errors import Error
 from kvql.names import short
-from kvql.values import Json, Type, display, to_interval_micros, to_micros
+from kvql.values import EPOCH, Json, Type, display, to_interval_micros
 from kvql.values.sql_types import named
 from kvql.values.texts import shorten
 from kvql_server.catalog.records import Field, Index, formula_in
@@ -171,7 +171,7 @@ def part(value: Any) -> str:
     if kind is float:
         return _float(value)
     if kind is datetime:
-        micros = to_micros(value)
+        micros = to_interval_micros(value - EPOCH)  # also for an infinity
         return TIMESTAMP + _number(micros < 0, str(abs(micros)), None)
     if isinstance(value, timedelta):
         return part(to_interval_micros(value))  # only a declared field has intervals, and it has nothing else

@@ -6,7 +6,7 @@ import io
 import pickle
 from array import array
 from collections.abc import Callable, Iterator, Sequence
-from datetime import datetime, timedelta
+from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from itertools import chain
 from typing import Any, Final
@@ -14,13 +14,13 @@ from typing import Any, Final
 from msgspec import Struct
 
 from kvql.values import Json
-from kvql.values.times import Months, interval_of, interval_parts
+from kvql.values.intervals import SplitInterval, interval_with
 from kvql_server.request.context import Work
 from kvql_server.sql.operators.base import Batches, Operator, columnar
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.vectors.base import Vector
 
-_PICKLED: Final = frozenset({Decimal, datetime, timedelta, range})
+_PICKLED: Final = frozenset({Decimal, datetime, timedelta, timezone, range})
 _BLOCK_MIN: Final = 4096
 _BLOCKS: Final = 128
 """So many blocks fit into the memory of an operator, unless they would have fewer than ``_BLOCK_MIN`` bytes."""
@@ -43,8 +43,8 @@ class _Writer(pickle.Pickler):
             return NotImplemented
         if isinstance(obj, Struct):  # the entry of a pair, without its earlier states
             return kind, tuple([None if name == "previous" else getattr(obj, name) for name in obj.__struct_fields__])
-        if kind is Months:
-            return interval_of, interval_parts(obj)[::-1]
+        if kind is SplitInterval:
+            return interval_with, obj.parts
         if isinstance(obj, Vector):
             return columnar().spilling.reduced(obj)
         if kind.__module__.startswith("numpy") and not callable(obj):

@@ -19,7 +19,8 @@ from typing import Any, Final, TypeAlias, cast
 import numpy as np
 
 from kvql.values import EXACT
-from kvql.values.times import EPOCH, MICROSECOND
+from kvql.values.intervals import MICROSECOND
+from kvql.values.times import EPOCH
 from kvql_server.engines.columns.growing import Array
 from kvql_server.engines.columns.pieces import LIMIT as LIMIT
 from kvql_server.engines.columns.pieces import SCALE_MAX as SCALE_MAX
@@ -29,6 +30,8 @@ from kvql_server.sql.vectors.dictionary import FIRST, NULL, TRUTH, Dictionary
 NUMBER, FLOAT, TIME, INTERVAL = range(4)
 """The domains of typed vectors. NUMBER has INTEGER and DECIMAL values. Times and intervals are microseconds."""
 DOMAINS: Final[dict[type, int]] = {int: NUMBER, Decimal: NUMBER, float: FLOAT, datetime: TIME, timedelta: INTERVAL}
+FIRST_TIME, LAST_TIME = ((one - EPOCH.replace(tzinfo=None)) // MICROSECOND for one in (datetime.min, datetime.max))
+"""The limits of the domain TIME. Infinite times are odd."""
 WIDE_LIMIT: Final = 10**120
 _SCALE_FREE: Final = 4
 RARE: Final = 64
@@ -339,7 +342,7 @@ def typed(domain: int, values: Sequence[Any], kinds: set[type] | None = None) ->
         else:
             spans = regular if domain == INTERVAL else map(sub, regular, repeat(EPOCH))
             data = np.array(list(map(floordiv, spans, repeat(MICROSECOND))))
-            wrong = np.abs(data) >= LIMIT
+            wrong = np.abs(data) >= LIMIT if domain == INTERVAL else (data < FIRST_TIME) | (data > LAST_TIME)
         aside += np.flatnonzero(wrong).tolist()
         data[wrong] = 0
         out = Typed(domain, data if domain == FLOAT else data.astype(np.int64, copy=False))

@@ -30,15 +30,16 @@ from kvql.values import (
     interval_of,
     type_of,
 )
+from kvql.values.intervals import SplitInterval, months_and_micros, parse_interval, scaled_interval, spelt_interval
 from kvql.values.json_text import is_object
-from kvql.values.times import Months, interval_parts, parse_interval, scaled_interval, shifted, spelt_interval
+from kvql.values.times import difference, is_infinite, shifted
 from kvql_server.sql.expressions.library import arrays, casts
 from kvql_server.sql.expressions.library.lengths import TEXT_BYTES_MAX, check_length, text_length
 from kvql_server.sql.expressions.library.ordering import group_key, order_key
 from kvql_server.sql.expressions.library.readings import Quoted, time_in
 
 NUMBERS: Final = frozenset((int, Decimal, float))
-_INTERVALS: Final = frozenset((timedelta, Months))
+_INTERVALS: Final = frozenset((timedelta, SplitInterval))
 
 
 _DATE: Final = re.compile(r"\d{4}-\d\d-\d\d(?:T00:00:00Z)?")
@@ -83,7 +84,7 @@ class Skipped:
 
 
 def _class(kind: type) -> type:
-    return int if kind in NUMBERS else timedelta if kind is Months else kind
+    return int if kind in NUMBERS else timedelta if kind is SplitInterval else kind
 
 
 # ── comparison ────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -253,7 +254,7 @@ def add(a: Any, b: Any) -> Any:
         a, b = _numbers(a, b)
         return _float(a + b, a, b) if type(a) is float else _exact(lambda context: context.add(a, b))
     if ka in _INTERVALS and kb in _INTERVALS:
-        (months, micros), (more_months, more_micros) = interval_parts(a), interval_parts(b)
+        (months, micros), (more_months, more_micros) = months_and_micros(a), months_and_micros(b)
         return interval_of(micros + more_micros, months + more_months)
     for one, other in ((a, b), (b, a)):
         if (time := _time_in(one)) is not None and (step := _step(one, other)) is not None:
@@ -265,11 +266,17 @@ def _time_in(value: Any) -> datetime | None:
     return value if type(value) is datetime else time_in(value) if type(value) is str else None
 
 
+def _is_date(time: datetime | str) -> bool:
+    if isinstance(time, str):
+        return _DATE.fullmatch(time) is not None
+    return time.time() == datetime.min.time() or is_infinite(time)
+
+
 def _step(time: Any, value: Any) -> timedelta | None:
     """Return the interval that a value means beside a time, or None. Beside a date, an integer is a number of days."""
     if type(time) is datetime and type(value) is str:
         return parse_interval(value, with_months=True) if spells_number(value) else spelt_interval(value)
-    if type(value) is int and (time.time() == datetime.min.time() if type(time) is datetime else _DATE.fullmatch(time)):
+    if type(value) is int and _is_date(time):
         return interval_of(value * 86_400_000_000)
     return value if type(value) in _INTERVALS else None
 
@@ -287,7 +294,7 @@ def subtract(a: Any, b: Any) -> Any:
         return add(a, negate(b))
     if (time := _time_in(a)) is not None:
         if (earlier := _time_in(b)) is not None:
-            return time - earlier
+            return difference(time, earlier)
         if (step := _step(a, b)) is not None:
             return shifted(time, negate(step))
     if ka is Json and (kb is str or arrays.is_array(b)):
@@ -377,7 +384,7 @@ def negate(a: Any) -> Any:
         return _integer(-a)
     if kind is float or kind is timedelta:
         return -a
-    if kind is Months:
+    if kind is SplitInterval:
         return _scaled(a, -1)
     if kind is Decimal:
         return a.copy_negate() if a else a
@@ -456,7 +463,7 @@ def mean_days(value: Any) -> Any:
     """Return an interval as a number of days, and all other values unchanged."""
     if type(value) is not timedelta:
         return value
-    return divide_decimal(Decimal(interval_parts(value)[1]), Decimal(86_400_000_000))
+    return divide_decimal(Decimal(months_and_micros(value)[1]), Decimal(86_400_000_000))
 
 
 def _joined_json(a: Json, b: Json) -> Json:
@@ -500,7 +507,7 @@ def division_by_zero() -> Error:
 
 
 def _scaled(interval: timedelta, factor: Any) -> timedelta:
-    months, micros = interval_parts(interval)
+    months, micros = months_and_micros(interval)
     try:
         exact = Fraction(factor)
     except (ValueError, OverflowError):

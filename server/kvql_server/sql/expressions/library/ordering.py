@@ -18,8 +18,8 @@ from typing import Any, Final, TypedDict
 import msgspec
 
 from kvql.values import Json, type_of
+from kvql.values.intervals import SplitInterval
 from kvql.values.json_text import too_deep
-from kvql.values.times import Months
 
 _NULL, _BOOLEAN, _NUMBER, _NAN, _INTERVAL, _TIMESTAMP, _TEXT, _BYTES, _ARRAY, _OBJECT = range(10)
 """The order of the types, for sorting values of different types. NaN comes after all other numbers."""
@@ -28,7 +28,7 @@ _RANKS: Final[dict[type, int]] = {
     bool: _BOOLEAN,
     Decimal: _NUMBER,
     timedelta: _INTERVAL,
-    Months: _INTERVAL,
+    SplitInterval: _INTERVAL,
     datetime: _TIMESTAMP,
     bytes: _BYTES,
 }
@@ -164,7 +164,7 @@ def _reduced(text: str) -> int | Decimal:
 
 
 _GROUP_KEYS: Final[dict[type, Callable[[Any], Hashable]]] = {
-    type(None): _itself, bytes: _itself, datetime: _itself, timedelta: _itself, Months: _itself,
+    type(None): _itself, bytes: _itself, datetime: _itself, timedelta: _itself, SplitInterval: _itself,
     bool: lambda value: _TRUE if value else _FALSE,
     float: lambda value: value if value == value else _ONLY_NAN,
     Decimal: _decimal_key, Json: _json_key,

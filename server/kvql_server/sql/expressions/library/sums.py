@@ -10,11 +10,11 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.values import DECIMAL_DIGITS_MAX, check_decimal, interval_of
-from kvql.values.times import Months, interval_parts, scaled_interval
+from kvql.values.intervals import SplitInterval, months_and_micros, scaled_interval
 from kvql_server.sql.expressions.library.accumulators import Accumulator, not_null
 from kvql_server.sql.expressions.library.operators import divide_decimal, no_operator
 
-_SUMMABLE: Final = frozenset((int, Decimal, float, timedelta, Months))
+_SUMMABLE: Final = frozenset((int, Decimal, float, timedelta, SplitInterval))
 _WIDE: Final = Context(prec=DECIMAL_DIGITS_MAX * 3)
 """The precision with which decimals are added. It is high enough for exact sums, although decimals can have up to 1,000
 digits after the point."""
@@ -53,7 +53,7 @@ class Sum(Accumulator):
             self._floats = self._floats or _FloatSum()
             self._floats.add(values)
         else:
-            for months, micros in map(interval_parts, values):
+            for months, micros in map(months_and_micros, values):
                 self._months += months
                 self._micros += micros
             self._intervals += len(values)

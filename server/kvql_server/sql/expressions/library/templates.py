@@ -14,7 +14,9 @@ from typing import Any, Final, NamedTuple
 
 from kvql import errors
 from kvql.values import DECIMAL_DIGITS_MAX, Type, check_decimal, display
+from kvql.values.intervals import folded
 from kvql.values.texts import shorten
+from kvql.values.times import is_infinite
 from kvql_server.sql.expressions.library.signatures import NUMBER, TEXT, TIME, define
 from kvql_server.sql.expressions.library.times import date_trunc, interval_fields
 
@@ -100,7 +102,9 @@ _OF_INTERVAL: Final = frozenset({"", "YYYY", "YY", "MM", "DD", "HH24", "HH12", "
 
 
 @define("to_char", Type.TEXT, TIME, TEXT)
-def time_text(time: Any, template: str) -> str:
+def time_text(time: Any, template: str) -> str | None:
+    if type(time) is datetime and is_infinite(time):
+        return None
     out = []
     for field, text, is_short, suffix in _time_parts(template):
         if field in _NUMBERS:
@@ -117,14 +121,15 @@ def time_text(time: Any, template: str) -> str:
     return "".join(out)
 
 
-@define("to_char", Type.TEXT, {Type.INTERVAL: None}, TEXT)
-def interval_text(interval: timedelta, template: str) -> str:
+@define("to_char", Type.TEXT, {Type.INTERVAL: folded}, TEXT)
+def interval_text(interval: timedelta, template: str, *, counts_days: bool = True) -> str | None:
+    """Fill a template. With ``counts_days``, the hours include the days unless the template shows these."""
     used = {part.field for part in _time_parts(template)}
     if not used <= _OF_INTERVAL:
         raise errors.error(errors.INVALID, f"invalid format specification for an interval: {min(used - _OF_INTERVAL)}")
     fields = {name: int(number) for name, number in interval_fields(interval).items() if name in _Fields._fields}
     fields["microsecond"] = abs(fields["microsecond"]) % 1_000_000
-    if "DD" not in used:  # do not lose the days
+    if counts_days and "DD" not in used:
         fields["hour"] += 24 * fields["day"]
     return time_text(_Fields(**fields), template)
 

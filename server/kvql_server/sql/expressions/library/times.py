@@ -2,26 +2,25 @@
 
 from __future__ import annotations
 
+import math
 import threading
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from fractions import Fraction
+from functools import partial
 from time import monotonic, sleep
 from typing import Any, Final, TypeVar
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.values import Type, from_micros, interval_of, to_interval_micros, to_micros, utc
-from kvql.values.times import days_in_month, interval_parts
+from kvql.values.intervals import DAY, HOUR, MINUTE, SECOND, divided, folded, interval_with, months_and_micros, parts_of
+from kvql.values.times import INFINITY, MINUS_INFINITY, days_in_month, difference, is_infinite
 from kvql_server.sql.expressions.library import casts, operators
 from kvql_server.sql.expressions.library.signatures import FLOAT, INTEGER, INTERVAL, TEXT, TIME, define
 
 T = TypeVar("T")
-_SECOND: Final = 1_000_000
-_MINUTE: Final = 60 * _SECOND
-_HOUR: Final = 60 * _MINUTE
-_DAY: Final = 24 * _HOUR
 _SPELLINGS: Final = {"centuries": "century", "millennia": "millennium", "min": "minute", "sec": "second"}
 
 
@@ -51,7 +50,7 @@ def at_zone(zone: str, time: datetime) -> datetime:
 
 @define("timezone", Type.TIMESTAMP, INTERVAL, TIME)
 def at_offset(offset: timedelta, time: datetime) -> datetime:
-    return from_micros(to_micros(time) + to_interval_micros(offset))
+    return time if is_infinite(time) else from_micros(to_micros(time) + to_interval_micros(offset))
 
 
 # ── the start of a period ─────────────────────────────────────────────────────────────────────────────────────────
@@ -59,7 +58,7 @@ def at_offset(offset: timedelta, time: datetime) -> datetime:
 
 @define("date", Type.TIMESTAMP, TIME)
 def _to_day(time: datetime) -> datetime:
-    return time.replace(hour=0, minute=0, second=0, microsecond=0, fold=0)
+    return time if is_infinite(time) else time.replace(hour=0, minute=0, second=0, microsecond=0, fold=0)
 
 
 def _to_year(time: datetime, year: int) -> datetime:
@@ -90,6 +89,8 @@ def date_trunc(unit: str, time: datetime, zone: str | None = None) -> datetime:
     """Return the start of the hour, day, month or other unit that contains a time. A week starts on Monday, and a
     century in its year 1."""
     truncated = _TRUNCATED.get(unit) or _unit(_TRUNCATED, unit)
+    if is_infinite(time):
+        return time
     if zone is None:
         return truncated(time)
     from kvql.values.zones import in_zone
@@ -97,35 +98,32 @@ def date_trunc(unit: str, time: datetime, zone: str | None = None) -> datetime:
     return utc(truncated(in_zone(zone, time)))
 
 
-_LENGTHS: Final = {
-    "microsecond": 1,
-    "millisecond": 1_000,
-    "second": _SECOND,
-    "minute": _MINUTE,
-    "hour": _HOUR,
-    "day": _DAY,
-}
-_MONTHS: Final = {"month": 1, "quarter": 3, "year": 12}
+_LENGTHS: Final = {"microsecond": 1, "millisecond": 1_000, "second": SECOND, "minute": MINUTE, "hour": HOUR, "day": DAY}
+_MONTHS: Final = {"month": 1, "quarter": 3, "year": 12, "decade": 120, "century": 1200, "millennium": 12_000}
 
 
-@define("date_trunc", Type.INTERVAL, TEXT, {Type.INTERVAL: None})
 def truncated_interval(unit: str, interval: timedelta) -> timedelta:
-    months, micros = interval_parts(interval)
-    size = _unit(_LENGTHS | _MONTHS, unit, "interval")
-    if unit.lower().removesuffix("s") in _MONTHS:
-        return interval_of(0, months - _divided(months, size)[1])
-    return interval_of(micros - _divided(micros, size)[1], months)
+    months, days, micros = parts_of(interval)
+    name = _unit({one: one for one in _LENGTHS | _MONTHS}, unit, "interval")
+    if name in _MONTHS:
+        return interval_with(months - divided(months, _MONTHS[name])[1], 0, 0)
+    return interval_with(months, days, 0 if name == "day" else micros - divided(micros, _LENGTHS[name])[1])
+
+
+define("date_trunc", Type.INTERVAL, TEXT, {Type.INTERVAL: folded})(truncated_interval)
 
 
 @define("date_bin", Type.TIMESTAMP, INTERVAL, TIME, TIME)
 def date_bin(stride: timedelta, time: datetime, origin: datetime) -> datetime:
-    months, micros = interval_parts(stride)
+    months, micros = months_and_micros(stride)
     if months:
         message = "timestamps cannot be binned into intervals containing months or years"
         raise errors.error(errors.INVALID, message, hint="use date_trunc('month', …)")
     if micros <= 0:
         raise errors.error(errors.INVALID, "stride must be greater than zero")
-    return from_micros(to_micros(time) - to_interval_micros(time - origin) % micros)
+    if is_infinite(time):
+        return time
+    return from_micros(to_micros(time) - to_interval_micros(difference(time, origin)) % micros)
 
 
 # ── fields ────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -141,9 +139,9 @@ def offset_of(time: datetime) -> int:
 
 
 _OF_TIME: Final[dict[str, Callable[[datetime], int | Decimal]]] = {
-    "microsecond": lambda time: time.second * _SECOND + time.microsecond,
-    "millisecond": lambda time: _seconds(time.second * _SECOND + time.microsecond, 3),
-    "second": lambda time: _seconds(time.second * _SECOND + time.microsecond),
+    "microsecond": lambda time: time.second * SECOND + time.microsecond,
+    "millisecond": lambda time: _seconds(time.second * SECOND + time.microsecond, 3),
+    "second": lambda time: _seconds(time.second * SECOND + time.microsecond),
     "minute": lambda time: time.minute,
     "hour": lambda time: time.hour,
     "day": lambda time: time.day,
@@ -160,40 +158,43 @@ _OF_TIME: Final[dict[str, Callable[[datetime], int | Decimal]]] = {
     "millennium": lambda time: (time.year + 999) // 1000,
     "epoch": lambda time: _seconds(to_micros(time)),
     "timezone": offset_of,
-    "timezone_hour": lambda time: _divided(offset_of(time), 3600)[0],
-    "timezone_minute": lambda time: _divided(offset_of(time), 3600)[1] // 60,
+    "timezone_hour": lambda time: divided(offset_of(time), 3600)[0],
+    "timezone_minute": lambda time: divided(offset_of(time), 3600)[1] // 60,
 }
 
 
-def _divided(number: int, size: int) -> tuple[int, int]:
-    """Return the quotient and the remainder, both with the sign of the number."""
-    quotient, rest = divmod(abs(number), size)
-    return (-quotient, -rest) if number < 0 else (quotient, rest)
-
-
 def interval_fields(interval: timedelta) -> dict[str, int | Decimal]:
-    """Return the fields of an interval by their names. Every 24 hours count as a day."""
-    months, micros = interval_parts(interval)
-    years, month = _divided(months, 12)
-    day, rest = _divided(micros, _DAY)
-    hour, rest = _divided(rest, _HOUR)
-    minute, rest = _divided(rest, _MINUTE)
+    """Return the fields of an interval by their names."""
+    months, day, micros = parts_of(interval)
+    years, month = divided(months, 12)
+    hour, rest = divided(micros, HOUR)
+    minute, rest = divided(rest, MINUTE)
     return {
         "microsecond": rest, "millisecond": _seconds(rest, 3), "second": _seconds(rest), "minute": minute,
-        "hour": hour, "day": day, "month": month, "quarter": _divided(month, 3)[0] + 1, "year": years,
-        "decade": _divided(years, 10)[0], "century": _divided(years, 100)[0], "millennium": _divided(years, 1000)[0],
-        "epoch": _seconds(micros + years * (365 * _DAY + 6 * _HOUR) + month * 30 * _DAY),
+        "hour": hour, "day": day, "month": month, "quarter": divided(month, 3)[0] + 1, "year": years,
+        "decade": divided(years, 10)[0], "century": divided(years, 100)[0], "millennium": divided(years, 1000)[0],
+        "epoch": _seconds(micros + years * (365 * DAY + 6 * HOUR) + (month * 30 + day) * DAY),
     }  # fmt: skip
 
 
-def _field(unit: str, value: Any) -> int | Decimal:
+_RISING: Final = [_OF_TIME[unit] for unit in ("year", "isoyear", "decade", "century", "millennium", "epoch")]
+"""The fields that are infinite for an infinite time. The others, which repeat, are NULL."""
+
+
+def field_of(number: type[Decimal | float], unit: str, value: datetime | timedelta) -> Decimal | float | None:
+    """Return a field as a number of this type. An infinite one is always a float."""
     if isinstance(value, timedelta):
-        return _unit(interval_fields(value), unit, "interval")
-    return (_OF_TIME.get(unit) or _unit(_OF_TIME, unit))(value)
+        return number(_unit(interval_fields(value), unit, "interval"))
+    take = _OF_TIME.get(unit) or _unit(_OF_TIME, unit)
+    if not is_infinite(value):
+        return number(take(value))
+    if take not in _RISING:
+        return None
+    return math.inf if value == INFINITY else -math.inf
 
 
-define("extract", Type.DECIMAL, TEXT, {**INTERVAL, **TIME})(lambda unit, value: Decimal(_field(unit, value)))
-define("date_part", Type.FLOAT, TEXT, {**INTERVAL, **TIME})(lambda unit, value: float(_field(unit, value)))
+define("extract", Type.DECIMAL, TEXT, {**INTERVAL, **TIME, Type.INTERVAL: folded})(partial(field_of, Decimal))
+define("date_part", Type.FLOAT, TEXT, {**INTERVAL, **TIME, Type.INTERVAL: folded})(partial(field_of, float))
 
 
 @define("age", Type.INTERVAL, TIME, TIME)
@@ -201,12 +202,12 @@ def age(late: datetime, early: datetime) -> timedelta:
     """Return the difference of two times in months and days. A month that is not complete has the length of the month
     of the earlier time."""
     sign = 1
-    if late < early:
+    if difference(late, early) < timedelta():
         sign, late, early = -1, early, late
     months = (late.year - early.year) * 12 + late.month - early.month
     micros = to_interval_micros((late - date_trunc("month", late)) - (early - date_trunc("month", early)))
     if micros < 0:
-        months, micros = months - 1, micros + days_in_month(early.year, early.month) * _DAY
+        months, micros = months - 1, micros + days_in_month(early.year, early.month) * DAY
     return interval_of(sign * micros, sign * months)
 
 
@@ -215,12 +216,16 @@ def age(late: datetime, early: datetime) -> timedelta:
 
 def _micros(seconds: float) -> int:
     try:
-        return round(Fraction(seconds) * _SECOND)
+        return round(Fraction(seconds) * SECOND)
     except (ValueError, OverflowError):
         raise _out_of_range() from None
 
 
-define("to_timestamp", Type.TIMESTAMP, FLOAT)(lambda seconds: from_micros(_micros(seconds)))
+@define("to_timestamp", Type.TIMESTAMP, FLOAT)
+def of_seconds(seconds: float) -> datetime:
+    if math.isinf(seconds):
+        return INFINITY if seconds > 0 else MINUS_INFINITY
+    return from_micros(_micros(seconds))
 
 
 @define("make_date", Type.TIMESTAMP, INTEGER, INTEGER, INTEGER)
@@ -241,22 +246,23 @@ def make_time(
     return moment_of(zone, clock)
 
 
-@define("make_interval", Type.INTERVAL, *[INTEGER] * 6, FLOAT, optional=7)
 def make_interval(
     years: int = 0, months: int = 0, weeks: int = 0, days: int = 0, hours: int = 0, minutes: int = 0, seconds: float = 0
 ) -> timedelta:
-    micros = (weeks * 7 + days) * _DAY + hours * _HOUR + minutes * _MINUTE + _micros(seconds)
-    return interval_of(micros, years * 12 + months)
+    return interval_with(years * 12 + months, weeks * 7 + days, hours * HOUR + minutes * MINUTE + _micros(seconds))
 
 
+define("make_interval", Type.INTERVAL, *[INTEGER] * 6, FLOAT, optional=7)(lambda *parts: folded(make_interval(*parts)))
 define("make_time", "time", INTEGER, INTEGER, FLOAT)(lambda *clock: casts.caster("time")(make_time(2000, 1, 1, *clock)))
-define("isfinite", Type.BOOLEAN, {**INTERVAL, **TIME})(lambda value: True)  # no time is infinite
-define("justify_hours", Type.INTERVAL, INTERVAL)(lambda interval: interval)  # 24 hours always count as a day
+define("isfinite", Type.BOOLEAN, {**INTERVAL, **TIME})(
+    lambda value: type(value) is not datetime or not is_infinite(value)
+)
+define("justify_hours", Type.INTERVAL, INTERVAL)(folded)
 
 
 @define("justify_days justify_interval", Type.INTERVAL, INTERVAL)
 def justified(interval: timedelta) -> timedelta:
-    months, micros = _divided(to_interval_micros(interval), 30 * _DAY)
+    months, micros = divided(to_interval_micros(interval), 30 * DAY)
     return interval_of(micros, months)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from datetime import datetime
+from decimal import Decimal
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
@@ -14,7 +15,15 @@ from kvql.values import Json, Type, zones
 from kvql.values.sql_types import OF_STORED, SQL_TYPES, VECTORS
 from kvql_server.sql.expressions import values
 from kvql_server.sql.expressions.items import Item
-from kvql_server.sql.expressions.library import arrays, casts, documents, operand_types, times
+from kvql_server.sql.expressions.library import (
+    arrays,
+    casts,
+    documents,
+    interval_parts,
+    operand_types,
+    templates,
+    times,
+)
 from kvql_server.sql.expressions.library.functions import FUNCTIONS
 from kvql_server.sql.expressions.library.match import UNICODE
 from kvql_server.sql.expressions.library.operand_types import Origin, of_type
@@ -225,6 +234,10 @@ def _time(builder: Builder, item: Item) -> Item:
     return cast(builder, item, MOMENT) if builder.rules.zone and (sql is DATE or Type.TEXT in item.types) else item
 
 
+def _is_interval(item: Item) -> bool:
+    return sql_of(item).category == "T"
+
+
 def _is_zoned(builder: Builder, item: Item) -> bool:
     return bool(builder.rules.zone) and sql_of(item).name == "timestamptz"
 
@@ -232,6 +245,8 @@ def _is_zoned(builder: Builder, item: Item) -> bool:
 def _truncated(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     unit, time, *rest = operands
     time = _time(builder, time)
+    if name == "date_trunc" and not rest and _is_interval(time):
+        return computed(builder, times.truncated_interval, INTERVAL, cast(builder, unit, TEXT), time)
     if name == "date_trunc" and not rest and _is_zoned(builder, time):
         rest = [builder.constant(builder.rules.zone)]
     elif name == "date_bin":
@@ -245,6 +260,9 @@ def _truncated(builder: Builder, name: str, operands: list[Item], plain: Plain) 
 def _extracted(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     unit, time = operands
     time = time if sql_of(time) is DATE else _time(builder, time)
+    if _is_interval(time):
+        number, sql = (Decimal, SQL_TYPES["numeric"]) if name == "extract" else (float, FLOAT8)
+        return computed(builder, partial(times.field_of, number), sql, cast(builder, unit, TEXT), time)
     if _is_zoned(builder, time):
         time = computed(builder, partial(zones.in_zone, builder.rules.zone), MOMENT, time)
     return plain([unit, time])
@@ -254,6 +272,9 @@ def _formatted(builder: Builder, name: str, operands: list[Item], plain: Plain) 
     if sql_of(operands[0]).category == "N" or sql_of(operands[0]) is UNKNOWN:
         return plain(operands)
     time = _time(builder, operands[0])
+    if _is_interval(time):
+        fill = partial(templates.interval_text, counts_days=False)
+        return computed(builder, fill, TEXT, time, cast(builder, operands[1], TEXT))
     if _is_zoned(builder, time):
         time = computed(builder, partial(zones.in_zone, builder.rules.zone), MOMENT, time)
     return plain([time, operands[1]])
@@ -293,6 +314,20 @@ def _date(builder: Builder, name: str, operands: list[Item], plain: Plain) -> It
     return cast(builder, operands[0], DATE) if builder.rules.zone else marked(plain(operands), DATE)
 
 
+_OF_PARTS: Final[dict[str, Callable[..., Any]]] = {
+    "justify_days": interval_parts.justify_days,
+    "make_interval": times.make_interval,
+}
+
+
+def _of_parts(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    """Keep the days and the time of an interval apart. KVQL's function checks the arguments."""
+    checked = plain(operands)
+    if name == "justify_days" and not _is_interval(operands[0]):
+        return checked
+    return computed(builder, lambda _, *given: _OF_PARTS[name](*given), INTERVAL, checked, *operands)
+
+
 def _overlaps(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     sql = common([item for item in operands if sql_of(item).category == "D"])
     items = [placed(builder, item, sql) for item in operands]
@@ -324,6 +359,7 @@ _RULES: Final[dict[str, Callable[[Any, str, list[Item], Plain], Item]]] = {
         ("age", _age),
         ("to_timestamp make_timestamptz", _new_moment),
         ("date", _date),
+        (" ".join(_OF_PARTS), _of_parts),
         ("overlaps", _overlaps),
     )
     for name in names.split()

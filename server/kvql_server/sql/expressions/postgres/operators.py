@@ -12,9 +12,10 @@ from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, zones
 from kvql.values.sql_types import SQL_TYPES, VECTORS, SqlType, named, spelling
-from kvql_server.sql.expressions import conditions
+from kvql.values.times import difference
+from kvql_server.sql.expressions import conditions, values
 from kvql_server.sql.expressions.items import AS_WRITTEN, HAS_ELSE, HAS_OPERAND, Item
-from kvql_server.sql.expressions.library import arrays, casts, documents, operand_types, operators
+from kvql_server.sql.expressions.library import arrays, casts, documents, interval_parts, operand_types, operators
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, Origin, of_type
 from kvql_server.sql.expressions.postgres import calls
 from kvql_server.sql.expressions.postgres.calls import Plain
@@ -55,6 +56,14 @@ _COMPARISONS: Final[dict[int, str]] = {
 _ARITHMETIC: Final[dict[int, str]] = {
     pb.OP_ADD: "+", pb.OP_SUBTRACT: "-", pb.OP_MULTIPLY: "*", pb.OP_DIVIDE: "/", pb.OP_MODULO: "%",
 }  # fmt: skip
+_OF_INTERVALS: Final[dict[str, Callable[[Any, Any], Any]]] = {
+    "TT+": interval_parts.add,
+    "TT-": interval_parts.subtract,
+    "TN*": interval_parts.multiply,
+    "NT*": lambda factor, interval: interval_parts.multiply(interval, factor),
+    "TN/": interval_parts.divide,
+}
+"""The operators that give intervals, by the categories of their operands and their sign."""
 
 
 def translated(builder: Builder, step: pb.Step, name: str, operands: list[Item], plain: Plain) -> Item:
@@ -146,6 +155,8 @@ def _case(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -
 
 
 def _sign(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
+    if step.op == pb.OP_NEGATE and sql_of(operands[0]).category == "T":
+        return computed(builder, interval_parts.negate, INTERVAL, *operands)
     return marked(plain(operands), sql_of(operands[0]).sized(()))
 
 
@@ -174,7 +185,9 @@ def _arithmetic(builder: Builder, step: pb.Step, operands: list[Item], plain: Pl
         return marked(plain([a, b]), sql.sized(()))
     if kinds + sign in ("DD+", "DD-", "DT+", "DT-", "TD+", "DN+", "DN-", "ND+"):
         return _of_times(builder, sign, a, b, plain)
-    if set(kinds) <= set("ABDNT") and kinds + sign not in ("TT+", "TT-", "TN*", "NT*", "TN/"):
+    if kinds + sign in _OF_INTERVALS:
+        return computed(builder, _OF_INTERVALS[kinds + sign], INTERVAL, a, b)
+    if set(kinds) <= set("ABDNT"):
         raise _no_operator(left.title, sign, right.title)
     return marked(plain([a, b]), JSONB if left.name in JSONS and sign == "-" and right.category != "N" else UNKNOWN)
 
@@ -185,7 +198,8 @@ def _of_times(builder: Builder, sign: str, a: Item, b: Item, plain: Plain) -> It
     own, beside, zone = sql_of(time), sql_of(other), builder.rules.zone
     compute = operators.add if sign == "+" else operators.subtract
     if own.name == "time" and (beside.name == "interval" or (beside.name, sign) == ("time", "-")):
-        result = computed(builder, compute, INTERVAL, cast(builder, time, INTERVAL), cast(builder, other, INTERVAL))
+        both = [cast(builder, item, INTERVAL) for item in (time, other)]
+        result = computed(builder, _OF_INTERVALS[f"TT{sign}"], INTERVAL, *both)
         return result if beside.name == "time" else cast(builder, result, TIME)
     if own.name == "date" and beside.stored is Type.INTEGER:
         return marked(plain([a, b]), DATE)
@@ -199,7 +213,7 @@ def _of_times(builder: Builder, sign: str, a: Item, b: Item, plain: Plain) -> It
     if sign == "+" or not own.stored is beside.stored is Type.TIMESTAMP:
         raise _no_operator(sql_of(a).title, sign, sql_of(b).title)
     if own.name == beside.name == "date":
-        return computed(builder, lambda late, early: (late - early).days, INT4, a, b)
+        return computed(builder, lambda late, early: difference(late, early).days, INT4, a, b)
     return marked(plain(_compared(builder, [a, b])), INTERVAL)
 
 
@@ -267,6 +281,8 @@ def _array(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) 
     is_text = sql is UNKNOWN and all(item.types <= {Type.TEXT} for item in items)
     if sql.stored in (Type.BYTES, Type.INTERVAL):
         items = [shown(builder, item) for item in items]
+    elif sql.stored in (Type.FLOAT, Type.TIMESTAMP):  # a JSON array of KVQL refuses NaN and the infinities
+        return marked(builder.folded(values.call(builder, "json_build_array", items), items), sql.array)
     return marked(plain(items), (TEXT if is_text else sql).array)
 
 

@@ -14,16 +14,26 @@ import numpy as np
 
 from kvql.errors import Error
 from kvql.values import parse_interval
-from kvql.values.times import EPOCH, MICROSECOND
+from kvql.values.intervals import DAY, HOUR, MICROSECOND, SECOND
+from kvql.values.times import EPOCH
 from kvql_server.sql.expressions.library.readings import time_in
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.kernels import Answer, numbers
-from kvql_server.sql.vectors.kinds import INTERVAL, LIMIT, NUMBER, TIME, Mask, Plain, Typed, either, some, typed
+from kvql_server.sql.vectors.kinds import (
+    FIRST_TIME,
+    INTERVAL,
+    LAST_TIME,
+    LIMIT,
+    NUMBER,
+    TIME,
+    Mask,
+    Plain,
+    Typed,
+    either,
+    some,
+    typed,
+)
 
-SECOND: Final = 1_000_000
-HOUR: Final = 3600 * SECOND
-DAY: Final = 24 * HOUR
-FIRST_TIME, LAST_TIME = ((one - EPOCH.replace(tzinfo=None)) // MICROSECOND for one in (datetime.min, datetime.max))
 _LENGTHS: Final = {"millisecond": 1000, "second": SECOND, "minute": 60 * SECOND, "hour": HOUR, "day": DAY}
 _LONGER: Final = frozenset(
     {"day", "dow", "isodow", "doy", "week", "month", "quarter", "year", "isoyear", "decade", "century", "millennium"}

@@ -19,6 +19,8 @@ _LONG: Final = 1_100
 exponent."""
 _LONG_NUMBER: Final = re.compile(rf"(?=.{{{_LONG + 1}}})[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]+)?")
 _NUMERIC_HEAD: Final = struct.Struct("!HhHH")
+_INFINITE_SIGNS: Final[dict[Any, int]] = {math.inf: 0xD000, -math.inf: 0xF000}
+"""No DECIMAL is infinite. Where ``extract`` must give such a ``numeric``, it gives the FLOAT."""
 
 
 class Number(DataType):
@@ -195,9 +197,13 @@ class Numeric(Number):
         return "\0".join([f"{value:f}" for value in values]) if "E" in text else text
 
     def exact(self, value: Any) -> Any:
+        if type(value) is float and value in _INFINITE_SIGNS:
+            return value
         return Decimal(value) if type(value) is int else super().exact(value)
 
     def pack(self, value: Decimal) -> bytes:
+        if type(value) is not Decimal:
+            return _NUMERIC_HEAD.pack(0, 0, _INFINITE_SIGNS[value], 0)
         whole, _, fraction = f"{EXACT.abs(value):f}".partition(".")
         text = (whole + fraction + "0" * (-len(fraction) % 4)).lstrip("0")
         text = "0" * (-len(text) % 4) + text

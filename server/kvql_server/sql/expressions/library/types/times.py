@@ -11,12 +11,21 @@ import struct
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from functools import partial
+from operator import attrgetter
 from typing import Any, ClassVar, Final
 
 from kvql import errors
 from kvql.errors import Error
 from kvql.values import Type, from_micros, quote, to_micros, utc
-from kvql.values.times import clock_text, spelt_timestamp
+from kvql.values.times import (
+    INFINITIES,
+    INFINITY,
+    MINUS_INFINITY,
+    clock_text,
+    infinity_text,
+    is_infinite,
+    spelt_timestamp,
+)
 from kvql_server.sql.expressions.library.types.base import INT32, Conversion, DataType, Spelt, define, invalid, refused
 
 _EPOCH: Final = datetime(2000, 1, 1, tzinfo=UTC)
@@ -56,6 +65,9 @@ class Dated(Temporal):
     """A type whose values have a date."""
 
     stored = Type.TIMESTAMP
+    form: ClassVar[struct.Struct] = _INT64
+    """The binary form, which counts in ``unit``. Its smallest and largest numbers are the infinities."""
+    unit: ClassVar[timedelta] = _MICRO
 
     def parse(self, text: str) -> datetime:
         if not self.rules.dialect.has_exact_types:
@@ -63,6 +75,8 @@ class Dated(Temporal):
         from kvql.values import spellings, zones
 
         is_iso = _ISO.fullmatch(text)
+        if not is_iso and (infinity := INFINITIES.get(text.strip().lower())):
+            return infinity
         try:
             time = datetime.fromisoformat(text) if is_iso else spellings.read_time(text)
         except ValueError as e:
@@ -77,7 +91,13 @@ class Dated(Temporal):
         return value
 
     def fit(self, value: datetime) -> datetime:
-        return self._round(value) if self.rules.dialect.has_exact_types else value
+        return self._round(value) if self.rules.dialect.has_exact_types and not is_infinite(value) else value
+
+    def format(self, value: datetime) -> str:
+        return infinity_text(value) if is_infinite(value) else self.format_finite(value)
+
+    def format_finite(self, value: datetime) -> str:
+        raise NotImplementedError
 
     @property
     def has_json_spelling(self) -> bool:
@@ -87,10 +107,18 @@ class Dated(Temporal):
         return self.text(value).replace(" ", "T")
 
     def pack(self, value: datetime) -> bytes:
-        return _INT64.pack((value - _EPOCH) // _MICRO)
+        if is_infinite(value):
+            end = 1 << 8 * self.form.size - 1
+            return self.form.pack(end - 1 if value == INFINITY else -end)
+        return self.form.pack((value - _EPOCH) // self.unit)
 
     def unpack(self, data: bytes) -> datetime:
-        return _EPOCH + timedelta(microseconds=_INT64.unpack(data)[0])
+        (count,) = self.form.unpack(data)
+        end = 1 << 8 * self.form.size - 1
+        if count in (end - 1, -end):
+            return INFINITY if count > 0 else MINUS_INFINITY
+        since: timedelta = count * self.unit
+        return _EPOCH + since
 
     def as_parameter(self, value: datetime) -> Any:
         # a datetime would count as a moment, and be moved into the zone
@@ -101,26 +129,22 @@ class Dated(Temporal):
 class Date(Dated):
     width = 1
     takes = ""
+    form = INT32
+    unit = _DAY
 
     def cast(self, value: Any) -> Any:
         time = super().cast(value)
-        return None if time is None else time.replace(hour=0, minute=0, second=0, microsecond=0)
+        return time if time is None or is_infinite(time) else time.replace(hour=0, minute=0, second=0, microsecond=0)
 
     @property
     def narrows(self) -> bool:
         return True
 
-    def format(self, value: datetime) -> str:
+    def format_finite(self, value: datetime) -> str:
         return value.date().isoformat()
 
-    def format_all(self, values: Sequence[datetime]) -> str:
-        return "\0".join([value.date().isoformat() for value in values])
-
-    def pack(self, value: datetime) -> bytes:
-        return INT32.pack((value - _EPOCH).days)
-
-    def unpack(self, data: bytes) -> datetime:
-        return _EPOCH + timedelta(days=INT32.unpack(data)[0])
+    def format_all(self, values: Sequence[datetime]) -> str | None:
+        return "\0".join([value.date().isoformat() for value in values]) if _are_in_utc(values) else None
 
     def described(self) -> dict[str, int | None]:
         return {"datetime_precision": 0}
@@ -130,10 +154,10 @@ class Date(Dated):
 class Timestamp(Dated):
     width = 2
 
-    def format(self, value: datetime) -> str:
+    def format_finite(self, value: datetime) -> str:
         return f"{value.date().isoformat()} {clock_text(value.time())}"
 
-    def format_all(self, values: Sequence[datetime]) -> str:
+    def format_all(self, values: Sequence[datetime]) -> str | None:
         return _joined(values, "")
 
 
@@ -147,7 +171,7 @@ class Moment(Dated):
         text = super().json_text(value)
         return f"{text}:00" if text[-3] in "+-" else text
 
-    def format(self, value: datetime) -> str:
+    def format_finite(self, value: datetime) -> str:
         if self.rules.zone:
             from kvql.values import zones
 
@@ -179,15 +203,15 @@ class Time(Temporal, Spelt):
             raise
         return clock_text(time.time())
 
-    def convert(self, value: Any) -> str:
+    def convert(self, value: Any) -> str | None:
         if isinstance(value, timedelta):
             value = _EPOCH + value % _DAY
         if type(value) is not datetime:
             raise refused(value, "time")
-        return clock_text(value.time())
+        return None if is_infinite(value) else clock_text(value.time())
 
-    def fit(self, value: str) -> str:
-        return _clock_of(self._round(_on_first_day(value)))
+    def fit(self, value: str | None) -> str | None:
+        return value and _clock_of(self._round(_on_first_day(value)))
 
     def pack(self, value: str) -> bytes:
         return _INT64.pack((_on_first_day(value) - _EPOCH) // _MICRO)
@@ -207,7 +231,14 @@ def _clock_of(time: datetime) -> str:
     return _END_OF_DAY if time == _EPOCH + _DAY else clock_text(time.time())
 
 
-def _joined(values: Sequence[datetime], offset: str) -> str:
+def _are_in_utc(values: Sequence[datetime]) -> bool:
+    """Return quickly whether no time is infinite."""
+    return set(map(attrgetter("tzinfo"), values)) == {UTC}
+
+
+def _joined(values: Sequence[datetime], offset: str) -> str | None:
+    if not _are_in_utc(values):
+        return None
     texts = [text[:26].rstrip("0") if text[19] == "." else text[:19] for text in map(datetime.isoformat, values)]
     return f"{offset}\0".join(texts).replace("T", " ") + offset
 
