@@ -101,6 +101,7 @@ COMMANDS: Final[dict[str, Command]] = {
         {"Truncate": "namespace truncated"}, writes=True, long=True, explain="plan", audit=True, right="ADMIN"
     ),
     "describe": Command({"Describe": ""}, query=True, long=True, right="READ"),
+    "show_create": Command({"ShowCreate": ""}, query=True, long=True, right="READ"),
     "assertion": Command({"Assert": "assertion holds"}, long=True, as_of=True, right="READ"),
     "restore": Command(
         {"Restore": "{pairs} restored"}, writes=True, long=True, explain="plan", as_of=True, audit=True, right="WRITE"

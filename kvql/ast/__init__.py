@@ -46,6 +46,7 @@ Management: TypeAlias = (
     | DropNamespace
     | RestoreNamespace
     | Describe
+    | ShowCreate
     | CreateIndex
     | DropIndex
     | CreateUser

@@ -80,6 +80,15 @@ class RestoreNamespace(Node):
 @node
 class Describe(Node):
     namespace: Name
+    as_declared: bool = False
+    """Whether to add the exact texts that a copy needs. The language has no words for this."""
+
+
+@node
+class ShowCreate(Node):
+    """The statement SHOW CREATE TABLE. The words VIEW and NAMESPACE mean the same."""
+
+    namespace: Name
 
 
 @node

@@ -11,9 +11,10 @@ from dataclasses import asdict, dataclass, field
 from typing import Any, Final
 
 from kvql import ast, errors
+from kvql.files.declared import Declared, Step, only
 from kvql.files.host import Session
 from kvql.names import in_quotes
-from kvql.parser import parse
+from kvql.node import changed
 from kvql.values import literal, sql_types
 
 _NAME: Final = r'(?:"(?:[^"]|"")*"|\w+)'
@@ -23,14 +24,6 @@ _SEQUENCE: Final = re.compile(
 _PARENT: Final = re.compile(rf"FOREIGN KEY \({_NAME}(?:, {_NAME})*\) REFERENCES ({_NAME})")
 _SERIALS: Final = {"int2": "smallserial", "int4": "serial", "int8": "bigserial"}
 _PRIMARY: Final = "PRIMARY KEY"
-
-
-def only(text: str) -> Any:
-    """Return the statement of a text. Raise ValueError if it has several, or an ALTER with several actions."""
-    [statement] = parse(text)
-    if len(getattr(statement, "actions", ())) > 1:
-        raise ValueError(text)
-    return statement
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +61,7 @@ class Constraints:
         removed = []
         for name in list(self.constraints):
             try:
-                self._adding("t", name)
+                self.adding("t", name, Declared())
             except (ValueError, errors.Error):
                 del self.constraints[name]
                 removed.append(f"constraint {name}")
@@ -77,6 +70,12 @@ class Constraints:
     @property
     def parents(self) -> set[str]:
         return {found[1].strip('"') for text in self.constraints.values() if (found := _PARENT.match(text))}
+
+    @property
+    def to_others(self) -> set[str]:
+        """The foreign keys that reference other tables, as parts of the definition."""
+        parents = {name: found[1] for name, text in self.constraints.items() if (found := _PARENT.match(text))}
+        return {f"constraint {name}" for name, parent in parents.items() if parent.strip('"') != self.table}
 
     @property
     def sequence_names(self) -> set[str]:
@@ -97,19 +96,19 @@ class Constraints:
         texts = [text for column, text in self.sequences.items() if column not in self.generated]
         return [only(f"CREATE SEQUENCE IF NOT EXISTS {text}") for text in texts]
 
-    def before_rows(self, table: str, *, checks: bool) -> list[ast.Statement]:
+    def before_rows(self, table: str, declared: Declared, *, checks: bool) -> list[Step]:
         """Return the statements for the empty table. With ``checks``, also add the constraints that any part of the
         rows satisfies."""
         kinds = (_PRIMARY,) * bool(self.keyed) + ("CHECK", "UNIQUE") * checks
         names = [
             name for name, text in self.constraints.items() if text.startswith(kinds) and not text.endswith("VALID")
         ]
-        return [self._adding(table, name) for name in names]
+        return [self.adding(table, name, declared) for name in names]
 
-    def after_rows(self, found: Constraints, table: str, *, foreign: bool) -> dict[str, ast.Statement]:
+    def after_rows(self, found: Constraints, table: str, declared: Declared, *, foreign: bool) -> dict[str, Step]:
         """Return the statements for the foreign keys, or for all other parts, that a table with ``found`` lacks."""
         out = {
-            f"constraint {name}": self._adding(table, name)
+            f"constraint {name}": self.adding(table, name, declared)
             for name, text in self.constraints.items()
             if bool(_PARENT.match(text)) == foreign and not {self._name(table, name), name} & found.constraints.keys()
         }
@@ -117,22 +116,33 @@ class Constraints:
             wanted, own = _SEQUENCE.fullmatch(self.sequences[column]), _SEQUENCE.fullmatch(found.sequences[column])
             if wanted and own and wanted[2] not in ("", own[2]):
                 restart = "" if "RESTART" in wanted[2] else " RESTART"
-                out[f"counter of {column}"] = only(f"ALTER SEQUENCE {own[1]}{wanted[2]}{restart}")
-        for column in () if foreign else self.comments.keys() - found.comments.keys():
-            what = f"COLUMN {in_quotes(table)}.{in_quotes(column)}" if column else f"TABLE {in_quotes(table)}"
-            out[f"comment on {column or table}"] = only(f"COMMENT ON {what} IS {literal(self.comments[column])}")
+                out[f"counter of {column}"] = Step(only(f"ALTER SEQUENCE {own[1]}{wanted[2]}{restart}"))
+        return out if foreign else out | self.commenting(found, table, "TABLE")
+
+    def commenting(self, found: Constraints, table: str, kind: str) -> dict[str, Step]:
+        """Return the statements for the comments that a TABLE or VIEW with ``found`` lacks."""
+        out = {}
+        for column in self.comments.keys() - found.comments.keys():
+            what = f"COLUMN {in_quotes(table)}.{in_quotes(column)}" if column else f"{kind} {in_quotes(table)}"
+            out[f"comment on {column or table}"] = Step(only(f"COMMENT ON {what} IS {literal(self.comments[column])}"))
         return out
+
+    def meanings(self, table: str) -> dict[str, ast.Constraint]:
+        """Return the constraints as they would be in the table with this name, but without names of their own."""
+        statements: dict[str, Any] = {name: self.adding(table, name, Declared())[0] for name in self.constraints}
+        return {name: changed(one.actions[0].constraints[0], name=None) for name, one in statements.items()}
 
     def _name(self, table: str, name: str) -> str:
         """Return the name of a constraint in a copy: ``orders_pkey`` becomes ``archive_pkey``."""
         new = table + name.removeprefix(self.table)
         return new if name.startswith(f"{self.table}_") and len(new) < 64 else name
 
-    def _adding(self, table: str, name: str) -> Any:
-        text = self.constraints[name]
+    def adding(self, table: str, name: str, declared: Declared) -> Step:
+        dialect, text = declared.text(f"constraint {name}", self.constraints[name])
         if (found := _PARENT.match(text)) and found[1].strip('"') == self.table:
             text = text[: found.start(1)] + in_quotes(table) + text[found.end(1) :]
-        return only(f"ALTER TABLE {in_quotes(table)} ADD CONSTRAINT {in_quotes(self._name(table, name))} {text}")
+        head = f"ALTER TABLE {in_quotes(table)} ADD CONSTRAINT {in_quotes(self._name(table, name))}"
+        return Step(only(f"{head} {text}", dialect), dialect)
 
 
 def views_of(session: Session) -> list[str]:

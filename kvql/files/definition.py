@@ -12,11 +12,13 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from kvql import ast, errors
-from kvql.files.constraints import Constraints, only
+from kvql.dialects import KVQL, Dialect
+from kvql.files.constraints import Constraints
+from kvql.files.declared import Declared, Step, only
 from kvql.files.host import Session
-from kvql.names import KEY, RESERVED, VALUE, exact, part
+from kvql.names import KEY, RESERVED, VALUE, exact, in_quotes, part
 from kvql.node import changed, replaced
-from kvql.parser import parse
+from kvql.values import sql_types
 
 _START: Final = "-- kvql namespace: "
 _CARRIED: Final = ("values", "keys", "default_ttl", "history", "history_bytes", "max_keys", "max_bytes", "max_age")
@@ -41,6 +43,9 @@ class Definition:
     table: Constraints = field(default_factory=Constraints)
     view: str = ""
     """The query, if this is a view."""
+    declared: Declared = field(default_factory=Declared)
+    readers: tuple[str, ...] = ()
+    """The views that read it."""
 
     @property
     def hides_pair(self) -> bool:
@@ -67,7 +72,7 @@ class Definition:
 
     @classmethod
     def of_namespace(cls, session: Session, name: ast.Name, source: str | None) -> Definition:
-        rows = list(session.run(ast.Describe(name), source=source).rows)
+        rows = list(session.run(ast.Describe(name, as_declared=True), source=source).rows)
         options = {option: value for kind, option, value in rows if kind == "setting" and option in _CARRIED}
         defaults = {column: f" DEFAULT {value}" for kind, column, value in rows if kind == "default"}
         fields = {column: value + defaults.get(column, "") for kind, column, value in rows if kind == "field"}
@@ -79,7 +84,9 @@ class Definition:
             except (ValueError, errors.Error):  # DESCRIBE cuts a very long condition
                 left_out.append(f"index {index}")
         table, view = Constraints.of_rows(name.text, rows), "".join([row[2] for row in rows if row[0] == "view"])
-        return cls(options, fields, indexes, (*left_out, *table.remove_unreadable()), table, view)
+        left_out += table.remove_unreadable()
+        readers = tuple([row[1] for row in rows if row[0] == "read by"])
+        return cls(options, fields, indexes, tuple(left_out), table, view, Declared.of_rows(rows), readers)
 
     @classmethod
     def of_script(cls, start: str) -> Definition:
@@ -93,22 +100,33 @@ class Definition:
                 # this fails for half a surrogate pair
                 "".join([*fields, *fields.values(), *indexes, *indexes.values(), *map(str, options.values())]).encode()
                 table = Constraints.of_json(found.get("table", {}))
-                for name, kind in fields.items():
-                    table.column(_field(name, kind))
-                for name, text in indexes.items():
-                    _index(name, text, ast.Name(""))
                 options = {name: str(value) for name, value in options.items() if name in _CARRIED}
-                return cls(options, fields, indexes, table=table)
+                made = cls(options, fields, indexes, table=table, declared=Declared.of_json(found.get("declared", {})))
+                made._check_texts()
+                return made
         except (ValueError, TypeError, AttributeError, RecursionError, errors.Error):
             pass
         hint = "to import only the pairs, delete this line"
         raise errors.error(errors.INVALID, "line 1: invalid options or fields of the namespace", hint=hint)
 
+    def _check_texts(self) -> None:
+        """Raise ValueError or an error of the parser unless each text is one part of one statement."""
+        self._columns()
+        self.index_steps(ast.Name("t"))
+        for name, text in self.indexes.items():
+            _index(name, text, ast.Name("t"))
+        for name in self.table.constraints:
+            self.table.adding("t", name, self.declared)
+
     def comment(self) -> str:
         """Return the first line of an export, or an empty text if the namespace needs none."""
         every = {"options": self.options, "fields": self.fields, "indexes": self.indexes, "table": self.table.as_json()}
-        parts = {name: one for name, one in every.items() if one}
+        exact = {name: own for name, own in self.declared.parts.items() if own != (KVQL.name, self._usual_index(name))}
+        parts = {name: one for name, one in (every | {"declared": exact}).items() if one}
         return f"{_START}{json.dumps(parts)}\n" if parts else ""
+
+    def _usual_index(self, part: str) -> str | None:
+        return self.indexes.get(part.removeprefix("index "))
 
     def nodes(self) -> tuple[tuple[ast.Option, ...], tuple[ast.FieldDef, ...]]:
         """Return the options and the fields for CREATE NAMESPACE."""
@@ -118,34 +136,96 @@ class Definition:
         ]
         return tuple(options), tuple([self.table.column(_field(name, kind)) for name, kind in self.fields.items()])
 
+    def _columns(self) -> list[tuple[Dialect, ast.FieldDef]]:
+        """Return each column with the dialect of its default or its formula."""
+        columns = []
+        for column in self.nodes()[1]:
+            dialect, text = self.declared.text(f"column {column.name.text}", "")
+            if text:
+                column = changed(column, **{"generated" if column.generated else "default": _expression(text, dialect)})
+            columns.append((dialect, column))
+        return columns
+
     def create(self, session: Session, name: ast.Name, options: tuple[ast.Option, ...], *, checks: bool) -> bool:
         """Create the namespace with its columns, and return False if it exists. ``checks`` adds CHECK and UNIQUE."""
         for statement in self.table.before_table():
             session.run(statement)
-        create = ast.CreateNamespace(name, self.nodes()[1], options, True)
-        if session.run(changed(create, table=bool(self.fields))).notices:
+        creation, *additions = _creation(name, self._columns(), options)
+        if creation.run(session).notices:
             return False
-        for statement in self.table.before_rows(name.text, checks=checks):
-            session.run(statement)
+        for step in (*additions, *self.table.before_rows(name.text, self.declared, checks=checks)):
+            step.run(session)
         return True
 
-    def index_statements(self, namespace: ast.Name) -> dict[str, ast.CreateIndex]:
-        made = {name: _index(name, text, namespace) for name, text in self.indexes.items()}
-        if VALUE not in map(str.lower, self.fields):
-            return made
-        return {name: changed(index, columns=tuple(map(_of_pair, index.columns))) for name, index in made.items()}
+    def index_steps(self, namespace: ast.Name) -> dict[str, Step]:
+        steps = {}
+        for name, usual in self.indexes.items():
+            dialect, text = self.declared.text(f"index {name}", "")
+            index = _written_index(name, text, namespace, dialect) if text else _index(name, usual, namespace)
+            if not text and VALUE in map(str.lower, self.fields):
+                index = changed(index, columns=tuple(map(_of_pair, index.columns)))
+            steps[name] = Step(index, dialect)
+        return steps
+
+    def view_step(self, name: str, *, replaces: bool) -> Step:
+        dialect, text = self.declared.text("view", self.view)
+        head = f"CREATE {'OR REPLACE ' * replaces}VIEW {in_quotes(name)} ({', '.join(map(in_quotes, self.fields))})"
+        return Step(only(f"{head} AS {text}", dialect), dialect)
+
+    def meanings(self, table: str) -> dict[str, object]:
+        """Return the parts that decide what a table accepts and a view answers, in a form for comparing.
+
+        ``table`` is the name of the copy. Parts with the same meaning are equal, whatever their names and dialects.
+        """
+        if self.view:
+            return {"columns": tuple(self.fields), "query": only(self.view)}
+        parts: dict[str, object] = {f"field {one.name.text}": _with_usual_type(one) for one in self.nodes()[1]}
+        parts |= {f"constraint {name}": one for name, one in self.table.meanings(table).items()}
+        for name, step in self.index_steps(ast.Name(table)).items():
+            assert isinstance(step.statement, ast.CreateIndex)
+            usual = _index("", self.indexes[name], ast.Name(table))
+            parts[f"index {name}"] = changed(usual, descending=step.statement.descending)
+        return parts
+
+
+def _creation(
+    name: ast.Name, columns: list[tuple[Dialect, ast.FieldDef]], options: tuple[ast.Option, ...]
+) -> list[Step]:
+    """Return CREATE TABLE, and an ALTER TABLE for each expression of another dialect. The columns keep their order."""
+    dialects = [own for own, one in columns if one.generated] or [own for own, one in columns if one.default]
+    dialect = dialects[0] if dialects else KVQL
+    count = next((at for at, (own, one) in enumerate(columns) if one.generated and own is not dialect), len(columns))
+    first, later = list[ast.FieldDef](), list[tuple[Dialect, ast.Alteration]]()
+    for own, one in columns[:count]:
+        first.append(one if own is dialect else changed(one, default=None))
+        if own is not dialect and one.default:
+            later.append((own, ast.Alteration("SET_DEFAULT", one.name, field=one)))
+    later += [(own, ast.Alteration("ADD_COLUMN", field=one)) for own, one in columns[count:]]
+    create = ast.CreateNamespace(name, tuple(first), options, if_not_exists=True, table=bool(columns))
+    return [Step(create, dialect), *[Step(ast.Alter("TABLE", name, (action,)), own) for own, action in later]]
+
+
+def _with_usual_type(column: ast.FieldDef) -> ast.FieldDef:
+    sql = sql_types.SQL_TYPES.get(sql_types.spelling(column.type.name))
+    made: ast.FieldDef = changed(column, type=changed(column.type, name=sql.name if sql else column.type.name))
+    return made
 
 
 def _of_pair(column: ast.Expression) -> ast.Expression:
     return ast.Column((KEY, *column.parts)) if isinstance(column, ast.Column) and column.parts[0] == VALUE else column
 
 
+def _written_index(name: str, text: str, namespace: ast.Name, dialect: Dialect) -> ast.CreateIndex:
+    made = only(f"CREATE INDEX ON t {text.removeprefix('UNIQUE ')}", dialect)
+    is_unique = text.startswith("UNIQUE ")
+    return ast.CreateIndex(namespace, made.columns, ast.Name(name), is_unique, False, made.where, made.descending)
+
+
 def _index(name: str, text: str, namespace: ast.Name) -> ast.CreateIndex:
+    """Read an index from the usual row of DESCRIBE, in which older servers do not quote every name."""
     found = _INDEX.fullmatch(text)
     if found is None:  # it has an expression
-        is_unique = text.startswith("UNIQUE ")
-        made = only(f"CREATE INDEX ON t {text.removeprefix('UNIQUE ')}")
-        return ast.CreateIndex(namespace, made.columns, ast.Name(name), is_unique, where=made.where)
+        return _written_index(name, text, namespace, KVQL)
     columns = []
     for path in re.findall(rf"(?:^|, )({_PATH})", found[2]):
         parts = [part(exact(one)) for one in re.findall(_PART, path)]
@@ -182,10 +262,10 @@ def _field(name: str, kind: str) -> ast.FieldDef:
     )
 
 
-def _expression(text: str | None) -> ast.Expression | None:
+def _expression(text: str | None, dialect: Dialect = KVQL) -> ast.Expression | None:
     if text is None:
         return None
-    match parse(f"SELECT {text}"):
-        case [ast.Select([ast.Item(expression)]) as select] if select == ast.Select((ast.Item(expression),)):
+    match only(f"SELECT {text}", dialect):
+        case ast.Select([ast.Item(expression)]) as select if select == ast.Select((ast.Item(expression),)):
             return expression
     raise ValueError(text)

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from kvql import ast, errors
+from kvql.dialects import KVQL
 from kvql.errors import Error
 from kvql.files.definition import Definition
 from kvql.files.host import Session
@@ -90,8 +91,8 @@ class Target:
             if e.sqlstate != errors.NOT_SUPPORTED or self.definition.table.table:
                 raise
             return False
-        for index in self.definition.index_statements(self._node).values():
-            self._session.run(index)
+        for index in self.definition.index_steps(self._node).values():
+            index.run(self._session)
         self._is_new = True
         return True
 
@@ -103,14 +104,15 @@ class Target:
             return
         found = Definition.of_namespace(self._session, self._node, None).table
         for foreign in (False, True):
-            for part, statement in wanted.after_rows(found, self.name, foreign=foreign).items():
+            for part, step in wanted.after_rows(found, self.name, self.definition.declared, foreign=foreign).items():
                 try:
-                    self._session.run(statement)
+                    step.run(self._session)
                 except Error as e:
                     if self._session.transaction_state != "none" or e.sqlstate[:2] not in ("0A", "23", "3F", "42"):
                         raise
                     message = f"table {self.name} did not get its {part}: {e.message}"
-                    self._findings.note(message, f"to add it later: {unparse(statement)}")
+                    rules = "" if step.dialect is KVQL else f"PRAGMA rules = {step.dialect.name}; "
+                    self._findings.note(message, f"to add it later: {rules}{unparse(step.statement)}")
 
     def highest_generated(self) -> int:
         """Return the highest key that looks like a generated one, as a number. It is 0 if there is no such key."""

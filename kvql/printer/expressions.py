@@ -44,6 +44,11 @@ _CHAINS: Final = {
 }
 
 
+def precedence(operator: str) -> Level:
+    """Return the level of an operator of ``ast.Chain``."""
+    return _CHAINS[operator]
+
+
 def expression(node: ast.Expression, at_least: Level = Level.EXPR) -> str:
     """Return the text of an expression, in brackets if its precedence is lower than ``at_least``."""
     level, text = _print(node)
@@ -137,8 +142,9 @@ def _predicate(node: ast.IsTest | ast.Compare | ast.Like | ast.Between | ast.In)
         case ast.Compare(operator=operator, left=left, right=right):
             if operator.startswith("IS"):
                 return Level.IS, f"{expression(left, Level.IS)} {operator} {expression(right, Level.COMPARE)}"
-            level, inner = (Level.MATCH, Level.CONCAT) if operator in _MATCHES else (Level.COMPARE, Level.MATCH)
-            return level, f"{expression(left, inner)} {operator} {expression(right, inner)}"
+            if operator in _MATCHES:  # in PostgreSQL, these have the precedence of ||
+                return Level.MATCH, f"{expression(left, Level.CONCAT)} {operator} {expression(right, Level.ADD)}"
+            return Level.COMPARE, f"{expression(left, Level.MATCH)} {operator} {expression(right, Level.MATCH)}"
     operand_text = expression(node.operand, Level.CONCAT) + (" NOT" if node.negated else "")
     match node:
         case ast.Like(pattern=pattern, escape=escape, insensitive=insensitive):
@@ -184,7 +190,7 @@ def _keyword_call(node: ast.Call) -> tuple[Level, str] | None:
         case "->", (left, right):
             return Level.CONCAT, f"{expression(left, Level.CONCAT)} -> {expression(right, Level.ADD)}"
         case "~", (operand,):
-            return Level.UNARY, f"~ {expression(operand, Level.UNARY)}"
+            return Level.CONCAT, f"~ {expression(operand, Level.UNARY)}"  # its precedence in PostgreSQL
         case "=>", (ast.Literal(value=str(name)), value):
             return Level.EXPR, f"{name} => {expression(value)}"
         case "grouping sets", sets:

@@ -274,6 +274,8 @@ def _admin(node: ast.Management) -> str:
             return f"RESTORE NAMESPACE {namespace(made)}{_clause('AS', new)}"
         case ast.Describe(namespace=made):
             return f"DESCRIBE {namespace(made)}"
+        case ast.ShowCreate(namespace=made):
+            return f"SHOW CREATE TABLE {namespace(made)}"
         case ast.CreateIndex(namespace=made, columns=columns):
             head = f"CREATE {'UNIQUE ' if node.unique else ''}INDEX {'IF NOT EXISTS ' if node.if_not_exists else ''}"
             using = node.method and f" USING {name(node.method)}"

@@ -28,6 +28,12 @@ _RESERVED_COLUMNS: Final = frozenset(
 )  # fmt: skip
 
 
+class Quoted(str):
+    """A name that is always written in double quotes, for a reader that would fold it or take it for a keyword."""
+
+    __slots__ = ()
+
+
 def bare(text: str) -> bool:
     """Return whether a key or value can be written without quotes, as in ``PUT apples green``."""
     return _BAREWORD.fullmatch(text) is not None and text.isprintable() and text.upper() not in _RESERVED_WORDS
@@ -68,6 +74,7 @@ def namespace(node: Name, *keywords: str) -> str:
     first = re.split(r"\W", text, maxsplit=1)[0].upper()
     if (
         _PLAIN_NAME.fullmatch(text)
+        and not isinstance(text, Quoted)
         and "--" not in text
         and text.upper() not in _RESERVED_NAMES
         and first not in keywords
@@ -78,7 +85,8 @@ def namespace(node: Name, *keywords: str) -> str:
 
 def name(text: str, *keywords: str) -> str:
     """Return the name of an alias, a field or a setting as it is written. Only the given keywords need quotes."""
-    return text if _NAME.fullmatch(text) and text.upper() not in keywords else in_quotes(text)
+    is_plain = _NAME.fullmatch(text) and text.upper() not in keywords and not isinstance(text, Quoted)
+    return text if is_plain else in_quotes(text)
 
 
 def column(parts: Sequence[str]) -> str:

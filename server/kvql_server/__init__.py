@@ -16,7 +16,7 @@ LATER = """
     kvql_server.statements.admin.namespaces kvql_server.statements.admin.sample kvql_server.statements.admin.tables
     kvql_server.statements.admin.tables.altering kvql_server.statements.admin.tables.columns
     kvql_server.statements.admin.tables.constraints kvql_server.statements.admin.tables.creating
-    kvql_server.statements.admin.tables.describing kvql_server.statements.admin.tables.dropping
+    kvql_server.statements.admin.describing kvql_server.statements.admin.tables.dropping
     kvql_server.statements.admin.tables.formulas kvql_server.statements.admin.tables.likeness
     kvql_server.statements.admin.tables.schema kvql_server.statements.admin.tables.views
     kvql_server.statements.admin.truncating kvql_server.statements.admin.users kvql_server.statements.admin.vacuum

@@ -44,6 +44,7 @@ EXAMPLES: Final = {
     "Delete": "DELETE FROM shop",
     "Truncate": "TRUNCATE NAMESPACE shop",
     "Describe": "DESCRIBE shop",
+    "ShowCreate": "SHOW CREATE TABLE shop",
     "Assert": "ASSERT (SELECT count(*) FROM shop) >= 0",
     "Restore": "RESTORE FROM shop AS OF TIMESTAMP now()",
     "AlterNamespace": "ALTER NAMESPACE shop SET (history = '2h')",

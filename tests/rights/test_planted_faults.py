@@ -64,7 +64,7 @@ FAULTS: Final = (
         "(g.to, g.id) in self.names", "g.to in dict(self.names)", same_names,
     ),
     Fault(
-        "DESCRIBE checks no right", "statements.admin.namespaces", "describe",
+        "DESCRIBE checks no right", "statements.admin.describing", "describe",
         "await call.access.existing(transaction, call.principal, name)",
         "await call.access.catalog.namespace(transaction, name)", generated,
     ),

@@ -46,7 +46,7 @@ SUPPORTED: Final[dict[str, set[str]]] = {
     "assertion": {"condition", "message", "subqueries"},
     "namespaces": {"tables"},
     "use": {"namespace"},
-    "describe": {"namespace"},
+    "describe": {"namespace", "as_declared"},
     "write": {"mode", "keys", "values", "statement_sizes", "each", "ttl_ms", "tell_revisions"},
     "insert": {"namespace", "columns", "values", "width", "ttl_ms", "on_conflict", "returning", "select"},
     "delete": {"keys"},
@@ -58,7 +58,7 @@ SUPPORTED: Final[dict[str, set[str]]] = {
 """The commands that a foreign store supports, each with the fields of its message that it may use."""
 _NAMES: Final = {
     "rename": "RENAME KEY", "access_list": "SHOW USERS, ROLES, GRANTS, SESSIONS or STATUS",
-    "rotate_key": "ALTER SYSTEM",
+    "rotate_key": "ALTER SYSTEM", "show_create": "SHOW CREATE TABLE",
     "as_of": "AS OF", "history": "HISTORY OF", "idempotency_key": "an idempotency key", "repeat_key": "a repeat key",
 }  # fmt: skip
 

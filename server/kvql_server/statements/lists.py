@@ -82,9 +82,9 @@ async def show_namespaces(transaction: Transaction, call: Call) -> Result:
     user may read."""
     with transaction.looking():
         if call.request.namespaces.tables:
-            from kvql_server.statements.admin.tables import describing
+            from kvql_server.statements.admin import describing
 
-            return await describing.show(transaction, call)
+            return await describing.show_tables(transaction, call)
         if call.request.namespaces.public:
             return await _public(transaction, call)
         return await _namespaces(transaction, call)

@@ -20,6 +20,7 @@ from kvql import errors
 from kvql.client import Client
 from kvql.errors import Error
 from kvql.files.host import namespaces, with_pairs
+from kvql.names import listed
 from kvql.transport.target import Target
 from kvql_shell import config, exits
 from kvql_shell.arguments import Arguments
@@ -28,7 +29,7 @@ from kvql_shell.exits import Misuse
 from kvql_shell.guesses import not_a_store
 from kvql_shell.scripts import undo
 from kvql_shell.session import Access
-from kvql_shell.subcommands import copy_definition
+from kvql_shell.subcommands import copy_definition, copy_views
 from kvql_shell.subcommands.copying import Copy, Pass, has_pairs
 
 _PAUSE_S: Final = 1.0
@@ -68,6 +69,7 @@ class _Namespace:
         self.sequences = self._definition.table.sequence_names
         self.parents = self._definition.table.parents - {names[0]}
         exists = target.foreign is not None or not names[1] or names[1] in namespaces(target)
+        self._is_new = not exists
         self._had_pairs = exists and has_pairs(target)
         self._copy: Copy | None = None
         self._since = self._changes = 0
@@ -116,6 +118,23 @@ class _Namespace:
         self._use()
         copy_definition.add_foreign_keys(self._target, self._definition, output)
 
+    def compare_definitions(self, output: Output) -> bool:
+        """Return whether the target has an equal of each field, constraint and index. Warn of all differences."""
+        self._use()
+        if self._source.foreign is not None or self._target.foreign is not None:
+            return True
+        name, wanted, found = self._target.namespace, self._definition, copy_definition.of(self._target)
+        copy_definition.warn_of_rules(wanted, name, output)
+        different = copy_definition.differences(wanted, found, name, is_new=self._is_new)
+        if not self._options.all:  # the other tables are not a part of this copy
+            different = [part for part in different if part not in wanted.table.to_others]
+        if different:
+            output.warning(f"namespace {name} of the target differs from the source in: {listed(different)}")
+        further = copy_definition.differences(found, wanted, name, is_new=self._is_new) if wanted.fields else []
+        if further := [part for part in further if part not in different and not self._is_new]:
+            output.warning(f"namespace {name} of the target also has: {listed(further)}")
+        return not different
+
 
 class Command:
     """One run of ``kvql copy``."""
@@ -154,12 +173,13 @@ class Command:
             copy.complete(self._output)
         for copy in self._copies.values():
             copy.add_foreign_keys(self._output)
+        has_views = True
         if self._options.all and self._source.foreign is None:
-            copy_definition.add_views(self._source, target, self._output)
+            has_views = copy_views.copy(self._source, target, self._output, replaces=self._options.replace)
             carried = {name for copy in self._copies.values() for name in copy.sequences}
             copy_definition.report_sequences(self._source, target, self._output, carried)
         unequal = [copy for copy in self._copies.values() if not self._verify(copy)]
-        return exits.FAILED if unequal else exits.FINE
+        return exits.FINE if has_views and not unequal else exits.FAILED
 
     def _add(self, target: Client) -> None:
         """Add the namespaces to copy that are not known yet."""
@@ -187,7 +207,8 @@ class Command:
 
     def _verify(self, copy: _Namespace) -> bool:
         last, warning = copy.run(), self._output.warning
-        is_equal = not (last.rejected or last.written or last.deleted or last.is_kept)
+        has_equal_pairs = not (last.rejected or last.written or last.deleted or last.is_kept)
+        is_equal = copy.compare_definitions(self._output) and has_equal_pairs
         self._report("verified" if is_equal else "checked", copy, last)
         for change, count in last.converted.items():
             warning(f"{_were(count)} converted: {change}")

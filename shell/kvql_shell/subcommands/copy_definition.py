@@ -1,4 +1,4 @@
-"""Give the target of a copy the declared fields, options, indexes, constraints and views of the source.
+"""Give the target of a copy the declared fields, options, indexes, constraints and sequences of the source.
 
 Options and indexes come after the pairs: the source may have pairs that are older than its limits, and pairs that
 change during the copy could break a unique index on the way. Nothing that the target has is changed.
@@ -6,6 +6,7 @@ change during the copy could break a unique index on the way. Nothing that the t
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
@@ -13,9 +14,10 @@ from typing import Final
 from kvql import ast
 from kvql.client import Client
 from kvql.errors import Error
-from kvql.files.constraints import only, views_of
+from kvql.files.declared import Step
 from kvql.files.definition import Definition
-from kvql.names import in_quotes, listed
+from kvql.names import listed
+from kvql.node import found as nodes_in
 from kvql_shell import exits
 from kvql_shell.display.output import Output
 
@@ -48,45 +50,56 @@ def complete(target: Client, wanted: Definition, output: Output, *, had_pairs: b
     """Add the options and indexes that the target lacks, and name each part of ``wanted`` that it does not get."""
     name = ast.Name(target.namespace)
     found = of(target)
-    columns = found.nodes()[1]
-    lacking = [f"field {field.name.text}" for field in wanted.nodes()[1] if field not in columns]
-    statements = wanted.table.after_rows(found.table, name.text, foreign=False)
+    lacking = [f"field {field}" for field in wanted.fields if target.foreign is not None]
+    statements = wanted.table.after_rows(found.table, name.text, wanted.declared, foreign=False)
     for option in wanted.nodes()[0]:
         key = option.name.text
         # a shorter history could erase the pairs that the copy has replaced
         if key not in found.options and not (had_pairs and key.startswith("history")):
-            statements[f"option {key}"] = ast.AlterNamespace(name, (option,))
+            statements[f"option {key}"] = Step(ast.AlterNamespace(name, (option,)))
         elif found.options.get(key) != wanted.options[key]:
             lacking.append(f"option {key}")
-    for index, create_index in wanted.index_statements(name).items():
-        if wanted.indexes[index] not in found.indexes.values():
-            statements[f"index {index}"] = create_index
-    _add(target, statements, output, lacking, wanted.left_out)
+    meanings, present = wanted.meanings(name.text), list(found.meanings(name.text).values())
+    for index, step in wanted.index_steps(name).items():
+        if meanings[f"index {index}"] not in present or (index not in found.indexes and not had_pairs):
+            statements[f"index {index}"] = step
+    add(target, statements, output, lacking, wanted.left_out)
 
 
 def add_foreign_keys(target: Client, wanted: Definition, output: Output) -> None:
     """Add the foreign keys that the target lacks. Call this when all tables are complete."""
     if wanted.table.parents:
-        _add(target, wanted.table.after_rows(of(target).table, target.namespace, foreign=True), output, [], ())
+        steps = wanted.table.after_rows(of(target).table, target.namespace, wanted.declared, foreign=True)
+        add(target, steps, output, [], ())
 
 
-def add_views(source: Client, target: Client, output: Output) -> None:
-    """Create the views that the target lacks. A view that reads another one is tried again after it."""
-    left = dict.fromkeys(sorted({*views_of(source)} - {*views_of(target)}), "")
-    count = 0
-    while len(left) != count:
-        count = len(left)
-        for name in list(left):
-            view = Definition.of_namespace(source, ast.Name(name), None)
-            try:
-                target.run(
-                    only(f"CREATE VIEW {in_quotes(name)} ({', '.join(map(in_quotes, view.fields))}) AS {view.view}")
-                )
-                del left[name]
-            except (Error, ValueError) as e:
-                left[name] = getattr(e, "message", "its text is not one query")
-    for name, reason in left.items():
-        output.warning(f"view {name} was not copied: {reason}")
+def differences(wanted: Definition, found: Definition, table: str, *, is_new: bool) -> list[str]:
+    """Return the parts of ``wanted`` that have no equal in ``found``, which ``is_new`` if this copy has created it."""
+    own, other = wanted.meanings(table), found.meanings(table)
+    if is_new and not (wanted.declared.is_known and found.declared.is_known):
+        # two releases print the same expression differently
+        kinds = [part.partition(" ")[0] for part in own]
+        counts = Counter([part.partition(" ")[0] for part in other])
+        lacking = {kind for kind in kinds if counts[kind] < kinds.count(kind)}
+        own = {part: one for part, one in own.items() if part == "columns" or part.partition(" ")[0] in lacking}
+    present = list(other.values())
+    return [part for part, one in own.items() if one not in present]
+
+
+def _depends_on_rules(definition: Definition, table: str) -> bool:
+    """Return whether an older server has described a part whose meaning depends on rules that it does not tell."""
+    parts = tuple(definition.meanings(table).values())
+    orders = [one for one in nodes_in(parts, ast.Order) if one.nulls_first is None]
+    positions = [one for one in nodes_in(parts, ast.Index) if not isinstance(getattr(one.index, "value", 0), str)]
+    return not definition.declared.is_known and bool(definition.fields) and bool(orders or positions)
+
+
+def warn_of_rules(definition: Definition, table: str, output: Output) -> None:
+    if _depends_on_rules(definition, table):
+        output.warning(
+            f"{table} has subscripts or ORDER BY, and was copied under KVQL's rules; if it was declared through "
+            "the PostgreSQL port, upgrade the source and copy again"
+        )
 
 
 def report_sequences(source: Client, target: Client, output: Output, carried: set[str]) -> None:
@@ -97,15 +110,15 @@ def report_sequences(source: Client, target: Client, output: Output, carried: se
             output.warning(f"sequences that no table uses are not copied: {listed(left)}")
 
 
-def _add(
-    target: Client, statements: dict[str, ast.Statement], output: Output, lacking: list[str], left_out: Sequence[str]
+def add(
+    target: Client, statements: dict[str, Step], output: Output, lacking: list[str], left_out: Sequence[str]
 ) -> None:
-    for part, statement in statements.items():
+    for part, step in statements.items():
         if target.foreign is not None:
             lacking.append(part)
             continue
         try:
-            target.run(statement)
+            step.run(target)
         except Error as e:
             if exits.code(e) == exits.CONNECTION:
                 raise

@@ -21,7 +21,6 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import to_interval_micros
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field
-from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.builder import Builder
 from kvql_server.sql.expressions.items import AS_WRITTEN, NEGATED, names_of
 from kvql_server.sql.expressions.library import types
@@ -82,16 +81,6 @@ def encoded(where: pb.Expression, scope: Scope, steps_max: int, places: dict[str
 @lru_cache(maxsize=1024)
 def decoded(condition: str) -> pb.Expression:
     return pb.Expression.FromString(b64decode(condition))
-
-
-def shown(condition: str) -> str:
-    """Return the condition of an index as text. Names are quoted, because a copy creates its index from it."""
-    from kvql.printer.words import column
-
-    where = pb.Expression.FromString(b64decode(condition))
-    types = {step.argument for step in where.steps if step.op == pb.OP_CAST}
-    where.names[:] = [name if at in types else column([name]) for at, name in enumerate(where.names)]
-    return sql.text(where)
 
 
 def reads_array_text(condition: str) -> bool:

@@ -19,9 +19,8 @@ from kvql_server.catalog.auth import ADMIN, READ, WRITE
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.signatures import BOOLEAN, INTEGER, NUMBER, TEXT, VALUE, Parameter, or_null
-from kvql_server.sql.schemas import definitions
+from kvql_server.sql.expressions.library.texts import quote_ident
 from kvql_server.sql.schemas.built_in import PROCEDURES, UTF8
-from kvql_server.sql.schemas.definitions import quoted
 from kvql_server.sql.schemas.objects import PG_CATALOG, SCHEMAS, Relation, Schema
 from kvql_server.sql.session_functions import PUBLIC, define
 from kvql_server.sql.session_settings import DATABASE
@@ -56,7 +55,7 @@ def _class_oid(call: Call, text: str) -> int | None:
 
 def _class_name(call: Call, oid: int) -> str | None:
     one = _schema(call).relation(oid)
-    return None if one is None else ("" if one.schema in _SEARCHED else f"{one.schema}.") + quoted(one.name)
+    return None if one is None else ("" if one.schema in _SEARCHED else f"{one.schema}.") + quote_ident(one.name)
 
 
 def _type_oid(call: Call, text: str) -> int | None:
@@ -94,7 +93,7 @@ def _define_listed(kind: str, noun: str, code: str, names: Callable[[Call], Mapp
         wanted = _parts(call, text)[-1]
         return next((oid for oid, name in names(call).items() if name == wanted), None)
 
-    _define_casts(kind, noun, code, oid_of, lambda call, oid: (name := names(call).get(oid)) and quoted(name))
+    _define_casts(kind, noun, code, oid_of, lambda call, oid: (name := names(call).get(oid)) and quote_ident(name))
 
 
 _read_class: Final = _define_casts("regclass", "relation", errors.UNKNOWN_TABLE, _class_oid, _class_name)
@@ -153,19 +152,20 @@ def expression(call: Call, text: str, table: int, pretty: bool = False) -> str:
 def index(call: Call, oid: int, column: int = 0, pretty: bool = False) -> str | None:
     if (one := _schema(call).indexes.get(oid)) is None:
         return None
-    columns = dict(enumerate(definitions.index_columns(one.record), 1))
-    return columns.get(column, "") if column else definitions.index(one, pretty)
+    if not column:
+        return _schema(call).index_definition(one, is_pretty=pretty)
+    return dict(enumerate(_schema(call).printer(one.table).index_columns(one.record), 1)).get(column, "")
 
 
 @define("pg_get_constraintdef", "text", _OID, BOOLEAN, optional=1)
 def constraint(call: Call, oid: int, pretty: bool = False) -> str | None:
     one = _schema(call).constraints.get(oid)
-    return None if one is None else definitions.constraint(one.record, pretty)
+    return None if one is None else _schema(call).printer(one.table).constraint(one.record, is_enclosed=not pretty)
 
 
 @define("pg_get_viewdef", "text", _OBJECT, VALUE, optional=1)
 def view(call: Call, which: str | int, pretty: Any = False) -> str | None:
-    return definitions.view(_relation(call, which))
+    return _schema(call).view_definition(_relation(call, which))
 
 
 @define("pg_get_serial_sequence", "text", TEXT, TEXT)
@@ -228,7 +228,10 @@ def pretty_size(call: Call, size: Any) -> str:
 
 @define("acldefault", "aclitem[]", TEXT, _OID)
 def default_rights(call: Call, kind: str, owner: int) -> Json:
-    letters, name = {"r": "arwdDxt", "s": "rwU", "n": "UC", "f": "X"}.get(kind, "U"), quoted(user_name(call, owner))
+    letters, name = (
+        {"r": "arwdDxt", "s": "rwU", "n": "UC", "f": "X"}.get(kind, "U"),
+        quote_ident(user_name(call, owner)),
+    )
     return Json.dump([f"{name}={letters}/{name}"])
 
 

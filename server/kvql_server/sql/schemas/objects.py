@@ -20,6 +20,7 @@ from kvql_server.catalog.auth import ADMIN, LOCAL_USER, READ, Subject
 from kvql_server.catalog.records import FOREIGN_KEY, PRIMARY_KEY, Constraint, Field, Index, Namespace, Role, User
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
+from kvql_server.sql.definitions.printing import Printer
 from kvql_server.sql.expressions.library.operand_types import OperandType
 from kvql_server.sql.schemas.layouts import LAYOUTS
 from kvql_server.sql.session_functions import PUBLIC
@@ -53,6 +54,11 @@ def rows_of(*names: str) -> Callable[[Maker], Maker]:
 
 def type_of(field: Field) -> SqlType:
     return named(field.type, field.arguments)
+
+
+def identity_of(field: Field) -> str | None:
+    """Return the kind of a declared identity. A lone INTEGER PRIMARY KEY also counts, but has declared none."""
+    return field.identity if field.identity in (records.ALWAYS, records.BY_DEFAULT) else None
 
 
 @dataclass(slots=True, eq=False)
@@ -117,6 +123,7 @@ class Schema:
 
     def __init__(self, subject: Subject, call: Call) -> None:
         self.subject, self.settings = subject, settings_of(call)
+        self.dialect = call.dialect
         self.relations: dict[int, Relation] = {}
         self.tables: dict[str, Relation] = {}
         """Tables and views."""
@@ -161,6 +168,26 @@ class Schema:
 
     def relation(self, oid: int) -> Relation | None:
         return self.relations.get(oid) or BUILT_IN.get(oid)
+
+    def printer(self, table: Relation) -> Printer:
+        """Return the printer for the definitions of a table, which follows the rules of the statement."""
+        return Printer(table.name, table.record, self.dialect, is_standard=True)
+
+    def records(self, view: Relation) -> dict[str, Namespace]:
+        """Return the tables of a view that the user may see."""
+        reads = view.record.view.reads if view.record.view else ()
+        return {name: self.tables[name].record for name in reads if name in self.tables}
+
+    def view_definition(self, view: Relation | None) -> str | None:
+        if view is None or view.record.view is None:
+            return None
+        return f" {self.printer(view).view(self.records(view), has_names=True)};"
+
+    def index_definition(self, index: TableIndex, *, is_pretty: bool = False) -> str:
+        printer, one = self.printer(index.table), index.record
+        table = ("" if is_pretty else f"{PUBLIC}.") + printer.namespace(index.table.name)
+        head = f"CREATE {'UNIQUE ' * one.unique}INDEX {printer.namespace(one.name)} ON {table}"
+        return f"{head} USING btree {printer.index(one, is_enclosed=not is_pretty)}"
 
     def _add(self, relation: Relation) -> Relation:
         self.relations[relation.oid] = relation

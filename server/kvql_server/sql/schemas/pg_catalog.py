@@ -7,9 +7,19 @@ from typing import Any, Final
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog import records
 from kvql_server.catalog.records import ALWAYS, BY_DEFAULT, CHECK, PRIMARY_KEY, User
-from kvql_server.sql.schemas import definitions
 from kvql_server.sql.schemas.layouts import LAYOUTS
-from kvql_server.sql.schemas.objects import INDEX, SCHEMAS, TABLE, VIEW, Relation, Rows, Schema, rows_of, type_of
+from kvql_server.sql.schemas.objects import (
+    INDEX,
+    SCHEMAS,
+    TABLE,
+    VIEW,
+    Relation,
+    Rows,
+    Schema,
+    identity_of,
+    rows_of,
+    type_of,
+)
 from kvql_server.sql.session_functions import PUBLIC
 from kvql_server.sql.session_settings import SETTINGS
 
@@ -58,7 +68,7 @@ def attribute_rows(one: Relation) -> Rows:
             "attrelid": one.oid, "attname": field.name, "atttypid": sql.oid, "attnum": at, "atttypmod": sql.modifier,
             "attndims": int(sql.category == "A"), "attnotnull": field.not_null,
             "atthasdef": bool(field.default or field.generated or (field.sequence and not field.identity)),
-            "attidentity": {ALWAYS: "a", BY_DEFAULT: "d", None: ""}[definitions.identity(field)],
+            "attidentity": {ALWAYS: "a", BY_DEFAULT: "d", None: ""}[identity_of(field)],
             "attgenerated": "s" if field.generated else "", "attstattarget": -1, "attcacheoff": -1, "attislocal": True,
             **storage_of(sql, "att"),
         }  # fmt: skip
@@ -78,7 +88,7 @@ def _attributes(schema: Schema) -> Rows:
 def _defaults(schema: Schema) -> Rows:
     for table in schema.tables.values():
         for at, field in enumerate(table.fields, 1):
-            if (text := definitions.default(field)) is not None:
+            if (text := schema.printer(table).default(field)) is not None:
                 yield {"oid": schema.oid("default", table.oid, at), "adrelid": table.oid, "adnum": at, "adbin": text}
 
 
@@ -86,7 +96,8 @@ def _defaults(schema: Schema) -> Rows:
 def _index(schema: Schema) -> Rows:
     for oid, one in schema.indexes.items():
         index, positions, count = one.record, one.positions, len(one.record.paths)
-        paths = [text for text, at in zip(definitions.index_columns(index), positions, strict=True) if not at]
+        printer = schema.printer(one.table)
+        paths = [text for text, at in zip(printer.index_columns(index), positions, strict=True) if not at]
         yield {
             "indexrelid": oid, "indrelid": one.table.oid, "indnatts": count, "indnkeyatts": count, "indkey": positions,
             "indisunique": index.unique, "indisprimary": index.constraint == PRIMARY_KEY,
@@ -94,14 +105,14 @@ def _index(schema: Schema) -> Rows:
             "indcollation": [collation_of(type_of(field)) for field in schema.relations[oid].fields],
             "indclass": [DEFAULT_OPERATORS] * count, "indexprs": ", ".join(paths) or None,
             "indoption": [3 * (at in index.descending) for at in range(count)],  # the bits of DESC and NULLS FIRST
-            "indpred": definitions.condition(index.condition) if index.condition else None,
+            "indpred": f"({printer.index_condition(index)})" if index.condition else None,
         }  # fmt: skip
 
 
 @rows_of("pg_indexes")
 def _indexes(schema: Schema) -> Rows:
     for one in schema.indexes.values():
-        text = definitions.index(one)
+        text = schema.index_definition(one)
         yield {"schemaname": PUBLIC, "tablename": one.table.name, "indexname": one.record.name, "indexdef": text}
 
 
@@ -114,7 +125,7 @@ def _constraints(schema: Schema) -> Rows:
             "condeferrable": one.deferrable, "condeferred": one.deferred, "convalidated": not one.not_valid,
             "conrelid": table.oid, "conindid": schema.oid("index", (parent or table).oid, index.name) if index else 0,
             "conkey": [*map(table.position, one.columns)] or None, "conislocal": True, "connoinherit": not one.check,
-            "conbin": definitions.condition(one.check) if one.check else None,
+            "conbin": f"({schema.printer(table).check(one)})" if one.check else None,
             "confupdtype": " ", "confdeltype": " ", "confmatchtype": " ",
         }  # fmt: skip
         if parent is not None:
@@ -148,7 +159,7 @@ def _dependencies(schema: Schema) -> Rows:
     """List the owners of sequences, and what decides the order of a dump."""
     for oid, one in schema.sequences.items():
         if (table := schema.tables.get(one.table)) and (at := table.position(one.column)):
-            kind = "i" if definitions.identity(table.fields[at - 1]) else "a"
+            kind = "i" if identity_of(table.fields[at - 1]) else "a"
             yield _needs("pg_class", oid, table.oid) | {"refobjsubid": at, "deptype": kind}
     for table in schema.tables.values():
         for name in filter(schema.tables.__contains__, table.record.view.reads if table.record.view else ()):
@@ -185,7 +196,12 @@ def _tables(schema: Schema) -> Rows:
 def _views(schema: Schema) -> Rows:
     for name, one in schema.tables.items():
         if one.kind == VIEW:
-            yield {"schemaname": PUBLIC, "viewname": name, "viewowner": one.owner, "definition": definitions.view(one)}
+            yield {
+                "schemaname": PUBLIC,
+                "viewname": name,
+                "viewowner": one.owner,
+                "definition": schema.view_definition(one),
+            }
 
 
 def _roles_of(schema: Schema, name: str) -> list[str]:

@@ -6,9 +6,9 @@ from typing import Any
 
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import CHECK, UNIQUE, Sequence
+from kvql_server.sql.definitions.creation import Creation
 from kvql_server.sql.expressions.library import types
-from kvql_server.sql.schemas import definitions
-from kvql_server.sql.schemas.objects import PG_CATALOG, TABLE, VIEW, Rows, Schema, rows_of, type_of
+from kvql_server.sql.schemas.objects import PG_CATALOG, TABLE, VIEW, Rows, Schema, identity_of, rows_of, type_of
 from kvql_server.sql.session_functions import PUBLIC
 from kvql_server.sql.session_settings import DATABASE
 
@@ -47,7 +47,7 @@ def _tables(schema: Schema) -> Rows:
 def _views(schema: Schema) -> Rows:
     for name, table in schema.tables.items():
         if table.kind == VIEW:
-            row = {"view_definition": definitions.view(table), "check_option": "NONE"}
+            row = {"view_definition": schema.view_definition(table), "check_option": "NONE"}
             yield _names(table=name) | row | _yes(is_updatable=False, is_insertable_into=False)
 
 
@@ -56,10 +56,10 @@ def _columns(schema: Schema) -> Rows:
     sequences = {schema.relations[oid].name: one for oid, one in schema.sequences.items()}
     for name, table in schema.tables.items():
         for at, field in enumerate(table.fields, 1):
-            identity = definitions.identity(field)
+            identity = identity_of(field)
             row = {
                 "column_name": field.name, "ordinal_position": at, "dtd_identifier": str(at),
-                "generation_expression" if field.generated else "column_default": definitions.default(field),
+                "generation_expression" if field.generated else "column_default": schema.printer(table).default(field),
                 "is_generated": "ALWAYS" if field.generated else "NEVER", "is_self_referencing": "NO",
                 "identity_generation": identity, "identity_cycle": "NO",
                 **_yes(is_nullable=not field.not_null, is_identity=identity, is_updatable=table.kind == TABLE),
@@ -89,9 +89,9 @@ def _constraints(schema: Schema) -> Rows:
 
 @rows_of("information_schema.check_constraints")
 def _checks(schema: Schema) -> Rows:
-    for _, one, _ in schema.constraints.values():
+    for table, one, _ in schema.constraints.values():
         if one.kind == CHECK:
-            yield _names(constraint=one.name) | {"check_clause": f"({definitions.condition(one.check)})"}
+            yield _names(constraint=one.name) | {"check_clause": f"(({schema.printer(table).check(one)}))"}
 
 
 @rows_of("information_schema.key_column_usage")
@@ -125,8 +125,9 @@ def _references(schema: Schema) -> Rows:
 def _sqlite(schema: Schema) -> Rows:
     for name, table in schema.tables.items():
         kind = "table" if table.kind == TABLE else "view"
-        yield {"type": kind, "name": name, "tbl_name": name, "sql": definitions.creation(table)}
+        text = Creation(schema.printer(table), {}, schema.records(table)).creation()
+        yield {"type": kind, "name": name, "tbl_name": name, "sql": text}
     for one in schema.indexes.values():
         if not one.record.constraint:
-            text = definitions.index(one, True)
+            text = schema.index_definition(one, is_pretty=True)
             yield {"type": "index", "name": one.record.name, "tbl_name": one.table.name, "sql": text}

@@ -11,7 +11,7 @@ import msgspec
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.names import KEY, VALUE, exact, quoted, short
+from kvql.names import VALUE, exact, short
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import of_view
@@ -105,21 +105,6 @@ async def drop(transaction: Transaction, call: Call) -> Result:
         error = errors.error(errors.NO_SUCH_OBJECT, message, hint=hint, item=1, part=pb.PART_NAME)
         schema.skip(error, allowed=command.if_exists)
     return schema.result()
-
-
-def described(index: Index) -> str:
-    """Return the properties of an index for DESCRIBE, such as ``UNIQUE (email)``."""
-    fields = ", ".join(map(_shown, index.paths))
-    condition = f" WHERE {partial.shown(index.condition)}" if index.condition else ""
-    return f"{'UNIQUE ' if index.unique else ''}({fields}){condition}"
-
-
-def _shown(path: tuple[str, ...]) -> str:
-    """Return the path of a field so that it has only one reading, because a copy creates its index from this text."""
-    if formula := formula_in(path):
-        return f"({formulas.shown(formula)})"
-    parts = [quoted(part) if not part or set(part) & set('.,()"') else part for part in path]
-    return ".".join(parts if path and path[0].lower() not in (KEY, VALUE) else [VALUE, *parts])
 
 
 async def _newest(transaction: Transaction, namespace: str, record: Namespace) -> Namespace:

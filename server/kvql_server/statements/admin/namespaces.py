@@ -1,18 +1,16 @@
-"""Carry out CREATE NAMESPACE, ALTER NAMESPACE, DESCRIBE and USE. DROP NAMESPACE and RESTORE NAMESPACE are in the module
+"""Carry out CREATE NAMESPACE, ALTER NAMESPACE and USE. DROP NAMESPACE and RESTORE NAMESPACE are in the module
 ``dropped``."""
 
 from __future__ import annotations
 
-from datetime import timedelta
 from typing import Any, Final
 
 import msgspec
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.result import Notice, Result, ResultColumn
+from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Type, display, from_micros, timestamp_text
 from kvql_server.catalog.auth import CREATES, READ, of_view
 from kvql_server.catalog.records import MAX_BYTES, MAX_KEYS, NAMESPACE, PUBLIC, Namespace, encode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
@@ -20,15 +18,8 @@ from kvql_server.model import content_types, rules
 from kvql_server.request.context import Call
 from kvql_server.sql.history import retention
 from kvql_server.statements.admin import options
-from kvql_server.statements.constraints import defaults
 from kvql_server.statements.key_rule import KEYS, TEXT, WORD, change_rule
 from kvql_server.transaction import Transaction
-
-DESCRIPTION: Final = (
-    ResultColumn("kind", Type.TEXT),
-    ResultColumn("name", Type.TEXT),
-    ResultColumn("value", Type.TEXT),
-)
 
 
 async def create(transaction: Transaction, call: Call) -> Result:
@@ -118,55 +109,6 @@ def _check_for_table(name: str, record: Namespace, given: dict[str, Any]) -> Non
         raise errors.error(errors.NOT_SUPPORTED, f"rows of table {name} cannot expire: a foreign key references it")
     if record.keyed and given.get(KEYS, TEXT) != TEXT:
         raise errors.error(errors.NOT_SUPPORTED, f"table {name} needs keys = 'text' for its primary key")
-
-
-async def describe(transaction: Transaction, call: Call) -> Result:
-    """Carry out ``DESCRIBE n``: return the owner, the declared fields, the indexes and the options of a namespace, what
-    its pairs contain, and how far back its history reaches."""
-    from kvql_server.statements.admin import indexes, sample
-
-    name = call.namespace(call.request.describe.namespace)
-    record = await call.access.existing(transaction, call.principal, name)
-    rows: list[tuple[str, str | None, str]] = [("owner", None, record.owner)]
-    for field in record.fields:
-        arguments = f"({', '.join(map(str, field.arguments))})" if field.arguments else ""
-        name_of_type, array, _ = field.type.partition("[]")
-        rows.append(("field", field.name, name_of_type + arguments + array + " NOT NULL" * field.not_null))
-    # defaults have rows of their own, because older clients read the type from the row of a field
-    rows += [("default", field.name, defaults.shown(field)) for field in record.fields if field.default]
-    if record.constrained or record.readers:
-        from kvql_server.statements.admin.tables import describing
-
-        rows += await describing.rows_of(transaction, call, name, record)
-    rows += [("index", index.name, indexes.described(index)) for index in record.indexes if not index.constraint]
-    comments = [(None, record.comment), *[(field.name, field.comment) for field in record.fields]]
-    rows += [("comment", column, text) for column, text in comments if text]
-    if record.view is not None:
-        return Result(DESCRIPTION, rows, len(rows))
-    rows += [("setting", option, _shown(option, value)) for option, value in sorted(record.options.items())]
-    rows += await sample.contents(transaction, call, name)
-    if transaction.abilities.has_history:
-        rows.append(("history", "oldest", await _oldest(transaction, call, name, record)))
-    return Result(DESCRIPTION, rows, len(rows))
-
-
-async def _oldest(transaction: Transaction, call: Call, name: str, record: Namespace) -> str:
-    """Return in words the oldest state of a namespace that AS OF and RESTORE can read now."""
-    if not all(retention.of(record)):
-        return "none is kept"
-    storage, reach = record.storage_of(name), transaction.reach(name)
-    revision, time = await call.engine.find_oldest(storage)
-    if time is None or revision <= record.since:
-        return "the creation of the namespace"
-    if reach is not None and reach.reads is not None:
-        return f"revision {revision}"  # the time may be that of a pair that the user may not read
-    return f"revision {revision}, {timestamp_text(from_micros(time))}"
-
-
-def _shown(option: str, value: Any) -> str:
-    """Return the value of a namespace option as a user would write it, such as ``1h``. Durations are stored in
-    milliseconds."""
-    return display(timedelta(milliseconds=value) if option in ("default_ttl", "history", "max_age") else value)
 
 
 async def use(transaction: Transaction, call: Call) -> Result:

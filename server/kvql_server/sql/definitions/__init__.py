@@ -1,0 +1,12 @@
+"""Print the definitions of tables, indexes and views so that they keep their meaning under the reader's rules (ADR 46).
+
+A definition is stored with the dialect in which it was declared. DESCRIBE, SHOW CREATE TABLE and ``pg_catalog`` all get
+its text from ``printing.Printer``, and ``kvql copy`` and EXPORT get it from DESCRIBE. The steps are:
+
+1. ``decoding`` turns a stored expression into a syntax tree. The query of a view is parsed from its text.
+2. ``queries`` writes out what the text leaves to the rules: stars, aliases and the place of NULL. ``sources`` finds
+   the column for each name.
+3. ``translation`` replaces each operator that the reader would compute differently, or records a doubt about it.
+   ``typed`` asks the expression compiler for the types that decide this.
+4. ``kvql.printer`` writes the tree. ``creation`` joins the texts to the statements of SHOW CREATE TABLE.
+"""

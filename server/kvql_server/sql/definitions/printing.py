@@ -1,0 +1,216 @@
+"""Write the parts of a table or view as text, for a reader with certain rules.
+
+PostgreSQL's clients take the texts of its catalog apart with patterns, so the standard spelling follows it closely.
+"""
+
+from __future__ import annotations
+
+import re
+from base64 import b64decode
+from collections.abc import Callable, Iterable, Mapping
+from functools import lru_cache
+from typing import NamedTuple
+
+from kvql import ast
+from kvql.dialects import KVQL, Dialect, dialect_of
+from kvql.errors import Error
+from kvql.names import KEY, VALUE, part, quoted
+from kvql.parser import parse
+from kvql.printer import unparse, words
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import literal
+from kvql.values.sql_types import SqlType, named
+from kvql_server.catalog.records import CHECK, NO_ACTION, Constraint, Field, Index, Namespace, View, formula_in
+from kvql_server.sql.definitions import translation
+from kvql_server.sql.definitions.decoding import tree_of
+from kvql_server.sql.definitions.expressions import Expressions, Place
+from kvql_server.sql.definitions.queries import Queries, Table
+from kvql_server.sql.definitions.sources import Source, Sources
+from kvql_server.sql.expressions.library.texts import quote_ident
+
+
+class Reader(NamedTuple):
+    """The rules by which a text will be read."""
+
+    dialect: Dialect
+    is_standard: bool
+    """Whether names, types and brackets are spelt as in PostgreSQL's catalog. Its dialect needs the quotes."""
+
+
+class _Text(NamedTuple):
+    text: str
+    doubts: tuple[str, ...] = ()
+
+
+def dialect_of_view(view: View) -> Dialect:
+    return dialect_of(pb.Request.FromString(b64decode(view.query)))
+
+
+class Printer:
+    """Prints the definitions of one namespace. If a text may have another meaning for the reader, a comment in it
+    says so, and ``doubts`` gets the same sentence."""
+
+    def __init__(self, name: str, record: Namespace, dialect: Dialect, *, is_standard: bool = False) -> None:
+        self.table = name
+        self.record = record
+        self.reader = Reader(dialect, is_standard or dialect.folds_names)
+        self.doubts: list[str] = []
+
+    def name(self, name: str) -> str:
+        return quote_ident(name) if self.reader.is_standard else words.column([part(name)])
+
+    def namespace(self, name: str) -> str:
+        return quote_ident(name) if self.reader.is_standard else words.column([name])
+
+    def names(self, names: Iterable[str]) -> str:
+        return f"({', '.join(map(self.name, names))})"
+
+    def _commented(self, printed: _Text) -> str:
+        self.doubts += printed.doubts
+        safe = [re.sub(r"[^\w ,.()\[\]:|+<>=-]", "", doubt) for doubt in printed.doubts]
+        return "".join([f"/* changed meaning: {doubt} */ " for doubt in safe]) + printed.text
+
+    # ── columns ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    def type(self, field: Field) -> str:
+        if self.reader.is_standard:
+            return named(field.type, field.arguments).written
+        name, array, _ = field.type.partition("[]")
+        arguments = f"({', '.join(map(str, field.arguments))})" if field.arguments else ""
+        return name + arguments + array
+
+    def default(self, field: Field) -> str | None:
+        """Return the default of a column, or the expression of a generated one."""
+        if field.sequence and not field.identity:
+            if self.reader.is_standard:
+                return f"nextval({literal(quote_ident(field.sequence))}::regclass)"
+            return f"nextval({literal(quoted(field.sequence))})"
+        if not field.default and not field.generated:
+            return None
+        text = self.expression(field)
+        return _standard_constant(text, named(field.type)) if self.reader.is_standard else text
+
+    def expression(self, field: Field) -> str:
+        """Return the stored expression of a column."""
+        table = None if field.default else (self.table, self.record.fields)
+        sql = named(field.type, field.arguments)
+        return self._commented(
+            _expression(field.default or field.generated, table, dialect_of(field), self.reader, sql)
+        )
+
+    # ── constraints and indexes ───────────────────────────────────────────────────────────────────────────────
+
+    def check(self, constraint: Constraint) -> str:
+        table = self.table, self.record.fields
+        return self._commented(_expression(constraint.check, table, dialect_of(constraint), self.reader, _BOOLEAN))
+
+    def constraint(self, one: Constraint, *, is_enclosed: bool = False) -> str:
+        """Return a constraint as ALTER TABLE … ADD takes it. ``is_enclosed`` doubles the brackets of a CHECK."""
+        if one.kind == CHECK:
+            parts = [one.kind, f"(({self.check(one)}))" if is_enclosed else f"({self.check(one)})"]
+        else:
+            parts = [one.kind, self.names(one.columns)]
+        gap = "" if self.reader.is_standard else " "
+        clauses = {
+            f"REFERENCES {self.namespace(one.parent)}{gap}{self.names(one.parent_columns)}": one.parent,
+            "MATCH FULL": one.match_full,
+            f"ON UPDATE {one.on_update}": one.on_update != NO_ACTION,
+            f"ON DELETE {one.on_delete}": one.on_delete != NO_ACTION,
+            "DEFERRABLE": one.deferrable,
+            "INITIALLY DEFERRED": one.deferred,
+            "NOT VALID": one.not_valid,
+        }
+        return " ".join(parts + [clause for clause, applies in clauses.items() if applies])
+
+    def index_columns(self, index: Index) -> list[str]:
+        return [self._indexed(index, path) for path in index.paths]
+
+    def _indexed(self, index: Index, path: tuple[str, ...]) -> str:
+        if formula := formula_in(path):
+            table = self.table, self.record.fields
+            return f"({self._commented(_expression(formula, table, dialect_of(index), self.reader, None))})"
+        is_declared = bool(path) and any(one.name == path[0] for one in self.record.fields)
+        if is_declared and path[1:] and self.reader.dialect is not KVQL:
+            return f"({' -> '.join([self.name(path[0]), *map(literal, path[1:])])})"
+        is_plain = is_declared or (path and path[0].lower() not in (KEY, VALUE)) or bool(index.constraint)
+        parts = [self.name(one) for one in path]
+        return ".".join(parts if is_plain and not (path[0] == self.table and path[1:]) else [VALUE, *parts])
+
+    def index_condition(self, index: Index) -> str:
+        table = self.table, self.record.fields
+        return self._commented(_index_condition(index.condition, table, dialect_of(index), self.reader))
+
+    def index(self, index: Index, *, is_enclosed: bool = False) -> str:
+        """Return the part of CREATE INDEX that follows the name of the table."""
+        columns = [text + " DESC" * (at in index.descending) for at, text in enumerate(self.index_columns(index))]
+        text = f"({', '.join(columns)})"
+        if not index.condition:
+            return text
+        condition = self.index_condition(index)
+        return f"{text} WHERE ({condition})" if is_enclosed else f"{text} WHERE {condition}"
+
+    # ── views ─────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def view(self, records: Mapping[str, Namespace], *, has_names: bool = False) -> str:
+        """Return the query of the view. ``records`` has those of its tables that the reader may see. With
+        ``has_names``, the columns get the names that they have in the view."""
+        view = self.record.view
+        assert view is not None
+        widths = zip(view.reads, view.widths, strict=True)
+        tables = tuple([(name, Table(records[name].fields, width)) for name, width in widths if name in records])
+        names = tuple([one.name for one in self.record.fields]) if has_names else ()
+        return self._commented(_query(view, tables, names, self.reader))
+
+
+_BOOLEAN = named("boolean")
+_Columns = tuple[str, tuple[Field, ...]]
+"""The name and the fields of the table that an expression reads."""
+
+
+def _printed(source: Dialect, reader: Reader, rewrite: Callable[[Expressions], ast.Expression | ast.Select]) -> _Text:
+    expressions = Expressions(translation.between(source, reader.dialect), is_standard=reader.is_standard)
+    try:
+        text = unparse(rewrite(expressions))
+    except (Error, RecursionError, ValueError):  # one such definition must not hide the catalog from everybody
+        return _Text("?", ("the definition is too complex to print",))
+    return _Text(text, tuple(dict.fromkeys(expressions.translation.doubts)))
+
+
+def _place(table: _Columns | None) -> Place:
+    return Place(Sources() if table is None else Sources.of(Source.of_table(*table)))
+
+
+@lru_cache(maxsize=4096)
+def _expression(stored: str, table: _Columns | None, source: Dialect, reader: Reader, sql: SqlType | None) -> _Text:
+    def rewrite(expressions: Expressions) -> ast.Expression:
+        node: ast.Expression = expressions.rewritten(tree_of(stored), _place(table))
+        return node if sql is None else expressions.translation.assigned(node, sql)
+
+    return _printed(source, reader, rewrite)
+
+
+@lru_cache(maxsize=1024)
+def _index_condition(stored: str, table: _Columns, source: Dialect, reader: Reader) -> _Text:
+    """Such a condition may only compare. So a path inside JSON keeps its dots, which both dialects read."""
+    translated = _expression(stored, table, source, reader, _BOOLEAN)
+    kept = _expression(stored, table, reader.dialect, reader, None)
+    return kept if "(" in re.sub(r"'[^']*'|\"[^\"]*\"|\W\(+|^\(+", "", translated.text) else translated
+
+
+@lru_cache(maxsize=256)
+def _query(view: View, tables: tuple[tuple[str, Table], ...], names: tuple[str, ...], reader: Reader) -> _Text:
+    def rewrite(expressions: Expressions) -> ast.Select:
+        [select] = parse(view.text)  # ``unparse`` has written it, so it follows KVQL's grammar in each dialect
+        if not isinstance(select, ast.Select):
+            raise ValueError(view.text)
+        return Queries(expressions, dict(tables)).view(select, names)
+
+    return _printed(dialect_of_view(view), reader, rewrite)
+
+
+def _standard_constant(text: str, sql: SqlType) -> str:
+    if re.fullmatch(r"'([^']|'')*'", text):
+        if sql.category in "NB" and re.fullmatch(r"'([0-9.]+|true|false)'", text):
+            return text[1:-1]
+        return f"{text}::{'bpchar' if sql.name == 'bpchar' else sql.title}"
+    return text.lower() if text in ("TRUE", "FALSE") else text

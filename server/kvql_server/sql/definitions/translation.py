@@ -1,0 +1,393 @@
+"""Rewrite one operator of a definition for a reader with other rules. Its operands are rewritten already.
+
+Each rewrite answers a row of ``docs/reference/differences.md``. Where no rewrite is exact, the operator stays and
+``doubts`` gets a sentence. Syntax that only KVQL has, such as AS OF, also stays: it means the same in both dialects.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+from typing import Any, Final
+
+from kvql import ast
+from kvql.dialects import POSTGRES, Dialect
+from kvql.names import short
+from kvql.node import found
+from kvql.printer import unparse
+from kvql.values import Json, Type, as_json, display
+from kvql.values.sql_types import SQL_TYPES, SqlType, named, spelling
+from kvql_server.sql.definitions.decoding import array_of, chained
+from kvql_server.sql.definitions.typed import (
+    BIGINT,
+    BOOLEAN,
+    INTEGER,
+    JSONB,
+    NUMERIC,
+    TEXT,
+    UNKNOWN,
+    Types,
+    is_json,
+    is_quoted,
+    with_operands,
+)
+from kvql_server.sql.expressions.library.aggregates import AGGREGATES
+from kvql_server.sql.expressions.steps import WINDOW_FUNCTIONS
+
+_ARITHMETIC: Final = ("+", "-", "*", "/", "%", "^")
+_EQUALITIES: Final = ("=", "<>", "IS DISTINCT FROM", "IS NOT DISTINCT FROM")
+_SPELLING: Final = ("concat", "concat_ws", "format", "quote_literal", "quote_nullable")
+"""The functions that write their arguments as text."""
+_ALTERNATIVES: Final = ("coalesce", "nullif", "greatest", "least")
+_OF_ARGUMENT: Final = ("min", "max", "any_value", "lag", "lead", "first_value", "last_value", "nth_value")
+"""The aggregates and window functions that return one of their arguments."""
+
+
+class Translation:
+    """The part that both directions share. This class itself changes nothing."""
+
+    def __init__(self, source: Dialect, reader: Dialect) -> None:
+        self.source = source
+        self.reader = reader
+        self.types = Types()
+        self.doubts: list[str] = []
+
+    def operator(self, node: ast.Expression) -> ast.Expression:
+        return node
+
+    def fields(self, column: ast.Column, path: Sequence[str]) -> ast.Expression | None:
+        """Return how the reader writes a field inside a column, or None if it does so with dots."""
+        return None
+
+    def assigned(self, node: ast.Expression, sql: SqlType) -> ast.Expression:
+        """Return an expression as the value for a column of this type."""
+        return node
+
+    def condition(self, node: ast.Expression) -> ast.Expression:
+        return node
+
+    def aggregates(self, node: ast.Expression) -> bool:
+        """Return whether an expression has an aggregate or a window function."""
+        return any(one.name in AGGREGATES or one.over for one in found(node, ast.Call))
+
+    def doubt(self, node: ast.Expression, reason: str) -> ast.Expression:
+        self.doubts.append(f"{short(unparse(node))} {reason}")
+        return node
+
+
+class _Changing(Translation):
+    def operator(self, node: ast.Expression) -> ast.Expression:
+        new = self._rewritten(node)
+        return self._checked(node) if new is None else new
+
+    def _rewritten(self, node: ast.Expression) -> ast.Expression | None:
+        """Return the replacement for an operator that is known to differ."""
+        raise NotImplementedError
+
+    def _checked(self, node: ast.Expression) -> ast.Expression:
+        """Compare the types that both dialects give to an operator, and cast a number to the type that was meant."""
+        if isinstance(node, ast.Literal | ast.Star | ast.Row) or _has_subquery(node):
+            return node
+        if isinstance(node, ast.Cast):
+            return self.types.marked(node, type_named(node.type))
+        if isinstance(node, ast.Call) and (node.name in AGGREGATES or node.name in WINDOW_FUNCTIONS):
+            return self._aggregate(node)
+        meant, read = self.types.result(node, self.source), self.types.result(node, self.reader)
+        if meant is None:
+            return node
+        if read is None:
+            return self.doubt(node, "fails under these rules")
+        self.types.marked(node, read if self.reader is POSTGRES else meant)
+        if meant.stored is read.stored or UNKNOWN in (meant, read) or is_json(meant) or is_json(read):
+            return node
+        if meant.category == read.category == "N":
+            return self.types.cast(node, meant)
+        return self.doubt(node, f"has the type {read.title} under these rules, not {meant.title}")
+
+    def _aggregate(self, node: ast.Call) -> ast.Expression:
+        sql = self.types.of(node.arguments[0]) if node.arguments else UNKNOWN
+        if node.name == "sum" and sql.name in ("int2", "int4"):
+            return self.types.cast(node, BIGINT if self.source is POSTGRES else NUMERIC)
+        if node.name in ("sum", "avg") and sql.category == "N":
+            return self.types.marked(node, sql if sql.stored is Type.FLOAT else NUMERIC)
+        if node.name == "array_agg":
+            return self.types.marked(node, (TEXT if sql is UNKNOWN else sql).array)
+        if node.name.startswith("json"):
+            return self.types.marked(node, JSONB)
+        return self.types.marked(node, sql if node.name in _OF_ARGUMENT else UNKNOWN)
+
+    def _with_texts(self, node: ast.Expression) -> ast.Expression | None:
+        """Rewrite an operator that writes its operands as text. The dialects spell some types differently."""
+        match node:
+            case ast.Cast(operand, name) if type_named(name).category == "S":
+                operands: Sequence[ast.Expression] = [operand]
+            case ast.Chain(left, (("||", right),)):
+                operands = [left, right]
+                if not any(is_quoted(one) or self.types.of(one).category == "S" for one in operands):
+                    return None
+                if any(self.types.of(one).element or is_json(self.types.of(one)) for one in operands):
+                    return None
+            case ast.Call(name, operands) if name in _SPELLING:
+                if any(self.types.of(one) is BOOLEAN for one in operands):
+                    self.doubt(node, "spells a boolean differently under these rules")
+            case ast.Call(name, operands) if name.endswith(("to_json", "to_jsonb", "_build_object", "_build_array")):
+                operands = [one for one in operands if not self.types.of(one).element]
+            case _:
+                return None
+        texts = {id(one): self._as_text(one) for one in operands}
+        return self._checked(with_operands(node, lambda one: texts.get(id(one), one)))
+
+    def _as_text(self, node: ast.Expression) -> ast.Expression:
+        sql = self.types.of(node)
+        if sql.name == "date":
+            template = "YYYY-MM-DD" if self.source is POSTGRES else 'YYYY-MM-DD"T00:00:00Z"'
+            return self.types.marked(ast.Call("to_char", (node, ast.Literal(template))), TEXT)
+        if sql.element or sql.stored in (Type.TIMESTAMP, Type.INTERVAL, Type.BYTES):
+            self.doubt(node, "is spelt differently as text under these rules")
+        return node
+
+    def assigned(self, node: ast.Expression, sql: SqlType) -> ast.Expression:
+        return self._as_text(node) if sql.category == "S" else node
+
+    def _element(self, array: ast.Expression) -> SqlType | None:
+        """Return the type of the items if a subscript reads an array of SQL. ``a[1][2]`` reads one with two levels."""
+        while isinstance(array, ast.Index):
+            array = array.operand
+        return self.types.of(array).element
+
+    def _call(self, name: str, sql: SqlType, *arguments: ast.Expression) -> ast.Expression:
+        return self.types.marked(ast.Call(name, arguments), sql)
+
+
+class ToKvql(_Changing):
+    """Rewrites what was declared under PostgreSQL's rules."""
+
+    def _rewritten(self, node: ast.Expression) -> ast.Expression | None:
+        of = self.types.of
+        match node:
+            case ast.Index(array, position) if (element := self._element(array)) is not None:
+                return self.types.marked(ast.Index(array, _from_zero(position)), element)
+            case ast.Index(array) if of(array) is UNKNOWN and not isinstance(array, ast.Column | ast.Index):
+                return self.doubt(node, "counts from 0 under these rules")
+            case ast.Call("->"):
+                return self.types.marked(node, JSONB)
+            case ast.IsTest(ast.Call("->") as member, ast.TestKind.NULL, negated):
+                return self.types.marked(ast.IsTest(member, ast.TestKind.MISSING, negated), BOOLEAN)
+            case ast.Cast(operand, ast.TypeName("char" | "character", ())):
+                return self.operator(ast.Cast(operand, ast.TypeName("char", (1,))))
+            case ast.Cast(ast.Call("->"), name) if type_named(name).category == "S":
+                return self.doubt(node, "has no quotes around a text under these rules")
+            case ast.Chain(left, (("-", right),)) if of(left).name == of(right).name == "date":
+                return self.types.cast(ast.Call("extract", (ast.Literal("day"), node)), INTEGER)
+            case ast.Call("timezone", (_, time)) if of(time).name == "timestamp":
+                return self.doubt(node, "converts in the other direction under these rules")
+        return self._with_texts(node)
+
+
+class ToPostgres(_Changing):
+    """Rewrites what was declared under KVQL's rules.
+
+    There, a value inside JSON is a number, a text or NULL. In PostgreSQL it is ``jsonb``, and needs a conversion.
+    """
+
+    def fields(self, column: ast.Column, path: Sequence[str]) -> ast.Expression:
+        node: ast.Expression = column
+        for name in path:
+            node = self._member(node, ast.Literal(name))
+        return node
+
+    def assigned(self, node: ast.Expression, sql: SqlType) -> ast.Expression:
+        if is_json(sql) and isinstance(node, ast.Literal) and not is_quoted(node):
+            return self.types.cast(ast.Literal(as_json(node.value)), sql)
+        if sql is BOOLEAN and isinstance(node, ast.Literal) and type(node.value) is int:
+            return ast.Literal(bool(node.value))
+        if sql.element and isinstance(node, ast.Array):
+            return self.types.cast(node, sql)
+        return super().assigned(self._placed(node, sql), sql)
+
+    def condition(self, node: ast.Expression) -> ast.Expression:
+        return self._placed(node, BOOLEAN)
+
+    def _rewritten(self, node: ast.Expression) -> ast.Expression | None:
+        of = self.types.of
+        match node:
+            case ast.Literal(value):
+                return self._constant(value)
+            case ast.JsonArray(items):
+                return self.operator(ast.Call("jsonb_build_array", items))
+            case ast.JsonObject(members):
+                operands = [one for name, value in members for one in (ast.Literal(name), value)]
+                return self.operator(ast.Call("jsonb_build_object", tuple(operands)))
+            case ast.Index(array, position) | ast.Chain(array, (("->", position),)):
+                if (element := self._element(array)) is None:
+                    return self._member(array, position)
+                return self.types.marked(ast.Index(array, _from_one(array, position)), element)
+            case ast.Field(document, name):
+                return self._member(document, ast.Literal(name))
+            case ast.IsTest(operand, ast.TestKind.MISSING, negated) if _arrow_in(operand):
+                return self.types.marked(ast.IsTest(_raw(operand), ast.TestKind.NULL, negated), BOOLEAN)
+            case ast.Compare("^=", text, prefix):
+                return self._call("starts_with", BOOLEAN, self._placed(text, TEXT), self._placed(prefix, TEXT))
+            case ast.Cast(operand, ast.TypeName("char" | "character", ())):
+                return self.operator(ast.Cast(operand, ast.TypeName("text")))
+            case ast.Call("timezone", (zone, time)) if of(time).name in ("timestamp", "date"):
+                local = self.types.cast(time, named("timestamp")) if of(time).name == "date" else time
+                moment = ast.Call("timezone", (ast.Literal("UTC"), local))
+                return self._call("timezone", named("timestamp"), zone, moment)
+            case ast.Chain(left, (("-", right),)) if of(left).name == of(right).name == "date":
+                return self.operator(ast.Chain(self.types.cast(left, named("timestamp")), node.rest))
+            case ast.Chain(left, (("<<" | ">>", _),)) if of(left).name in ("int2", "int4"):
+                return self.operator(ast.Chain(self.types.cast(left, BIGINT), node.rest))
+        placed = self._with_places(node)
+        return self._with_texts(placed) or self._checked(placed)
+
+    def _constant(self, value: Any) -> ast.Expression | None:
+        if isinstance(value, bytes):
+            return self.types.cast(ast.Literal(f"\\x{value.hex()}"), named("bytea"))
+        if isinstance(value, Json | datetime | timedelta | float):
+            return self.types.cast(ast.Literal(display(value)), self.types.of(ast.Literal(value)))
+        return None
+
+    def _member(self, document: ast.Expression, name: ast.Expression) -> ast.Expression:
+        """Return a member of JSON. JSON's null becomes NULL, as under KVQL's rules."""
+        member = self.types.marked(chained(_raw(document), "->", name), JSONB)
+        return self._call("nullif", JSONB, member, self.types.cast(ast.Literal("null"), JSONB))
+
+    def _with_places(self, node: ast.Expression) -> ast.Expression:
+        """Convert the operands that are JSON to the type that their place needs."""
+        match node:
+            case ast.And() | ast.Or() | ast.Not():
+                return self._all_placed(node, BOOLEAN)
+            case ast.Sign() | ast.Call("sum" | "avg"):
+                return self._all_placed(node, NUMERIC)
+            case ast.Like() | ast.Compare("~" | "~*" | "!~" | "!~*") | ast.Call("string_agg"):
+                return self._all_placed(node, TEXT)
+            case ast.Cast(operand, name):
+                sql = type_named(name)
+                is_scalar = _arrow_in(operand) and not (is_json(sql) or sql.element)
+                return ast.Cast(self._placed(operand, sql if sql.element else TEXT), name) if is_scalar else node
+            case ast.Chain(left, ((operator, right),)) if operator in _ARITHMETIC:
+                is_removal = operator == "-" and not _arrow_in(left)
+                return node if is_removal else self._all_placed(node, NUMERIC)
+            case ast.Chain(left, (("->>" | "#>" | "#>>", _),)):
+                return ast.Chain(_raw(left), node.rest)
+            case ast.Compare(operator, left, right) if operator in _EQUALITIES and _arrow_in(left):
+                return ast.Compare(operator, left, self._as_json(right))
+            case ast.In(operand, items, negated, None) if _arrow_in(operand):
+                return ast.In(operand, tuple(map(self._as_json, items)), negated)
+            case ast.Quantified(operator, left, ast.Cast(ast.Literal(str(text)), ast.TypeName("jsonb")), every):
+                return ast.Quantified(operator, left, array_of(Json(text)), every) if text[0] == "[" else node
+            case ast.Compare() | ast.Between() | ast.In() | ast.Chain(_, (("||" | "@>" | "<@" | "&&", _),)):
+                return self._alike(node)
+            case ast.Case(None, whens, otherwise):
+                tests = tuple([(self.condition(test), result) for test, result in whens])
+                return ast.Case(None, tests, otherwise)
+            case ast.Call(name) if name in _ALTERNATIVES:
+                return self._alike(node)
+            case ast.Call(name, arguments) if "json" not in name and any(map(_arrow_in, arguments)):
+                return self._for_function(node)
+        return node
+
+    def _for_function(self, node: ast.Call) -> ast.Expression:
+        if node.name in AGGREGATES or node.name in WINDOW_FUNCTIONS:
+            return node
+        for sql in (NUMERIC, TEXT) if node.name not in _SPELLING else (TEXT,):
+            placed = self._all_placed(node, sql)
+            if self.types.result(placed, self.reader) is not None:
+                return placed
+        return node
+
+    def _alike(self, node: ast.Expression) -> ast.Expression:
+        """Convert the operands that are JSON to the type of the others."""
+        operands = _operands(node)
+        others = [one for one in operands if not is_json(self.types.of(one)) and one != ast.Literal(None)]
+        if not others or not any(_arrow_in(one) or _listed(one) for one in operands):
+            return node
+        return self._all_placed(node, TEXT if is_quoted(others[0]) else self.types.of(others[0]))
+
+    def _all_placed(self, node: ast.Expression, sql: SqlType) -> ast.Expression:
+        return with_operands(node, lambda one: self._placed(one, sql) if isinstance(one, ast.Expression) else one)
+
+    def _placed(self, node: ast.Expression, sql: SqlType) -> ast.Expression:
+        """Return a member of JSON as a value of this type, or NULL if it has another. Other operands stay."""
+        if sql.element and (listed := _listed(node)):
+            return self.types.cast(array_of(listed), sql)
+        member = _arrow_in(node)
+        if member is None or sql is UNKNOWN or is_json(sql) or sql.element:
+            return node
+        *path, (_, name) = member.rest
+        text = self.types.marked(ast.Chain(member.first, (*path, ("->>", name))), TEXT)
+        if sql.category == "S":
+            return text
+        if sql.category not in "NB":
+            return self.types.cast(text, sql)
+        kind = ast.Literal("number" if sql.category == "N" else "boolean")
+        value = self.types.cast(text, NUMERIC if sql.category == "N" else sql)
+        test = ast.Compare("=", ast.Call("jsonb_typeof", (member,)), kind)
+        return self.types.marked(ast.Case(None, ((test, value),)), self.types.of(value))
+
+    def _as_json(self, node: ast.Expression) -> ast.Expression:
+        if isinstance(node, ast.Literal) and node.value is not None:
+            return self.types.cast(ast.Literal(as_json(node.value)), JSONB)
+        return node if is_json(self.types.of(node)) or is_quoted(node) else self._call("to_jsonb", JSONB, node)
+
+
+def between(source: Dialect, reader: Dialect) -> Translation:
+    if source is reader:
+        return Translation(source, reader)
+    return ToPostgres(source, reader) if reader is POSTGRES else ToKvql(source, reader)
+
+
+def type_named(name: ast.TypeName) -> SqlType:
+    return SQL_TYPES.get(spelling(name.name), UNKNOWN).sized(name.arguments)
+
+
+def _operands(node: ast.Expression) -> list[ast.Expression]:
+    parts: list[Any] = []
+    with_operands(node, lambda one: parts.append(one) or one)  # type: ignore[func-returns-value]  # only collects
+    return [one for one in parts if isinstance(one, ast.Expression)]
+
+
+def _has_subquery(node: ast.Expression) -> bool:
+    return any(isinstance(getattr(node, name), ast.Select) for name in node._fields)
+
+
+def _arrow_in(node: ast.Expression) -> ast.Chain | None:
+    """Return the ``a -> b`` inside a result of ``ToPostgres._member``."""
+    match node:
+        case ast.Call("nullif", (ast.Chain(_, (*_, ("->", _))) as member, ast.Cast(ast.Literal("null")))):
+            return member
+    return None
+
+
+def _raw(node: ast.Expression) -> ast.Expression:
+    return _arrow_in(node) or node
+
+
+def _listed(node: ast.Expression) -> Json | None:
+    """Return the value of a constant that was written as a JSON array."""
+    match node:
+        case ast.Cast(ast.Literal(str(text)), ast.TypeName("jsonb")) if text.startswith("["):
+            return Json.parse(text)
+    return None
+
+
+def _from_zero(position: ast.Expression) -> ast.Expression:
+    """Return KVQL's subscript for one of PostgreSQL, where those below 1 find nothing."""
+    if isinstance(position, ast.Literal) and type(position.value) is int:
+        return ast.Literal(position.value - 1 if position.value > 0 else None)
+    return ast.Case(None, ((ast.Compare(">", position, ast.Literal(0)), chained(position, "-", ast.Literal(1))),))
+
+
+def _from_one(array: ast.Expression, position: ast.Expression) -> ast.Expression:
+    """Return PostgreSQL's subscript for one of KVQL, where negative ones count from the end."""
+    level = 1
+    while isinstance(array, ast.Index):
+        array, level = array.operand, level + 1
+    length = ast.Call("array_length", (array, ast.Literal(level)))
+    if isinstance(position, ast.Literal) and type(position.value) is int:
+        if position.value >= 0:
+            return ast.Literal(position.value + 1)
+        return length if position.value == -1 else chained(length, "-", ast.Literal(-position.value - 1))
+    start = ast.Case(None, ((ast.Compare("<", position, ast.Literal(0)), length),), ast.Literal(0))
+    return chained(chained(start, "+", position), "+", ast.Literal(1))

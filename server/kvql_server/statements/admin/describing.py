@@ -1,0 +1,182 @@
+"""Carry out DESCRIBE, SHOW CREATE TABLE and SHOW TABLES. ``sql.definitions`` prints the texts.
+
+EXPORT and ``kvql copy`` declare a table again from the rows of DESCRIBE, so each is a valid part of a statement.
+Released clients take these rows apart with patterns: keep their form, and put new parts into ``_as_declared``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from datetime import timedelta
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from kvql.dialects import KVQL, Dialect, dialect_of
+from kvql.names import RESERVED, VALUE
+from kvql.result import Notice, Result, ResultColumn
+from kvql.values import Type, display, from_micros, sql_types, timestamp_text
+from kvql_server.catalog.records import ON_NULL, Field, Index, Namespace, Sequence
+from kvql_server.request.context import Call
+from kvql_server.sql.definitions.creation import Creation, sequence_options
+from kvql_server.sql.definitions.printing import Printer, dialect_of_view
+from kvql_server.sql.history import retention
+from kvql_server.statements.admin import sample
+from kvql_server.statements.admin.tables import constraints, sequences
+from kvql_server.statements.admin.tables.schema import Schema
+from kvql_server.statements.key_rule import KEYS
+from kvql_server.transaction import Transaction
+
+DESCRIPTION: Final = tuple([ResultColumn(name, Type.TEXT) for name in ("kind", "name", "value")])
+_TABLES: Final = tuple([ResultColumn(name, Type.TEXT) for name in ("name", "kind", "owner")])
+_STATEMENTS: Final = (ResultColumn("statement", Type.TEXT),)
+Row = tuple[str, str | None, str]
+
+
+async def show_tables(transaction: Transaction, call: Call) -> Result:
+    """Carry out SHOW TABLES: list all that the user may read with SELECT."""
+    rows = [
+        (name, "view" if record.view else "table" if record.fields else "namespace", record.owner)
+        for name, record in await Schema(transaction, call).visible()
+    ]
+    return Result(_TABLES, rows, len(rows))
+
+
+async def show_create(transaction: Transaction, call: Call) -> Result:
+    """Carry out SHOW CREATE TABLE, for the rules of the statement."""
+    name = call.namespace(call.request.show_create.namespace)
+    record = await call.access.existing(transaction, call.principal, name)
+    printer = Printer(name, record, call.dialect)
+    creation = Creation(printer, await _sequences(transaction, call, record), await _tables(transaction, call, record))
+    options = {option: _shown(option, value) for option, value in sorted(record.options.items())}
+    if record.keyed:  # the primary key sets it
+        options.pop(KEYS, None)
+    rows = [(f"{text};",) for text in creation.statements(options)]
+    hint = "it was declared under other rules; kvql copy and EXPORT keep these"
+    notices = [Notice(f"the meaning may change: {doubt}", hint) for doubt in dict.fromkeys(printer.doubts)]
+    return Result(_STATEMENTS, rows, len(rows), notices)
+
+
+async def describe(transaction: Transaction, call: Call) -> Result:
+    """Carry out ``DESCRIBE n``: return the owner, the declared fields, the indexes and the options of a namespace, what
+    its pairs contain, and how far back its history reaches."""
+    command = call.request.describe
+    name = call.namespace(command.namespace)
+    record = await call.access.existing(transaction, call.principal, name)
+    printer, tables = Printer(name, record, call.dialect), await _tables(transaction, call, record)
+    rows: list[Row] = [("owner", None, record.owner)]
+    rows += [("field", one.name, printer.type(one) + " NOT NULL" * one.not_null) for one in record.fields]
+    rows += [("default", one.name, printer.default(one) or "") for one in record.fields if one.default]
+    if record.view is not None:
+        rows.append(("view", None, printer.view(tables)))
+    if record.constrained or record.readers:
+        rows += await _of_table(Schema(transaction, call), printer)
+    rows += [("index", one.name, _index(printer, one)) for one in record.indexes if not one.constraint]
+    comments = [(None, record.comment), *[(field.name, field.comment) for field in record.fields]]
+    rows += [("comment", column, text) for column, text in comments if text]
+    if command.as_declared:
+        rows += _as_declared(name, record, tables)
+    if record.view is None:
+        rows += [("setting", option, _shown(option, value)) for option, value in sorted(record.options.items())]
+        rows += await sample.contents(transaction, call, name)
+        if transaction.abilities.has_history:
+            rows.append(("history", "oldest", await _oldest(transaction, call, name, record)))
+    return Result(DESCRIPTION, rows, len(rows))
+
+
+async def _tables(transaction: Transaction, call: Call, record: Namespace) -> dict[str, Namespace]:
+    """Return the tables of a view that the user may see."""
+    reads = record.view.reads if record.view else ()
+    found = {name: await call.access.find(transaction, call.principal, name) for name in reads}
+    return {name: one for name, one in found.items() if one is not None}
+
+
+async def _sequences(transaction: Transaction, call: Call, record: Namespace) -> dict[str, Sequence]:
+    names = [field.sequence for field in record.fields if field.sequence]
+    found = {name: await call.access.catalog.sequence(transaction, name) for name in names}
+    return {name: one for name, one in found.items() if one is not None}
+
+
+def _as_declared(name: str, record: Namespace, tables: Mapping[str, Namespace]) -> Iterator[Row]:
+    """Yield each index, and each other part that was not declared under KVQL's rules, in its own dialect."""
+
+    def printer(dialect: Dialect) -> Printer:
+        return Printer(name, record, dialect)
+
+    yield KVQL.name, None, ""
+    for index in record.indexes:
+        if not index.constraint:
+            text = "UNIQUE " * index.unique + printer(dialect := dialect_of(index)).index(index)
+            yield dialect.name, f"index {index.name}", text
+    for field in record.fields:
+        if (field.default or field.generated) and (dialect := dialect_of(field)) is not KVQL:
+            yield dialect.name, f"column {field.name}", printer(dialect).expression(field)
+    for constraint in record.constraints:
+        if constraint.check and (dialect := dialect_of(constraint)) is not KVQL:
+            yield dialect.name, f"constraint {constraint.name}", printer(dialect).constraint(constraint)
+    if record.view is not None and (dialect := dialect_of_view(record.view)) is not KVQL:
+        yield dialect.name, "view", printer(dialect).view(tables)
+
+
+def _index(printer: Printer, index: Index) -> str:
+    """Return an index as released clients read it: without DESC, and with ``value.key`` for a column called so."""
+    declared = {field.name for field in printer.record.fields}
+    paths = [(VALUE, *path) if path and path[0] in declared and path[0] in RESERVED else path for path in index.paths]
+    return "UNIQUE " * index.unique + printer.index(replace(index, paths=tuple(paths), descending=()))
+
+
+async def _of_table(schema: Schema, printer: Printer) -> list[Row]:
+    name, record = printer.table, printer.record
+    rows = [row for field in record.fields for row in await _of_field(schema, printer, field)]
+    rows += [("constraint", one.name, printer.constraint(one)) for one in record.constraints]
+    if record.keyed:
+        rows.append(("key", None, "computed from the primary key"))
+    visible = dict(await schema.visible()) if record.children or record.readers else {}
+    children = await constraints.referencing(schema, name)
+    rows += [("referenced by", child, printer.constraint(key)) for child, key in children if child in visible]
+    return rows + [("read by", view, "view") for view in record.readers if view in visible]
+
+
+async def _of_field(schema: Schema, printer: Printer, field: Field) -> list[Row]:
+    if field.generated:
+        return [("generated", field.name, f"GENERATED ALWAYS AS ({printer.expression(field)}) STORED")]
+    if not field.sequence or (sequence := await schema.catalog.sequence(schema.transaction, field.sequence)) is None:
+        return []
+    how = "AUTOINCREMENT" if field.identity == ON_NULL else f"GENERATED {field.identity} AS IDENTITY"
+    rows: list[Row] = [("generated", field.name, how)]
+    if not field.identity:
+        is_own = (sequence.table, sequence.column) == (printer.table, field.name)
+        rows = [("default", field.name, printer.default(field) or "")]
+        if is_own and field.not_null and sql_types.named(field.type).title in sequences.BITS:
+            rows.append(("generated", field.name, "SERIAL"))
+    # the next number would reveal how many rows a user may not read
+    is_hidden = (reach := schema.transaction.reach(printer.table)) is not None and reach.reads is not None
+    last = None if is_hidden else await sequences.last_of(schema, sequence)
+    options = sequence_options(sequence, None if last is None else _following(sequence, last))
+    return [*rows, ("sequence", field.name, f"{printer.namespace(field.sequence)} {options}".rstrip())]
+
+
+def _following(sequence: Sequence, last: int) -> int:
+    number, low, high = last + sequence.increment, sequence.minimum, sequence.maximum
+    if sequence.cycle and not low <= number <= high:
+        return low if sequence.increment > 0 else high
+    return min(max(number, low), high)
+
+
+async def _oldest(transaction: Transaction, call: Call, name: str, record: Namespace) -> str:
+    """Return in words the oldest state of a namespace that AS OF and RESTORE can read now."""
+    if not all(retention.of(record)):
+        return "none is kept"
+    storage, reach = record.storage_of(name), transaction.reach(name)
+    revision, time = await call.engine.find_oldest(storage)
+    if time is None or revision <= record.since:
+        return "the creation of the namespace"
+    if reach is not None and reach.reads is not None:
+        return f"revision {revision}"  # the time may be that of a pair that the user may not read
+    return f"revision {revision}, {timestamp_text(from_micros(time))}"
+
+
+def _shown(option: str, value: Any) -> str:
+    """Return the value of a namespace option as a user would write it, such as ``1h``. Durations are stored in
+    milliseconds."""
+    return display(timedelta(milliseconds=value) if option in ("default_ttl", "history", "max_age") else value)
