@@ -14,6 +14,7 @@ from kvql.errors import Error
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.context import Call, Pages
+from kvql_server.sql.costing import count_steps
 from kvql_server.system.figures import BOUNDS_S, Figures
 from kvql_server.system.logs import logger
 
@@ -82,7 +83,7 @@ def _shape(message: Any, left: list[int]) -> str:
     from kvql_server.sql.expressions.text import text
 
     left[0] -= 1
-    if left[0] < 0 or (isinstance(message, pb.Expression) and len(message.steps) > _STEPS_MAX):
+    if left[0] < 0 or (isinstance(message, pb.Expression) and count_steps(message) > _STEPS_MAX):
         return "…"
     if isinstance(message, pb.Values):
         return "?"

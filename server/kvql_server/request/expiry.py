@@ -7,11 +7,11 @@ from collections.abc import Iterable
 from typing import Final
 
 from kvql.result import ResultColumn
-from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 
 COLUMN: Final = ResultColumn("key.expires_at", Type.TIMESTAMP)
-EXPRESSION: Final = pb.Expression(steps=[pb.Step(op=pb.OP_COLUMN, arity=2)], names=["key", "expires_at"])
+PARTS: Final = ("key", "expires_at")
+"""The name of the column in a statement."""
 
 
 def is_missing(names: Iterable[str]) -> bool:

@@ -24,7 +24,8 @@ from kvql_server.frontends.shared.text import in_turns
 from kvql_server.request import scheduler
 from kvql_server.request.scheduler import FREE_ROUNDS, Scheduler
 from kvql_server.sql.operators.base import Context
-from kvql_server.sql.planning.selects import Select
+from kvql_server.sql.planning import selects
+from kvql_server.sql.planning.clauses import ClauseBinder
 from kvql_server.statements.watching.events import SORTED
 from kvql_server.statements.watching.watcher import Watching
 from kvql_server.system.clock import ManualClock
@@ -385,7 +386,7 @@ def test_others_run_between_the_phases_of_planning(store: Store, monkeypatch: py
         phase = getattr(owner, name)
         monkeypatch.setattr(owner, name, lambda *given, **named: (seen.append(rounds.count), phase(*given, **named))[1])
 
-    for owner, name in ((Select, "__init__"), (Select, "plan"), (Context, "prepare")):
+    for owner, name in ((ClauseBinder, "__init__"), (selects, "plan"), (Context, "prepare")):
         note(owner, name)
     rounds.run(store.carry_out(rounds, 0, "SELECT value, count(*) FROM t WHERE key = 'k0-7' GROUP BY 1"))
     assert 0 < seen[0] < seen[1] < seen[2]

@@ -9,6 +9,8 @@ from typing import Any, Final, NamedTuple
 from kvql import names
 from kvql.codec import decode_values
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.sql.expressions import encoding
+from kvql_server.sql.expressions.decoding import lone
 
 WRITES: Final = ("insert", "update_rows", "delete_rows", "merge")
 
@@ -30,20 +32,20 @@ def as_query(request: pb.Request) -> pb.SelectCommand:
     query = pb.SelectCommand(projections=command.returning)
     query.sources.add(kind=pb.Source.NAMESPACE, name=command.namespace, alias=command.alias)
     if not command.returning:
-        query.projections.add().expression.steps.add(op=pb.OP_JSON_ARRAY)
+        query.projections.add(expression=encoding.applied(pb.OP_JSON_ARRAY, []))
     if not request.HasField("insert") and command.sources:
         query.sources.extend([*command.sources, pb.Source(kind=pb.Source.INNER)])
     for projection in query.projections:
-        if [step.op for step in projection.expression.steps] == [pb.OP_STAR] and query.sources[1:]:
+        if lone(projection.expression, (pb.OP_STAR,)) and query.sources[1:]:
             own = command.alias or command.namespace
-            projection.expression.CopyFrom(pb.Expression(steps=[pb.Step(op=pb.OP_STAR_OF)], names=[names.part(own)]))
+            projection.expression.CopyFrom(encoding.star(names.part(own)))
     return query
 
 
 def targets(written: Sequence[str], declared: Sequence[str]) -> list[pb.Expression]:
     """Return the columns of an INSERT."""
     parts = [[one] if one.startswith('"') else one.split(".") for one in written]
-    return list(map(_column, parts or [[names.part(one)] for one in declared]))
+    return list(map(encoding.column, parts or [[names.part(one)] for one in declared]))
 
 
 def places(request: pb.Request, declared: Sequence[str]) -> Iterator[Place]:
@@ -66,8 +68,4 @@ def places(request: pb.Request, declared: Sequence[str]) -> Iterator[Place]:
 def _assigned(condition: pb.Expression, assignments: Iterable[pb.Assignment] = ()) -> Iterator[Place]:
     yield Place(None, condition)
     for one in assignments:
-        yield Place(_column(one.path) if one.path else one.target, one.expression)
-
-
-def _column(parts: Sequence[str]) -> pb.Expression:
-    return pb.Expression(steps=[pb.Step(op=pb.OP_COLUMN, arity=len(parts))], names=parts)
+        yield Place(encoding.column(one.path) if one.path else one.target, one.expression)

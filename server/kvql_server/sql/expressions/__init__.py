@@ -1,7 +1,7 @@
 """Compile the expressions of a statement to Python functions.
 
-A client sends an expression as a flat list of steps. A step is an operand or an operator, and the operands come before
-their operator: ``1 + 2`` is sent as 1, 2, +. The module ``trees`` checks the steps and makes a tree of them. The class
+A client sends an expression as a flat list of steps. The module ``decoding`` checks the steps and makes ``trees`` of
+them, and ``encoding`` writes steps. Apart from these and ``sql.costing``, no module reads the flat list. The class
 ``Builder`` translates each node after its operands to Python code. A result is an ``Item``: a piece of Python
 code, and what is known about its value before any row is read, such as its type. The class ``Scope`` finds out which
 column or field a name means.
@@ -12,13 +12,13 @@ The module ``conditions`` translates comparisons and logic, and ``values`` all o
 once. These functions call those in ``runtime`` and ``library``.
 """
 
+from kvql_server.sql.costing import costs
 from kvql_server.sql.expressions.builder import Builder
 from kvql_server.sql.expressions.conditions import condition_of, like_path
 from kvql_server.sql.expressions.generated import change_function, notices, page_function, test_function
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.runtime import compiled_like
-from kvql_server.sql.expressions.scope import Scope, projected
-from kvql_server.sql.expressions.steps import costs, has_aggregate
+from kvql_server.sql.expressions.scope import Scope
 
 __all__ = [
     "Builder",
@@ -28,10 +28,8 @@ __all__ = [
     "compiled_like",
     "condition_of",
     "costs",
-    "has_aggregate",
     "like_path",
     "notices",
     "page_function",
-    "projected",
     "test_function",
 ]

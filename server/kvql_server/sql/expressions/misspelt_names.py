@@ -14,9 +14,11 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.sql.costing import count_steps
+from kvql_server.sql.expressions.decoding import nodes_of
 from kvql_server.sql.expressions.items import NEGATED, PLACE
 from kvql_server.sql.expressions.library.functions import TAKE_NULL
-from kvql_server.sql.expressions.trees import Node, nodes_of
+from kvql_server.sql.expressions.trees import Node
 
 TRUE, FALSE, NULL = 1, 2, 4
 """The possible results of an operand. Each is one bit, so that a single integer can hold several of them. A value such
@@ -51,7 +53,7 @@ def mentions(expression: pb.Expression, wanted: int) -> Iterator[Mention]:
     """Yield every name in an expression, beginning with the last one. ``wanted`` says which results of the expression
     (TRUE, FALSE, NULL) have an effect."""
     waiting: list[tuple[int, tuple[str | int, ...]]] = [(wanted, ())]
-    for node in reversed(nodes_of(expression, 0) if expression.steps else []):
+    for node in reversed(nodes_of(expression, 0) if count_steps(expression) else []):
         wanted, inside = waiting.pop()
         if node.op == pb.OP_COLUMN:
             yield Mention(tuple(node.parts), inside, node.at - 1, bool(wanted & NULL))

@@ -9,7 +9,7 @@ fields called ``key`` and ``value`` hide those of the pair, which are always ``k
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Final, NamedTuple, TypeAlias, TypeVar
@@ -17,13 +17,10 @@ from typing import Final, NamedTuple, TypeAlias, TypeVar
 from kvql import errors, names
 from kvql.errors import Error
 from kvql.names import CLOCKS, RESERVED, listed, nearest, short
-from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field
-from kvql_server.sql.expressions.items import names_of
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, VALUE_TYPE, OperandType, of_type
-from kvql_server.sql.expressions.steps import STARS
 
 T = TypeVar("T")
 ARRAY: Final = "array"
@@ -235,14 +232,14 @@ class Scope:
         """Return whether the namespace has a declared field of this name."""
         return self._field(name) is not None
 
-    def star(self, qualifier: str = "") -> list[tuple[str, pb.Expression]]:
-        """Return the names and expressions of the columns that ``*`` stands for, or ``orders.*`` if ``qualifier`` is
-        ``orders``. Raise error 42P01 if the statement does not read this namespace."""
+    def star(self, qualifier: str = "") -> list[tuple[str, list[str]]]:
+        """Return the columns that ``*`` stands for, or ``orders.*`` if ``qualifier`` is ``orders``. Each has its name
+        in a result, and the parts of its name in a statement. Raise 42P01 if this namespace is not read."""
         if qualifier.lower() in self.qualifiers:
-            return star(self.fields, qualifier)
+            return _columns(self.fields, qualifier)
         if qualifier and names.exact(qualifier) != self.namespace:
             raise self.unread(qualifier, [self.namespace or ""])
-        return star(self.fields)
+        return _columns(self.fields)
 
     def unread(self, qualifier: str, known: Sequence[str]) -> Error:
         """Return the error 42P01 for ``qualifier.*``. ``known`` are the namespaces that the statement reads."""
@@ -273,13 +270,10 @@ def source_of(columns: Columns, found: Found) -> tuple[str, Type | None]:
     return (f"({code} if {found.entry} is not None else None)" if found.nullable else code), kind
 
 
-def star(fields: Sequence[Field], qualifier: str = "") -> list[tuple[str, pb.Expression]]:
-    """Return the names and expressions of the columns of a namespace with these declared fields. The expressions begin
-    with ``qualifier``, if it is not empty."""
+def _columns(fields: Sequence[Field], qualifier: str = "") -> list[tuple[str, list[str]]]:
     shown = [(one.name, names.part(one.name)) for one in fields] or [("key", "key"), ("value", "value")]
     before = [qualifier] if qualifier else []
-    step = pb.Step(op=pb.OP_COLUMN, arity=1 + len(before))
-    return [(name, pb.Expression(steps=[step], names=[*before, part])) for name, part in shown]
+    return [(name, [*before, part]) for name, part in shown]
 
 
 def without(columns: Sequence[tuple[str, T]], excluded: Sequence[str]) -> Sequence[tuple[str, T]]:
@@ -294,28 +288,3 @@ def without(columns: Sequence[tuple[str, T]], excluded: Sequence[str]) -> Sequen
     if excluded and removed.issuperset(own):
         raise errors.error(errors.SYNTAX, "EXCLUDE leaves no column")
     return [column for column in columns if column[0] not in removed]
-
-
-def projected(
-    projections: Iterable[pb.Projection], scope: Scope, base: int = 0
-) -> Iterator[tuple[str, pb.Expression, int]]:
-    """Yield the name and the expression of each result column, and the number of expression steps (operators, constants
-    and names) before it in the statement. A ``*`` is replaced by the columns that it stands for. ``base`` is the number
-    of steps before the first column."""
-    for projection in projections:
-        expression = projection.expression
-        step = expression.steps[0] if len(expression.steps) == 1 else None
-        if step is not None and step.op in STARS:
-            qualifier = "" if step.op == pb.OP_STAR else names_of(expression.names, step.argument, 1)[0]
-            try:
-                if step.arity > 1:
-                    raise errors.error(errors.NOT_SUPPORTED, "only SELECT can make a column of each field")
-                columns = without(scope.star(qualifier), projection.excluded)
-            except Error as e:
-                e.item, e.part = base + 1, pb.PART_STEP
-                raise
-            for name, column in columns:
-                yield name, column, base
-        else:
-            yield projection.name, expression, base
-        base += len(expression.steps)

@@ -9,6 +9,8 @@ from typing import Any, Final
 from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, literal
+from kvql_server.sql.costing import count_steps
+from kvql_server.sql.expressions.decoding import nodes_of
 from kvql_server.sql.expressions.items import (
     AS_WRITTEN,
     DESCENDING,
@@ -25,7 +27,7 @@ from kvql_server.sql.expressions.items import (
     WITHIN_GROUP,
 )
 from kvql_server.sql.expressions.library.arrays import is_array, items_of
-from kvql_server.sql.expressions.trees import Node, nodes_of, reduced
+from kvql_server.sql.expressions.trees import Node, reduced
 
 TEXT_MAX: Final = 1_000
 """The maximum length, in characters, of an expression that is shown to the user. Longer text is cut."""
@@ -55,7 +57,7 @@ def text(
     """Return an expression as KVQL text, and cut it if it is long. ``subqueries`` are the subqueries that it
     contains. Without ``with_values``, each constant is a question mark."""
     if isinstance(expression, pb.Expression):
-        if not expression.steps:
+        if not count_steps(expression):
             return ""
         expression = nodes_of(expression, with_values=with_values)[-1]
 

@@ -1,4 +1,4 @@
-"""Hold expressions as trees. ``nodes_of`` makes them from the steps that a client sends.
+"""Hold expressions as trees. The module ``decoding`` makes them from the steps that a client sends.
 
 A planner resolves the names in a tree, so that it can take the tree apart and move the parts. Such a tree reads
 *slots*: the columns of the batches that pass between the operators of a query. In generated code, ``e`` is
@@ -19,7 +19,7 @@ from kvql.values import Json, Type
 from kvql_server.sql.expressions.items import EVERY, HAS_ELSE, HAS_OPERAND, NEGATED, OR_FIELD, Item, malformed, names_of
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, OperandType
 from kvql_server.sql.expressions.scope import ARRAY, Columns, Found, source_of
-from kvql_server.sql.expressions.steps import NAMED, QUERIES, operands
+from kvql_server.sql.expressions.steps import operands
 from kvql_server.sql.expressions.subquery_results import single
 
 if TYPE_CHECKING:
@@ -29,6 +29,10 @@ T = TypeVar("T")
 AGGREGATE, WINDOW, ROWS, SUBQUERY, VOLATILE = (1 << bit for bit in range(5))
 """Kinds of nodes that a planner treats specially. ROWS is a function that returns rows, and a VOLATILE function has
 another result each time."""
+STARS: Final = frozenset({pb.OP_STAR, pb.OP_STAR_OF})
+QUERIES: Final = frozenset({pb.OP_SUBQUERY, pb.OP_EXISTS, pb.OP_ARRAY_OF, pb.OP_ROWS})
+NAMED: Final = frozenset({pb.OP_COLUMN, pb.OP_CALL, pb.OP_CAST, pb.OP_FIELD})
+NO_OPERANDS: Final = STARS | QUERIES | {pb.OP_CONSTANT, pb.OP_COLUMN}
 _COLUMN: Final = pb.Step(op=pb.OP_COLUMN, arity=1)
 
 
@@ -275,6 +279,13 @@ def rebuilt(root: Node, enters: Callable[[Node], object], change: Callable[[Node
 def terms_of(node: Node, op: int = pb.OP_AND) -> list[Node]:
     """Return the parts of a condition that are joined by ``op``."""
     return [one for one in walk([node], lambda one: one.op == op) if one.op != op]
+
+
+def without_casts(node: Node) -> Node:
+    """Return the operand inside any casts whose types have no arguments."""
+    while node.op == pb.OP_CAST and len(node.children) == 1:
+        [node] = node.children
+    return node
 
 
 def of_slot(builder: Builder, slot: Slot, code: str) -> Item:

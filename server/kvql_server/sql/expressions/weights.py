@@ -7,8 +7,9 @@ from typing import Any, Final
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
+from kvql_server.sql.costing import LONG
 from kvql_server.sql.expressions.items import Item
-from kvql_server.sql.expressions.steps import LONG, NO_OPERANDS
+from kvql_server.sql.expressions.trees import NO_OPERANDS
 
 _LIGHT: Final = NO_OPERANDS | {
     pb.OP_AND, pb.OP_OR, pb.OP_NOT, pb.OP_IS_NULL, pb.OP_IS_MISSING, pb.OP_BETWEEN, pb.OP_STARTS_WITH, pb.OP_CASE,

@@ -25,7 +25,8 @@ from kvql_server.engines.sizes import pair_bytes
 from kvql_server.model.key_ranges import Reach
 from kvql_server.request import time_slices
 from kvql_server.request.context import SUBQUERIES_MAX, Call, Work
-from kvql_server.sql.expressions import Builder, Scope, costs
+from kvql_server.sql.costing import costs, count_steps
+from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.access_path import Path
 from kvql_server.sql.history import retention
 from kvql_server.sql.reading import pairs
@@ -267,7 +268,7 @@ async def as_of(
             revision, time = await _revision_at(transaction, call, namespace, record, value)
     except Error as e:
         if not e.item:
-            e.item, e.part = base + len(program.steps), pb.PART_STEP
+            e.item, e.part = base + count_steps(program), pb.PART_STEP
         raise
     since = record.since
     if since:

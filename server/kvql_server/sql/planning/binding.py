@@ -11,13 +11,15 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.names import RESERVED, ROW_FUNCTIONS, exact
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.sql.costing import count_steps
+from kvql_server.sql.expressions.decoding import nodes_of, nodes_with
 from kvql_server.sql.expressions.items import OR_FIELD, malformed
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.aggregates import AGGREGATES
 from kvql_server.sql.expressions.scope import ARRAY
-from kvql_server.sql.expressions.steps import QUERIES
 from kvql_server.sql.expressions.trees import (
     AGGREGATE,
+    QUERIES,
     ROWS,
     SUBQUERY,
     VOLATILE,
@@ -25,7 +27,6 @@ from kvql_server.sql.expressions.trees import (
     Node,
     blamed,
     mark_negated,
-    nodes_of,
     walk,
 )
 from kvql_server.sql.operators.base import Context
@@ -106,7 +107,7 @@ class Binder:
     ) -> Node:
         """Return the tree of an expression. ``base`` is the number of steps before it in the statement. With
         ``groups``, it refers to groups, except inside aggregates."""
-        self.count(len(expression.steps))
+        self.count(count_steps(expression))
         nodes, outside = nodes_of(expression, base), self.is_negated
         if self._builder.writes:
             self._builder.constants.is_reusable &= not mark_negated(nodes)
@@ -172,7 +173,7 @@ class Binder:
             if self.parameter is not None and (parameter := self.parameter(node)) is not None:
                 return parameter
         elif step.op == pb.OP_STAR_OF:
-            [name] = node.parts
+            name = node.parts[0]
             names.star(name)  # it has the error for an unknown name
             return names.row(name, is_star=True) or node
         elif step.op in QUERIES:
@@ -252,8 +253,10 @@ class Aliases:
         """Each name that was read as an alias, with its tree."""
 
     def add(self, name: str, expression: pb.Expression, node: Node) -> None:
-        reads = {expression.names[one.argument] for one in expression.steps if one.op == pb.OP_COLUMN and one.arity < 2}
-        self._folded.setdefault(name.lower(), self._exact.setdefault(name, _Alias(node, len(expression.steps), reads)))
+        reads = {one.parts[0] for one in nodes_with(expression, (pb.OP_COLUMN,)) if len(one.parts) == 1}
+        self._folded.setdefault(
+            name.lower(), self._exact.setdefault(name, _Alias(node, count_steps(expression), reads))
+        )
 
     def named(self, part: str) -> _Alias | None:
         return self._exact.get(exact(part)) or self._folded.get(exact(part).lower())

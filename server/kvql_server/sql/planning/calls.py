@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from datetime import timedelta
 from decimal import Decimal
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
@@ -35,11 +35,11 @@ from kvql_server.sql.operators.aggregation import Aggregate, Call
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.rows import Filter
 from kvql_server.sql.operators.sorting import Sort, SortKey
-from kvql_server.sql.operators.sources import Count, Scan
+from kvql_server.sql.operators.sources import Count, Given, Scan
 from kvql_server.sql.operators.windows import End, Frame, Window
 from kvql_server.sql.planning.binding import refuse
 from kvql_server.sql.planning.flow import Flow
-from kvql_server.sql.planning.names import Names, Pairs
+from kvql_server.sql.planning.names import Names, Nest, Pairs
 from kvql_server.sql.reading.pushdown import Pushed, is_copied
 
 _CHOOSING: Final = frozenset({"min", "max", "mode", "percentile_disc"})
@@ -57,17 +57,64 @@ def group(
 ) -> None:
     """Add the operator for GROUP BY ``keys``, which are None without this clause. ``later`` are the expressions that
     are computed for each group. ``sets`` has the identities of the keys in each grouping set."""
-    context, nest = flow.context, names.nest
-    nodes, grouped = calls_in(later, AGGREGATE), {key.identity for key in keys or ()}
-    always = grouped.intersection(*sets)
-    whole = [one for one in names.members if isinstance(one, Pairs) and one.is_decided_by(always)]
-    carried = [*nest.slots, *[slot for one in whole for slot in one.slots]]
-    found = walk(later, lambda one: not one.kind & AGGREGATE)
+    aggregates = calls_in(later, AGGREGATE)
+    by = keys or ()
+    grouped = {key.identity for key in by}
+    carried = _carried_slots(names, grouped.intersection(*sets))
+    marks = _calls_of_grouping(later, grouped)
+    _check_aggregates(aggregates, names.nest)
+    flow.expand(by)
+    source = flow.last
+    slots = flow.slots([*by, *[value for node in aggregates for value in _inputs(flow, node)]])[: len(by)]
+    _check_grouped(later, grouped | {one.identity for one in marks}, frozenset(carried))
+    calls = [_call(flow, node) for node in aggregates]
+    if sets or marks:
+        slots = _add_grouping_sets(flow, _Groups(by, calls, carried, names.nest), marks, sets or [grouped])
+    elif keys is not None:
+        _add_aggregate(flow, _Groups(by, calls, carried, names.nest), slots, source, is_whole=False)
+    elif not _add_count(flow, calls):
+        calls = _read_only_extremes(flow, source, calls)
+        _add_aggregate(flow, _Groups(by, calls, carried, names.nest), slots, source, is_whole=True)
+    flow.group_slots = frozenset(carried)
+    _offer_results(flow, [*by, *marks], slots, marks, calls)
+
+
+class _Groups(NamedTuple):
+    """The keys and the aggregates of a query. ``carried`` are the slots that have one value in each group."""
+
+    keys: Sequence[Node]
+    calls: list[Call]
+    carried: list[Slot]
+    nest: Nest
+
+    @property
+    def number(self) -> list[Slot]:
+        """In a subquery that reads outer values: the slot that tells the outer rows apart."""
+        return [self.nest.number] if self.nest.number and self.nest.imports else []
+
+    @property
+    def outer(self) -> Given | None:
+        return self.nest.outer if self.nest.imports else None
+
+
+def _carried_slots(names: Names, keys: set[int]) -> list[Slot]:
+    """Return the slots that can be read after GROUP BY: outer values, and tables whose primary key is in ``keys``."""
+    whole = [one for one in names.members if isinstance(one, Pairs) and one.is_decided_by(keys)]
+    return [*names.nest.slots, *[slot for one in whole for slot in one.slots]]
+
+
+def _calls_of_grouping(nodes: Sequence[Node], keys: set[int]) -> list[Node]:
+    """Return the different calls of ``grouping``. Raise 42803 unless their arguments are among the ``keys``."""
+    found = walk(nodes, lambda one: not one.kind & AGGREGATE)
     marks = list({one.identity: one for one in found if one.op == pb.OP_CALL and one.name == "grouping"}.values())
     for mark in marks:
-        if not 0 < len(mark.children) < 32 or any(one.identity not in grouped for one in mark.children):
+        if not 0 < len(mark.children) < 32 or any(one.identity not in keys for one in mark.children):
             message = "arguments to GROUPING must be 1 to 31 expressions of GROUP BY"
             raise blamed(errors.error(errors.GROUPING, message), mark)
+    return marks
+
+
+def _check_aggregates(nodes: Sequence[Node], nest: Nest) -> None:
     for node in nodes:
         if any(child.contains & AGGREGATE for child in node.children):
             raise blamed(errors.error(errors.GROUPING, "aggregate function calls cannot be nested"), node)
@@ -76,43 +123,70 @@ def group(
             hint = "give the subquery a source of its own: (SELECT max(x.total) FROM orders AS x)"
             message = "an aggregate in a subquery cannot have only columns of the outer query"
             raise blamed(errors.error(errors.NOT_SUPPORTED, message, hint=hint), node)
-    flow.expand(keys or ())
-    source = flow.last
-    slots = flow.slots([*(keys or ()), *[value for node in nodes for value in _inputs(flow, node)]])[: len(keys or ())]
-    _check_grouped(later, grouped | {one.identity for one in marks}, frozenset(carried))
-    calls, scan = [_call(flow, node) for node in nodes], flow.last
-    number = [nest.number] if nest.number and nest.imports else []
-    outer = nest.outer if nest.imports else None
-    if sets or marks:
-        from kvql_server.sql.operators.grouping_sets import GrandTotals, Repeat
 
-        each = _keys_of_sets(flow, keys or (), marks, sets or [grouped])
-        groups = Aggregate(Repeat(flow.last, each), [*number, *each[0]], calls, carried, is_whole=False, outer=outer)
-        groups.detail = f"by {context.text(keys or ())}"
-        flow.last, keys, slots = GrandTotals(groups, each, outer), [*(keys or ()), *marks], [*each[0]][:-1]
-    elif (
-        keys is None
-        and context.call.written is None
-        and isinstance(scan, Scan)
-        and scan.is_whole
-        and not any(call.reads for call in calls)
-    ):
-        flow.last = Count(context, scan.table, [call.result for call in calls])
-    else:
-        if keys is None and calls and all(call.name in ("min", "max") for call in calls):
-            from kvql_server.sql.planning.extremes import ends
 
-            if (rows := ends(source, calls)) is not None:
-                calls = [call._replace(arguments=[slot]) for call, slot in zip(calls, rows.added, strict=True)]
-                flow.last, rows.name = rows, ""
-        flow.last = Aggregate(flow.last, [*number, *slots], calls, carried, is_whole=keys is None, outer=outer)
-        if outer is None and not number:
-            _push_down(source, keys or (), flow.last)
-        shown = ", ".join(sorted({call.name for call in calls})) or "no aggregates"
-        flow.last.detail = shown if keys is None else f"by {context.text(keys)}: {shown}"
-    flow.group_slots = frozenset(carried)
-    flow.known = {key.identity: slot for key, slot in zip(keys or (), slots, strict=True)}
-    context.results |= {mark.identity: flow.known[mark.identity] for mark in marks}
+def _add_grouping_sets(flow: Flow, groups: _Groups, marks: Sequence[Node], sets: Sequence[set[int]]) -> list[Slot]:
+    """Group the rows once for each set. Return the slots of the keys, followed by those of the ``marks``."""
+    from kvql_server.sql.operators.grouping_sets import GrandTotals, Repeat
+
+    each = _keys_of_sets(flow, groups.keys, marks, sets)
+    slots = [*each[0]]
+    aggregate = Aggregate(
+        Repeat(flow.last, each),
+        [*groups.number, *slots],
+        groups.calls,
+        groups.carried,
+        is_whole=False,
+        outer=groups.outer,
+    )
+    aggregate.detail = f"by {flow.context.text(groups.keys)}"
+    flow.last = GrandTotals(aggregate, each, groups.outer)
+    return slots[:-1]  # the last one has the number of the set
+
+
+def _add_count(flow: Flow, calls: Sequence[Call]) -> bool:
+    """Ask the store for the number of pairs in a namespace, if the calls need nothing else. Return True if so."""
+    scan = flow.last
+    if flow.context.call.written is not None or not isinstance(scan, Scan) or not scan.is_whole:
+        return False
+    if any(call.reads for call in calls):
+        return False
+    flow.last = Count(flow.context, scan.table, [call.result for call in calls])
+    return True
+
+
+def _read_only_extremes(flow: Flow, source: Operator, calls: list[Call]) -> list[Call]:
+    """If all calls are ``min`` or ``max``, try to read only the ends of indexes. Return the calls for the new rows."""
+    if not calls or any(call.name not in ("min", "max") for call in calls):
+        return calls
+    from kvql_server.sql.planning.extremes import ends
+
+    rows = ends(source, calls)
+    if rows is None:
+        return calls
+    rows.name = ""
+    flow.last = rows
+    return [call._replace(arguments=[slot]) for call, slot in zip(calls, rows.added, strict=True)]
+
+
+def _add_aggregate(flow: Flow, groups: _Groups, slots: Sequence[Slot], source: Operator, *, is_whole: bool) -> None:
+    """Group the rows by ``slots``. ``source`` has the rows before keys and arguments are computed."""
+    aggregate = Aggregate(
+        flow.last, [*groups.number, *slots], groups.calls, groups.carried, is_whole=is_whole, outer=groups.outer
+    )
+    flow.last = aggregate
+    if groups.outer is None:
+        _push_down(source, groups.keys, aggregate)
+    shown = ", ".join(sorted({call.name for call in groups.calls})) or "no aggregates"
+    aggregate.detail = shown if is_whole else f"by {flow.context.text(groups.keys)}: {shown}"
+
+
+def _offer_results(
+    flow: Flow, keys: Sequence[Node], slots: Sequence[Slot], marks: Sequence[Node], calls: Sequence[Call]
+) -> None:
+    """Let later expressions find the keys of a group in ``slots``, and the results of its calls."""
+    flow.known = {key.identity: slot for key, slot in zip(keys, slots, strict=True)}
+    flow.context.results |= {mark.identity: flow.known[mark.identity] for mark in marks}
     flow.known |= {call.node.identity: call.result for call in calls}
     _finish(flow, calls)
 

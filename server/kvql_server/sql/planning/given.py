@@ -14,10 +14,10 @@ from kvql import codec, errors
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import Page
-from kvql_server.sql.expressions.items import names_of
+from kvql_server.sql.costing import count_steps, uses_only
+from kvql_server.sql.expressions.decoding import nodes_of, nodes_with
 from kvql_server.sql.expressions.library.operand_types import OperandType
-from kvql_server.sql.expressions.steps import QUERIES
-from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, WINDOW, Node, Slot, blamed, nodes_of
+from kvql_server.sql.expressions.trees import AGGREGATE, QUERIES, ROWS, WINDOW, Node, Slot, blamed
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.rows import Distinct
 from kvql_server.sql.operators.sources import Scan
@@ -90,9 +90,9 @@ def _seen_in(clauses: Sequence[Clause], names: Names, target: Pairs) -> dict[tup
     """Return the types of the fields that the statement reads before it changes a document."""
     out: dict[tuple[str, ...], OperandType | None] = {}
     for expression in [one.expression for one in clauses if not one.is_after and not _only_counts(one.expression)]:
-        for step in [step for step in expression.steps if step.op == pb.OP_COLUMN]:
+        for column in nodes_with(expression, (pb.OP_COLUMN,)):
             with suppress(Error):  # the statement reports wrong names itself
-                one = names.find(names_of(expression.names, step.argument, step.arity or 1)).reference
+                one = names.find(column.parts).reference
                 if one is not None and one.slot is target.entries and one.found.seen is not None:
                     out[one.found.path] = one.found.seen
     return out
@@ -101,15 +101,15 @@ def _seen_in(clauses: Sequence[Clause], names: Names, target: Pairs) -> dict[tup
 def _only_counts(expression: pb.Expression) -> bool:
     """Return whether an expression is like ``n + 1``. It needs no types, so its statement can be prepared."""
     plain = (pb.OP_COLUMN, pb.OP_CONSTANT, pb.OP_ADD, pb.OP_SUBTRACT, pb.OP_MULTIPLY)
-    return codec.TEXT not in expression.constants.types and all(step.op in plain for step in expression.steps)
+    return codec.TEXT not in expression.constants.types and uses_only(expression, plain)
 
 
 def _operands_in(planner: Planner, clause: Clause, names: Names, target: Pairs | None) -> dict[Hashable, Node]:
     out: dict[Hashable, Node] = {}
     expression, base, is_after = clause
-    planner.binder.count(len(expression.steps))
+    planner.binder.count(count_steps(expression))
     planner.binder.bound.append(bound := Bound(expression, base, {}))
-    for at, written in enumerate(nodes_of(expression, base, with_values=False) if expression.steps else ()):
+    for at, written in enumerate(nodes_of(expression, base, with_values=False) if count_steps(expression) else ()):
         step, parts = written.step, written.parts
         is_state = len(parts) > 1 and parts[0].lower() in ("old", "new") and not names.member(parts[0])
         try:

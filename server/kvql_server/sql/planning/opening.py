@@ -16,7 +16,9 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Field, Namespace, as_it_was
 from kvql_server.engines.errors import Unusual
 from kvql_server.request.context import SUBQUERIES_MAX, Call
-from kvql_server.sql.expressions.steps import QUERIES, expressions_of, steps_of
+from kvql_server.sql.costing import count_steps, expressions_of, steps_of
+from kvql_server.sql.expressions import encoding
+from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.history import as_of
 from kvql_server.sql.operators.tables import Table
 from kvql_server.transaction import Transaction
@@ -46,7 +48,7 @@ _OF_CATALOG: Final = (
     "has_",
 )
 _OF_SESSION: Final = ("pg_typeof", "pg_notify", "pg_advisory", "pg_backend")
-STAR: Final = pb.Projection(expression=pb.Expression(steps=[pb.Step(op=pb.OP_STAR)]))
+STAR: Final = pb.Projection(expression=encoding.star())
 READ: Final = (pb.Source.NAMESPACE, pb.Source.HISTORY)
 
 
@@ -208,11 +210,14 @@ async def opened(
 async def _load_catalog(transaction: Transaction, call: Call, expressions: Iterable[pb.Expression]) -> None:
     """Read the catalog if a function or a cast needs it."""
     for one in expressions:
-        found = {
-            at for at, name in enumerate(one.names) if name.startswith(_OF_CATALOG) and not name.startswith(_OF_SESSION)
-        }
-        if found and any(step.argument in found and step.op in (pb.OP_CALL, pb.OP_CAST) for step in one.steps):
+        if any(map(_is_of_catalog, one.names)) and any(
+            _is_of_catalog(node.name) for node in nodes_with(one, (pb.OP_CALL, pb.OP_CAST))
+        ):
             await _schemas(call).load(transaction, call)
+
+
+def _is_of_catalog(name: str) -> bool:
+    return name.startswith(_OF_CATALOG) and not name.startswith(_OF_SESSION)
 
 
 async def _computed(transaction: Transaction, call: Call, name: str) -> Computed | None:
@@ -241,8 +246,7 @@ def _view(record: Namespace, commands: list[pb.SelectCommand], widths: dict[int,
     assert record.view is not None
     request, first = pb.Request.FromString(a2b_base64(record.view.query)), len(commands)
     for command in (request.select, *request.queries):
-        for step in [step for one in expressions_of(command) for step in one.steps if step.op in QUERIES]:
-            step.argument += first
+        encoding.renumber_subqueries(command, lambda index: index + first)
         for source in command.sources:
             source.query += first
         command.named[:] = [index + first for index in command.named]
@@ -278,8 +282,8 @@ async def _table(
     command, namespace = query.command, call.namespace(source.name)
     reader: as_of.Reader = transaction
     if source.kind == pb.Source.HISTORY or command.HasField("as_of"):
-        moment = command.as_of.revision.steps or command.as_of.timestamp.steps
-        before = query.base + steps_of(command) - len(moment)
+        moment = count_steps(command.as_of.revision) or count_steps(command.as_of.timestamp)
+        before = query.base + steps_of(command) - moment
         is_history = source.kind == pb.Source.HISTORY
         reader = await as_of.of_select(transaction, call, namespace, record, command, before, history=is_history)
         closing.callback(reader.close)

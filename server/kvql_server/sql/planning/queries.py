@@ -12,17 +12,19 @@ from typing import Any, Final
 from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.context import Call
+from kvql_server.sql.costing import steps_of
+from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.items import malformed
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE
-from kvql_server.sql.expressions.steps import QUERIES, expressions_of, steps_of
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.rows import Append, Distinct, Subtract
 from kvql_server.sql.operators.sources import Given, Named, Recursion, Shared
 from kvql_server.sql.operators.subqueries import Subquery
+from kvql_server.sql.planning import selects
 from kvql_server.sql.planning.binding import Binder, Planned
+from kvql_server.sql.planning.clauses import ClauseBinder
 from kvql_server.sql.planning.names import Names, Nest, Pairs
 from kvql_server.sql.planning.opening import STATEMENT, Query
-from kvql_server.sql.planning.selects import Select
 from kvql_server.sql.planning.sources import SET_OPERATIONS, Plan, renamed
 from kvql_server.transaction import Transaction
 
@@ -68,7 +70,7 @@ class Planner:
         self.fields_first = False
         """Whether a field hides an alias of the same name, as in PostgreSQL."""
         self._definitions: dict[int, _Definition] = {}
-        self._bound: Select | None = None
+        self._bound: ClauseBinder | None = None
         self._planned: set[int] = set()
         self._shapes: dict[int, int] = {}
         self._texts: dict[bytes, int] = {}
@@ -93,7 +95,7 @@ class Planner:
         nest.outer.is_volatile |= volatile != self.binder.volatile
         return plan
 
-    def _bind(self, index: int, nest: Nest, outer: Names | None) -> Select:
+    def _bind(self, index: int, nest: Nest, outer: Names | None) -> ClauseBinder:
         query = self.queries.get(index)
         if query is None and len(self.queries) == 1:
             raise errors.error(errors.NOT_SUPPORTED, "a subquery is not supported without the list of queries")
@@ -106,10 +108,10 @@ class Planner:
         self.binder.count(1 + len(query.command.named))
         for named in query.command.named:
             self._definitions[named] = _Definition(outer)
-        return Select(self, index, query, nest, outer)
+        return ClauseBinder(self, index, query, nest, outer)
 
-    def _finish(self, select: Select, index: int, nest: Nest) -> Plan:
-        plan = select.plan(is_ordered=not nest.imports)
+    def _finish(self, select: ClauseBinder, index: int, nest: Nest) -> Plan:
+        plan = selects.plan(select.clauses(), is_ordered=not nest.imports)
         self._depth -= 1
         self._planned.add(index)
         return plan
@@ -134,8 +136,7 @@ class Planner:
             self._shapes[index] = 0  # in a damaged request, a query can name itself
             if index in self._planned and steps_of(self.queries[index].command) <= _COMPARED_STEPS_MAX:
                 command.CopyFrom(self.queries[index].command)
-                for step in [step for one in expressions_of(command) for step in one.steps if step.op in QUERIES]:
-                    step.argument = self._shape(step.argument)
+                encoding.renumber_subqueries(command, self._shape)
                 for source in [one for one in command.sources if one.kind in (pb.Source.QUERY, pb.Source.LATERAL)]:
                     source.query = self._shape(source.query)
                 text = b"query" + command.SerializeToString(deterministic=True)

@@ -7,13 +7,13 @@ from copy import copy
 from typing import Any, Final
 
 from kvql import errors
-from kvql.codec import decode_values
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.json_text import is_object
 from kvql.values.sql_types import named
 from kvql_server.request.context import Call
-from kvql_server.sql.expressions.items import names_of
+from kvql_server.sql.expressions import encoding
+from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.library import arrays, casts
 from kvql_server.sql.expressions.library.operand_types import AS_JSON_TYPE, of_type
 from kvql_server.sql.expressions.trees import Node, blamed
@@ -26,25 +26,30 @@ _NAMES: Final = ("json_to_record", "jsonb_to_record", "json_to_recordset", "json
 
 async def with_definitions(transaction: Transaction, call: Call, source: pb.Source) -> pb.Source:
     """Turn ``jsonb_populate_record(NULL::t, x)`` into ``jsonb_to_record(x)`` with the columns of the table ``t``."""
-    made = copy(source)
-    steps, names = made.expressions[0].steps, made.expressions[0].names
-    name = names_of(names, steps[-1].argument, 1)[0] if steps else ""
+    root = tree_of(source.expressions[0], 0)
+    name = root.name
     if name.replace("populate", "to") not in _NAMES:
         return source
-    is_cast = [one.op for one in steps[:2]] == [pb.OP_CONSTANT, pb.OP_CAST] and steps[-1].arity == 2
-    if not is_cast or decode_values(made.expressions[0].constants, intervals=True)[:1] != [None] or source.columns:
+    if len(root.children) != 2 or not _is_null_of_table(root.children[0]) or source.columns:
         raise errors.error(
             errors.NOT_SUPPORTED,
             f"this form of {name} is not supported",
             hint=f"write {name}(NULL::table_name, …) AS item",
         )
-    record = await call.access.existing(transaction, call.principal, names_of(names, steps[1].argument, 1)[0])
-    del steps[:2]
-    steps[-1].arity, names[steps[-1].argument], made.alias = 1, name.replace("populate", "to"), made.alias or name
+    null, value = root.children
+    record = await call.access.existing(transaction, call.principal, null.name)
+    argument = encoding.part_of(source.expressions[0], value)
+    made = copy(source)
+    made.expressions[0].CopyFrom(encoding.applied(pb.OP_CALL, [argument], name.replace("populate", "to")))
+    made.alias = made.alias or name
     for field in record.fields:
         made.columns.append(field.name)
         made.definitions.add(type="jsonb" if field.type == "any" else field.type, type_arguments=field.arguments)
     return made
+
+
+def _is_null_of_table(node: Node) -> bool:
+    return node.op == pb.OP_CAST and node.children[0].op == pb.OP_CONSTANT and node.children[0].value is None
 
 
 def records(flow: Flow, call: Node, source: pb.Source) -> Producer:

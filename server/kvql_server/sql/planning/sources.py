@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from itertools import accumulate
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvql import errors, names
@@ -12,13 +11,14 @@ from kvql.errors import Error
 from kvql.names import ROW_FUNCTIONS
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
+from kvql_server.sql.costing import starts
+from kvql_server.sql.expressions.decoding import lone
 from kvql_server.sql.expressions.items import malformed
 from kvql_server.sql.expressions.library import row_functions
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.operand_types import exactly, united
 from kvql_server.sql.expressions.scope import type_of_field
-from kvql_server.sql.expressions.steps import STARS
-from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, WINDOW, Node, Slot
+from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, STARS, WINDOW, Node, Slot
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.joins import Expand, Join, Producer
 from kvql_server.sql.operators.sources import Listed, OneRow, Scan
@@ -103,7 +103,7 @@ class From:
         return Names(self._nest, self._outer, members, merged, columns, others)
 
     def _bind(self, source: pb.Source, visible: Names) -> list[Node]:
-        *bases, self._base = accumulate([len(one.steps) for one in source.expressions], initial=self._base)
+        *bases, self._base = starts(source.expressions, self._base)
         return [self._binder.bind(one, base, visible) for one, base in zip(source.expressions, bases, strict=True)]
 
     def _check_name(self, member: Member, at: int) -> None:
@@ -137,9 +137,7 @@ class From:
                 nullable=self._is_nullable,
             )
             if member.is_typed and (self._context.describes or self._query.has_others):
-                member.is_star_typed = any(
-                    step.op in STARS for one in self._query.command.projections for step in one.expression.steps[-1:]
-                )
+                member.is_star_typed = any(lone(one.expression, STARS) for one in self._query.command.projections)
             self._queries.pairs.append(member)
             if table.lent is None:
                 scan: Operator = Scan(self._context, table, member.keys, member.entries)

@@ -10,10 +10,11 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.records import Namespace, formula_in
 from kvql_server.sql.expressions import Item, Scope
+from kvql_server.sql.expressions.decoding import nodes_of
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.partial import decoded
-from kvql_server.sql.expressions.trees import Node, nodes_of, walk
+from kvql_server.sql.expressions.trees import Node, walk
 
 _UNDER_ALL_RULES: Final = ("lower", "upper")
 

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from google.protobuf.message import Message
 
-from kvql.codec import decode_values
 from kvql.dialects import dialect_of
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.context import Call
+from kvql_server.sql.expressions.decoding import nodes_of
 from kvql_server.sql.expressions.library.sequences import name_in
-from kvql_server.sql.expressions.steps import operands
+from kvql_server.sql.expressions.trees import without_casts
 
 M = TypeVar("M", bound=Message)
+_CHANGING: Final = frozenset({"nextval", "setval"})
 
 
 async def changed_by(call: Call, request: pb.Request) -> list[str | None]:
@@ -50,19 +51,9 @@ def _inside(message: Message, kind: type[M]) -> Iterator[M]:
 
 def _arguments(expression: pb.Expression) -> Iterator[str | None]:
     """Yield the first argument of each call that changes a sequence, or None unless it is a constant text."""
-    functions = {at for at, name in enumerate(expression.names) if name.lower() in ("nextval", "setval")}
-    if not functions:
+    if _CHANGING.isdisjoint(map(str.lower, expression.names)):
         return
-    constants = decode_values(expression.constants, intervals=True)
-    texts = {at: value for at, value in enumerate(constants) if type(value) is str}
-    stack: list[str | None] = []
-    for step in expression.steps:
-        start = max(0, len(stack) - operands(step))
-        first = stack[start] if start < len(stack) else None
-        del stack[start:]
-        if step.op == pb.OP_CALL and step.argument in functions:
-            yield first
-        if step.op == pb.OP_CONSTANT:
-            stack.append(texts.get(step.argument))
-        else:
-            stack.append(first if step.op == pb.OP_CAST else None)
+    for node in nodes_of(expression):
+        if node.op == pb.OP_CALL and node.name in _CHANGING:
+            text = without_casts(node.children[0]).value if node.children else None
+            yield text if type(text) is str else None

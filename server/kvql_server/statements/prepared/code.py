@@ -18,6 +18,7 @@ from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.engines.errors import Unusual
+from kvql_server.sql.costing import total_steps
 
 if TYPE_CHECKING:
     from kvql_server.request.context import Call
@@ -106,10 +107,17 @@ class Code:
         """Give each constant of an expression the number of its parameter, as ``Constants`` expects it."""
         numbers = {hole: number for number, hole in enumerate(changing, 1)}
         expressions = [place.message for place in self._places if place.name == "constants"]
-        steps = [(step, self._first[id(one), "constants"] + step.argument) for one in expressions for step in one.steps]
-        self.steps = len(steps)
+        self.steps = total_steps(expressions)
         need(self.steps <= STEPS_MAX)
-        steps = [(step, hole) for step, hole in steps if step.op == pb.OP_CONSTANT]
+        if not self.steps:
+            return
+        from kvql_server.sql.expressions.decoding import nodes_with
+
+        steps = [
+            (node.step, self._first[id(one), "constants"] + node.step.argument)
+            for one in expressions
+            for node in nodes_with(one, (pb.OP_CONSTANT,))
+        ]
         for step, hole in steps:
             value = self._values[hole]
             step.arity = numbers.get(hole, 0)

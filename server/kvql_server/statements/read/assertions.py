@@ -13,7 +13,8 @@ from kvql.values import display, quote
 from kvql_server.model import rules
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
-from kvql_server.sql.expressions import Builder, Scope, costs, notices
+from kvql_server.sql.costing import costs, count_steps
+from kvql_server.sql.expressions import Builder, Scope, notices
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE
 from kvql_server.sql.expressions.subquery_results import single
@@ -48,7 +49,7 @@ async def check(transaction: Transaction, call: Call) -> Result:
             # a field converts no constant, whatever type it has in this pair
             item.type = ANY_TYPE.with_actual(item.type.only)
         builder.given[name] = item
-    steps = len(command.condition.steps)
+    steps = count_steps(command.condition)
     value = await time_slices.aside(call.work, costs([command.condition]), lambda: _value(builder, command.condition))
     answers.notices.extend(builder.notes)
     if value is not True:
@@ -66,7 +67,7 @@ async def _answers(transaction: Transaction, call: Call, condition: pb.Expressio
     """Carry out all subqueries, even those that the condition would not need."""
     if not queries_of(call.request):
         return Answers({}, [])
-    clauses, steps = [Clause(condition, 0)], range(len(condition.steps))
+    clauses, steps = [Clause(condition, 0)], range(count_steps(condition))
     with ExitStack() as closing:
         planner, plan = await planned(
             transaction, call, pb.SelectCommand(), steps, closing, lambda p: operands(p, clauses)

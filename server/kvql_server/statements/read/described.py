@@ -19,14 +19,14 @@ from kvql.values import Type
 from kvql.values.sql_types import OF_STORED, SqlType, named
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
+from kvql_server.sql.costing import steps_of, uses
 from kvql_server.sql.describing import Column, Description, oid_of, writes
 from kvql_server.sql.describing.parameters import BOOL, INT8, INTERVAL, MARK, TEXT, Parameters, type_of
 from kvql_server.sql.describing.seen import Relied
 from kvql_server.sql.expressions.library.operand_types import AS_JSON_TYPE, NULL_TYPE, OperandType, exactly
 from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.library.types import class_of
-from kvql_server.sql.expressions.steps import QUERIES, steps_of
-from kvql_server.sql.expressions.trees import Node
+from kvql_server.sql.expressions.trees import QUERIES, Node
 from kvql_server.sql.planning.given import STRANGERS
 from kvql_server.sql.planning.names import Names, Pairs
 from kvql_server.sql.planning.opening import STATEMENT
@@ -250,7 +250,7 @@ class _Planning:
         for target, value in writes.places(write, own.columns):
             if type(value) is not pb.Expression:
                 parameters.decide(parameters.number(value), type_for(target))
-            elif any(one >= MARK for one in value.constants.integers) or any(one.op in QUERIES for one in value.steps):
+            elif any(one >= MARK for one in value.constants.integers) or uses(value, QUERIES):
                 out.append((binder.bind(value, 0, names), type_for(target)))
         if index in self._inserted:
             plan = planner.plan(self._inserted[index], planner.nest_in(planner.top), None)

@@ -14,7 +14,7 @@ from kvql_server.catalog.records import Namespace
 from kvql_server.engines.errors import Unusual
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
-from kvql_server.sql.expressions.steps import costs, steps_of
+from kvql_server.sql.costing import costs, steps_of
 from kvql_server.sql.operators.base import columnar, peeked
 from kvql_server.sql.operators.rows import Limit, Pass
 from kvql_server.sql.operators.sorting import Sort

@@ -12,6 +12,7 @@ from kvql_server.engines import base
 from kvql_server.engines.base import Snapshot
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
+from kvql_server.sql.costing import count_steps
 from kvql_server.statements.watching import events, positions
 from kvql_server.statements.watching.watcher import Position, Watcher, Watching, compacted, dropped
 from kvql_server.transaction import Transaction
@@ -41,7 +42,9 @@ async def watch(transaction: Transaction, call: Call) -> Result:
         raise compacted(f"namespace {namespace} was not public at revision {command.from_revision}", begun=False)
     where = command.where if command.HasField("where") else None
     condition = await time_slices.aside(
-        call.work, len(command.where.steps), lambda: events.condition(call, namespace, record, where, transaction.time)
+        call.work,
+        count_steps(command.where),
+        lambda: events.condition(call, namespace, record, where, transaction.time),
     )
     if command.initial:
         # delete expired pairs first, so that the client does not get them as existing pairs

@@ -27,6 +27,7 @@ from kvql_server.request.context import Call, Work
 from kvql_server.sql import expressions
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.access_path import FULL, Path
+from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.runtime import time_of
 
 COLUMNS: Final = (
@@ -155,21 +156,20 @@ def condition(call: Call, namespace: str, record: Namespace, where: pb.Expressio
 def _check_timeless(where: pb.Expression, scope: Scope) -> None:
     """Raise an error if the condition of a WATCH depends on the current time. Such a condition can become true without
     any change of a pair, and then there would be no event."""
-    for at, step in enumerate(where.steps):
-        names = where.names[step.argument : step.argument + max(step.arity, 1)]
+    for node in nodes_with(where, (pb.OP_COLUMN, pb.OP_CALL), 0):
         shown = ""
-        if step.op == pb.OP_COLUMN and (found := scope.find(list(names))).clock not in SESSION_NAMES:
+        if node.op == pb.OP_COLUMN and (found := scope.find(node.parts)).clock not in SESSION_NAMES:
             shown = "key.ttl" if found.column == "key.ttl" else found.clock
-        elif step.op == pb.OP_CALL and names[0].lower() == "now":
+        elif node.name == "now":
             shown = "now()"
-        elif step.op == pb.OP_CALL and names[0].lower() == "age" and step.arity == 1:
+        elif node.name == "age" and node.step.arity == 1:
             shown = "age() with one argument"
         if shown:
             raise errors.error(
                 errors.NOT_SUPPORTED,
                 f"the condition of WATCH cannot depend on the current time ({shown})",
                 hint="compare key.expires_at or key.updated_at with a constant, or pass the time as a parameter",
-                item=at + 1,
+                item=node.at,
                 part=pb.PART_STEP,
             )
 

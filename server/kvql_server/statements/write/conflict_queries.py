@@ -4,17 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterable
 from contextlib import ExitStack
-from itertools import accumulate
 from typing import Any
 
 from kvql import errors
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.context import Call
+from kvql_server.sql.costing import expressions_of, starts, total_steps
 from kvql_server.sql.expressions import notices
-from kvql_server.sql.expressions.items import names_of
-from kvql_server.sql.expressions.steps import QUERIES, expressions_of
-from kvql_server.sql.expressions.trees import Slot
+from kvql_server.sql.expressions.decoding import nodes_with
+from kvql_server.sql.expressions.trees import QUERIES, Slot
 from kvql_server.sql.planning.given import Clause, operands
 from kvql_server.sql.planning.opening import sources_of
 from kvql_server.statements.read.planned import planned
@@ -22,7 +21,7 @@ from kvql_server.transaction import Transaction
 
 
 def _inside(expressions: Iterable[pb.Expression]) -> list[int]:
-    return [step.argument for one in expressions for step in one.steps if step.op in QUERIES]
+    return [node.step.argument for one in expressions for node in nodes_with(one, QUERIES)]
 
 
 async def answers(
@@ -34,9 +33,9 @@ async def answers(
     if not (indexes := _inside(expressions)):
         return {}
     _refuse_rows(call.statement, indexes, {"excluded", (command.alias or namespace).lower()})
-    *bases, end = accumulate([len(one.steps) for one in expressions], initial=base)
+    *bases, end = starts(expressions, base)
     clauses = [Clause(*both) for both in zip(expressions, bases, strict=True)]
-    steps = range(end, end + sum([len(one.expression.steps) for one in command.returning]))
+    steps = range(end, end + total_steps([one.expression for one in command.returning]))
     with ExitStack() as closing:
         planner, plan = await planned(
             transaction, call, pb.SelectCommand(), steps, closing, lambda p: operands(p, clauses)
@@ -55,9 +54,9 @@ def _refuse_rows(request: pb.Request, indexes: list[int], rows: set[str]) -> Non
         sources = [one for one in sources_of(query) if one.name or one.kind != pb.Source.NAMESPACE]
         names, has_source = outer - {(one.alias or one.name).lower() for one in sources}, is_inner or bool(sources)
         for one in expressions_of(query):
-            for step in [step for step in one.steps if step.op in (pb.OP_COLUMN, pb.OP_STAR_OF)]:
-                is_qualified = step.arity > 1 or step.op == pb.OP_STAR_OF
-                if not has_source or (is_qualified and names_of(one.names, step.argument, 1)[0].lower() in names):
+            for node in nodes_with(one, (pb.OP_COLUMN, pb.OP_STAR_OF)):
+                is_qualified = len(node.parts) > 1 or node.op == pb.OP_STAR_OF
+                if not has_source or (is_qualified and node.parts[0].lower() in names):
                     message = "a subquery in ON CONFLICT cannot read the existing row or EXCLUDED"
                     raise errors.error(errors.NOT_SUPPORTED, message, hint="use MERGE")
         due += [(inner, names, has_source) for inner in _inside(expressions_of(query))]

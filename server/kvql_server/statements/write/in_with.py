@@ -16,9 +16,9 @@ from kvql.values import Type
 from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Field
 from kvql_server.request.context import Call, pages_of
+from kvql_server.sql.costing import expressions_of
 from kvql_server.sql.describing.writes import WRITES, command_of
 from kvql_server.sql.expressions.library.functions import VOLATILE
-from kvql_server.sql.expressions.steps import expressions_of
 from kvql_server.sql.planning.opening import STAR, Computed, Written, queries_of
 from kvql_server.statements.read.described import columns_of
 from kvql_server.transaction import Transaction

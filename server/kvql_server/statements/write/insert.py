@@ -20,6 +20,7 @@ from kvql_server.model.key_ranges import denied
 from kvql_server.request.context import PIECE_ROWS, Call
 from kvql_server.request.time_slices import aside
 from kvql_server.sql import expressions
+from kvql_server.sql.costing import count_steps, total_steps
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.access_path import EMPTY
 from kvql_server.sql.expressions.misspelt_names import TRUE, Program
@@ -94,7 +95,7 @@ class Conflicts:
         if conflict.HasField("where"):
             condition = builder.program(conflict.where, self.base).truth
             self._programs.append(Program(conflict.where, self.base, TRUE))
-            self.base += len(conflict.where.steps)
+            self.base += count_steps(conflict.where)
         self.row = f"({self.updates.row} if {condition} else None)"
         self._work, self._steps = call.work, builder.steps
         self._function = expressions.change_function(builder, self.row)
@@ -226,7 +227,7 @@ def _steps(command: pb.InsertCommand) -> int:
     there are many, a separate thread compiles them."""
     assigned = [a.expression for a in command.on_conflict.assignments]
     expressions = [*assigned, command.on_conflict.where, *[p.expression for p in command.returning]]
-    return sum([len(e.steps) for e in expressions])
+    return total_steps(expressions)
 
 
 def _shown(command: pb.InsertCommand) -> str:

@@ -18,8 +18,10 @@ from kvql_server.catalog.records import Field
 from kvql_server.engines.base import Entry
 from kvql_server.request.context import Call
 from kvql_server.sql import expressions
+from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions import text as sql
+from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.library.glue import Glued, unglued
 from kvql_server.statements.write.assignments import value_of
 from kvql_server.statements.write.runs import UPDATE, Run
@@ -62,7 +64,7 @@ async def fill_in(
                 notices.append(Notice(f"key {key} had no value, so the result is NULL", _FROM_NOTHING))
             if builder.paths:
                 notices += _lost_fields(namespace, key, value, old, new)
-        steps += len(value.steps)
+        steps += count_steps(value)
     return notices
 
 
@@ -86,10 +88,9 @@ def _lost_fields(namespace: str, key: str, expression: pb.Expression, old: Value
     if type(old) is not Json or type(new) is Json:
         return []
     fields = [
-        sql.text(pb.Expression(steps=[step], names=expression.names))
-        for step in expression.steps
-        if step.op == pb.OP_COLUMN
-        and (step.arity > 1 or expression.names[step.argument].lower() not in ("key", "value"))
+        sql.text(node)
+        for node in nodes_with(expression, (pb.OP_COLUMN,))
+        if len(node.parts) > 1 or node.parts[0].lower() not in ("key", "value")
     ]
     change = f"SET {fields[0]} = {sql.text(expression)}" if fields else "SET field = …"
     return [

@@ -3,7 +3,7 @@ committed."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final
 
 from kvql import errors
@@ -16,8 +16,12 @@ from kvql_server.request.context import Call
 from kvql_server.request.memory import Memory, weight
 from kvql_server.request.time_slices import aside
 from kvql_server.sql import expressions
-from kvql_server.sql.expressions import Builder, Scope
+from kvql_server.sql.costing import count_steps
+from kvql_server.sql.expressions import Builder, Scope, encoding
+from kvql_server.sql.expressions.decoding import lone
 from kvql_server.sql.expressions.generated import cells
+from kvql_server.sql.expressions.scope import without
+from kvql_server.sql.expressions.trees import STARS, blamed
 from kvql_server.transaction import Transaction
 
 Change = tuple[str, Any, Any]
@@ -66,11 +70,11 @@ class Returning:
             give(self.builder)
         transaction.will_read(self.builder.columns)
         items, names = [], []
-        for name, expression, before in expressions.projected(projections, scope, base):
+        for name, expression, before in _projected(projections, scope, base):
             items.append(self.builder.program(expression, before))
             names.append(name)
         if call.request.tell_expiry and expiry.is_missing(names):
-            items.append(self.builder.program(expiry.EXPRESSION, base))
+            items.append(self.builder.program(encoding.column(expiry.PARTS), base))
             names.append(expiry.COLUMN.name)
         self.columns = tuple(ResultColumn(n, i.type.only) for n, i in zip(names, items, strict=True))
         self.row = cells(self.builder, items)
@@ -118,3 +122,24 @@ class Returning:
         if self._function is None:
             return Result(row_count=count)
         return Result(self.columns, self.rows, count, notices=expressions.notices(self.builder))
+
+
+def _projected(
+    projections: Iterable[pb.Projection], scope: Scope, base: int
+) -> Iterator[tuple[str, pb.Expression, int]]:
+    """Yield the name and the expression of each result column, and the number of steps before it in the statement. A
+    ``*`` is replaced by the columns that it stands for. ``base`` is the number of steps before the first column."""
+    for projection in projections:
+        star = lone(projection.expression, STARS, base)
+        if star is None:
+            yield projection.name, projection.expression, base
+        else:
+            try:
+                if len(star.parts) > 1:
+                    raise errors.error(errors.NOT_SUPPORTED, "only SELECT can make a column of each field")
+                columns = without(scope.star(*star.parts), projection.excluded)
+            except errors.Error as e:
+                raise blamed(e, star) from None
+            for name, parts in columns:
+                yield name, encoding.column(parts), base
+        base += count_steps(projection.expression)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import ExitStack
-from itertools import accumulate
 from typing import Any
 
 from kvql import errors
@@ -13,6 +12,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import WRITE
 from kvql_server.engines.base import Page
 from kvql_server.request.context import Call
+from kvql_server.sql.costing import starts, total_steps
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.access_path import FULL
 from kvql_server.sql.expressions.misspelt_names import ANY, TRUE, mentions
@@ -73,7 +73,7 @@ class Search:
             command.where,
             *[one.expression for one in command.returning],
         ]
-        *bases, base = accumulate([len(one.steps) for one in expressions], initial=0)
+        *bases, base = starts(expressions, 0)
         clauses = [
             Clause(*both, is_update and at > len(assigned))
             for at, both in enumerate(zip(expressions, bases, strict=True))
@@ -84,7 +84,7 @@ class Search:
         query = pb.SelectCommand(sources=[pb.Source(kind=pb.Source.NAMESPACE, name=namespace, alias=command.alias)])
         if command.sources:
             query.sources.extend([*command.sources, pb.Source(kind=pb.Source.INNER)])
-        steps = range(base, base + sum([len(one.steps) for source in command.sources for one in source.expressions]))
+        steps = range(base, base + total_steps([one for source in command.sources for one in source.expressions]))
         condition = where if command.HasField("where") else None
 
         def plan(planner: Planner) -> Operands:

@@ -16,6 +16,7 @@ from kvql_server.engines.sizes import run_bytes
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call, Work
 from kvql_server.sql import expressions
+from kvql_server.sql.costing import count_steps, total_steps
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.misspelt_names import TRUE, Program
 from kvql_server.sql.reading.explain import Stage, explained, with_totals
@@ -50,7 +51,7 @@ class Change:
         if search.is_alone:
             self.programs.append(Program(command.where, base, TRUE))
         self.returning = Returning(
-            transaction, call, search.namespace, search.record, command.returning, base + len(command.where.steps),
+            transaction, call, search.namespace, search.record, command.returning, base + count_steps(command.where),
             old=old, new=new, alias=command.alias, give=search.give,
         )  # fmt: skip
         row = "None" if self.assignments is None else self.assignments.row
@@ -138,7 +139,7 @@ async def _until_error(work: Work, function: Callable[[Page], list[Any]], page: 
 
 def _steps(command: batches.Command) -> int:
     assigned = command.assignments if isinstance(command, pb.UpdateRowsCommand) else ()
-    return sum([len(part.expression.steps) for part in (*assigned, *command.returning)])
+    return total_steps([part.expression for part in (*assigned, *command.returning)])
 
 
 async def change(transaction: Transaction, call: Call, some: Batches | None = None) -> Result:

@@ -21,6 +21,7 @@ from kvql.values import Json, Value
 from kvql_server.engines.base import Page, Put
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
+from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import Builder
 from kvql_server.sql.expressions.access_path import Path
 from kvql_server.sql.expressions.fields import FieldPath, shown
@@ -170,7 +171,7 @@ def _suspects(
     # leave out the fields that a plan reads from its slots: they may belong to other sources
     fields = {steps: field for (code, steps), field in builder.paths.items() if not field.found and "[e]" not in code}
     for program in programs:
-        lenient = keyed and len(program.expression.steps) > 1
+        lenient = keyed and count_steps(program.expression) > 1
         for mention in mentions(program.expression, program.wanted):
             if mention.parts in builder.given:
                 continue

@@ -11,7 +11,7 @@ from typing import Any, Final
 import pytest
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.executor import Executor, Lane, step
-from kvql_server.sql.expressions.steps import operands
+from kvql_server.sql.expressions.decoding import operands
 
 from kvql.codec import encode_values
 from kvql.compiler import compile_statement

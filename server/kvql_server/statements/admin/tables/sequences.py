@@ -8,14 +8,14 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvql import errors
-from kvql.codec import decode_values
 from kvql.names import exact
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import sql_types
 from kvql_server.catalog import records
 from kvql_server.catalog.records import SEQUENCES, Field, Namespace, Sequence, encode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
-from kvql_server.sql.expressions.items import names_of
+from kvql_server.sql.expressions.decoding import tree_of
+from kvql_server.sql.expressions.trees import without_casts
 from kvql_server.statements.admin.tables.schema import SEQUENCE, Schema, default_name, field_of, missing, token
 
 BITS: Final = {"smallint": 15, "integer": 31, "bigint": 63}
@@ -190,11 +190,13 @@ async def drop(schema: Schema, name: str, *, cascade: bool, with_table: str = ""
 
 def argument_of(default: pb.Expression) -> str | None:
     """Return the text in a default of the form ``nextval('s')``, with any casts. Return None for other defaults."""
-    steps = [step for step in default.steps if step.op != pb.OP_CAST]
-    if [step.op for step in steps] != [pb.OP_CONSTANT, pb.OP_CALL] or len(default.constants.types) != 1:
+    if "nextval" not in map(str.lower, default.names):
         return None
-    [text] = decode_values(default.constants, intervals=True)
-    return text if type(text) is str and names_of(default.names, steps[1].argument, 1)[0].lower() == "nextval" else None
+    call = without_casts(tree_of(default))
+    if call.op != pb.OP_CALL or call.name != "nextval" or len(call.children) != 1:
+        return None
+    text = without_casts(call.children[0]).value
+    return text if type(text) is str else None
 
 
 async def as_default(schema: Schema, text: str) -> str:

@@ -16,6 +16,7 @@ from kvql_server.catalog.auth import LOCAL, Principal
 from kvql_server.catalog.records import NAMESPACE, Field, View
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
+from kvql_server.sql.expressions import encoding
 from kvql_server.statements.admin.tables.schema import INVALID_DEFINITION, TABLE, VIEW, Schema, without, wrong_kind
 from kvql_server.transaction import Transaction
 
@@ -156,7 +157,7 @@ async def reading(schema: Schema, table: str, column: str) -> list[str]:
     before = {name: await schema.get(name) for name in (table, *record.readers)}
     await remove_field(schema, table, column)
     await schema.change(table, indexes=tuple([one for one in record.indexes if not one.condition]), keyed=False)
-    star = pb.Projection(expression=pb.Expression(steps=[pb.Step(op=pb.OP_STAR)]))
+    star = pb.Projection(expression=encoding.star())
     for name in record.readers:
         try:
             request = request_for(schema.call, pb.SelectCommand(namespace=name, projections=[star]))
