@@ -243,6 +243,14 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True):
     def index_of(self, constraint: Constraint) -> Index:
         return next(index for index in self.indexes if index.name == constraint.index_name)
 
+    @property
+    def enforced_by_keys(self) -> Constraint | None:
+        """The primary key, if equal values of it give equal keys. Equal intervals can have different texts."""
+        key = self.primary_key if self.keyed else None
+        if key is None or any(field.type == "interval" and field.name in key.columns for field in self.fields):
+            return None
+        return key
+
     def unique_index(self, columns: Iterable[str]) -> Index | None:
         """Return a unique index of all rows that has exactly these columns, perhaps in another order."""
         paths = {(column,) for column in columns}

@@ -6,9 +6,15 @@ several programs share: it keeps its format until all of them have closed it.
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Sequence
+from typing import Any, Final
 
 from kvql import errors
+from kvql.values import Json, Type
+from kvql.values.intervals import is_folded, spelt_interval
+from kvql.values.sql_types import named
+from kvql.values.times import INFINITIES
+from kvql_server.catalog.records import Field
 
 CONSTRAINTS: Final = 9
 """The first format of a folder with constraints, sequences and views."""
@@ -26,3 +32,28 @@ def require(engine: object, needed: int) -> None:
     if not has(engine, needed):
         hint = "close all programs that use the folder, and open it again"
         raise errors.error("55006", "the store still has the format of an older release", hint=hint)
+
+
+def check_row(engine: object, fields: Sequence[Field], row: Json) -> Json:
+    """Return a row, or raise 55006 if an older release that can use the store would misread one of its members."""
+    members = {} if has(engine, ROW_VALUES) else row.load()
+    for field in fields if members else ():
+        sql = named(field.type)
+        if _is_newer((sql.element or sql).stored, members.get(field.name)):
+            require(engine, ROW_VALUES)
+    return row
+
+
+def _is_newer(stored: Type, member: Any) -> bool:
+    if type(member) is list:
+        return any(_is_newer(stored, item) for item in member)
+    if type(member) is not str:
+        return False
+    match stored:
+        case Type.TIMESTAMP:
+            return member in INFINITIES
+        case Type.INTERVAL:
+            return not is_folded(spelt_interval(member))
+        case Type.JSON:
+            return member.startswith("\0")
+    return stored is Type.FLOAT

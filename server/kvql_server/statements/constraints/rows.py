@@ -33,7 +33,8 @@ class Table:
         self.key = record.primary_key if record.keyed else None
         """The primary key, if the keys of the pairs are computed from it."""
         self.definitions = {index.name: definition(index, record.fields) for index in record.indexes}
-        self.uniques = [one for one in record.indexes if one.unique and not (self.key and self.key.name == one.name)]
+        self._exact_key = exact = record.enforced_by_keys
+        self.uniques = [one for one in record.indexes if one.unique and not (exact and exact.name == one.name)]
         """The unique indexes that the keys of the pairs do not enforce."""
         self._decode = narrow_decoder({path[0] for index in record.indexes for path in index.paths if path})
 
@@ -64,8 +65,8 @@ class Table:
         self, transaction: Transaction, columns: Sequence[str], wanted: Sequence[Values], turn: Turn
     ) -> list[Values]:
         """Return those of some values that no row has in these unique columns."""
-        if wanted and self.key is not None and set(columns) == set(self.key.columns):
-            keys = keys_of([[one[at] for one in wanted] for at in map(columns.index, self.key.columns)])
+        if wanted and self._exact_key is not None and set(columns) == set(self._exact_key.columns):
+            keys = keys_of([[one[at] for one in wanted] for at in map(columns.index, self._exact_key.columns)])
             exist = await transaction.exist(self.storage, keys)
             return [values for values, exists in zip(wanted, exist, strict=True) if not exists]
         if (index := self.record.unique_index(columns)) is None:

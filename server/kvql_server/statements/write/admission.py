@@ -43,6 +43,15 @@ class Admission:
             from kvql_server.statements.constraints.rules import completer
 
             self.complete = completer(namespace, record, self._zone)
+        if record.fields:
+            self._guard_format(call.engine)
+
+    def _guard_format(self, engine: object) -> None:
+        from kvql_server.statements import formats
+
+        if not formats.has(engine, formats.ROW_VALUES):
+            complete = self.complete or (lambda row, kept=(): row)
+            self.complete = lambda row, kept=(): formats.check_row(engine, self.fields, complete(row, kept))
 
     @classmethod
     def anywhere(cls) -> Admission:

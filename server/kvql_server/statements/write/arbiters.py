@@ -38,6 +38,6 @@ def of(request: pb.Request, namespace: str, record: Namespace) -> tuple[bool, li
             "there is no unique constraint matching the ON CONFLICT specification",
             hint="name the column key, or the columns of a unique index",
         )
-    key = record.primary_key if record.keyed else None
+    key = record.enforced_by_keys
     others = [index for index in found if key is None or index.name != key.name]
     return not is_named or len(others) < len(found), others

@@ -8,6 +8,7 @@ another column changes.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from datetime import datetime, timedelta
 from decimal import Decimal
@@ -16,6 +17,7 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.values import Json, Type, display, timestamp_text, type_of
+from kvql.values.intervals import stored_text
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions.fields import plain
@@ -102,6 +104,8 @@ def storer(column: str, name: str, arguments: tuple[int, ...] = (), rules: Rules
             raise errors.error(errors.TYPE_MISMATCH, message, hint=hint)
         try:
             value = cast(value)
+            if target is Type.FLOAT and not math.isfinite(value):
+                return display(value)
             return _piece(_fitted(value, name, arguments[0], rules) if has_length else value)
         except errors.Error as e:
             e.message = f"column {column}: {e.message}"
@@ -137,6 +141,6 @@ def _piece(value: Any) -> Any:
     if kind is bytes:
         return "\\x" + value.hex()
     if isinstance(value, timedelta):
-        return display(value)
+        return stored_text(value)
     # keep a Decimal with its last zeros, so that a field of type DECIMAL(10, 2) is read as 2.00 and not as 2
     return value if kind is Decimal else plain(value)

@@ -48,6 +48,6 @@ def _series_in_zone(given: Sequence[OperandType], rules: Rules) -> Callable[...,
         if None in (start, stop, step):
             return ()
         add = partial(zones.moved, rules.zone, operators.add)
-        return series(moment(start, given[0]), moment(stop, given[1]), casts.caster("interval")(step), add)
+        return series(moment(start, given[0]), moment(stop, given[1]), casts.caster("interval", (), rules)(step), add)
 
     return rows

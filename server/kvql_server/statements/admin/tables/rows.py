@@ -16,6 +16,7 @@ from kvql_server.catalog.records import LAYOUT, Layout, Namespace
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
 from kvql_server.request.time_slices import aside
 from kvql_server.sql.expressions.library.ordering import json_python
+from kvql_server.statements import formats
 from kvql_server.statements.admin.tables.schema import Schema, field_of, token
 from kvql_server.statements.write.admission import Admission
 
@@ -75,7 +76,8 @@ async def rewrite(
 
     def new_value(key: str, entry: Any) -> Json:
         members = change(key, entry, _members(entry.value.text))
-        return Json.parse(msgspec.json.encode({name: members[name] for name in names if name in members}).decode())
+        row = Json.parse(msgspec.json.encode({name: members[name] for name in names if name in members}).decode())
+        return formats.check_row(schema.call.engine, record.fields, row)
 
     async for key, entry in _each(schema, table):
         try:
