@@ -24,6 +24,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, check_decimal, from_micros, interval_of, to_interval_micros, to_micros
 from kvql.values.intervals import SplitInterval
 from kvql.values.json_text import JSON_NULL
+from kvql.values.times import FIRST, INFINITY, LAST, MINUS_INFINITY, is_infinite, nearest_finite
 
 NULL, FALSE, TRUE, INTEGER, DECIMAL, FLOAT, TEXT, BYTES, TIMESTAMP, JSON, INTERVAL, EXPRESSION = range(12)
 
@@ -92,6 +93,9 @@ def encode_values(values: Sequence[Any], into: pb.Values | None = None) -> pb.Va
         elif code == JSON:
             texts.append(value.text)
         elif code == TIMESTAMP:
+            if is_infinite(value):
+                out.infinite.append(len(out.types) + len(types) - 1)
+                value = nearest_finite(value)
             integers.append(to_micros(value))
         elif code == INTERVAL:
             integers.append(to_interval_micros(value))
@@ -140,6 +144,7 @@ _READERS: Final[dict[int, tuple[str, Callable[[Any], Any] | None]]] = {
     BYTES: ("blobs", None), TIMESTAMP: ("integers", from_micros), JSON: ("texts", Json.parse),
     INTERVAL: ("integers", interval_of), EXPRESSION: ("expressions", None),
 }  # fmt: skip
+_INFINITY_FOR: Final = {FIRST: MINUS_INFINITY, LAST: INFINITY}
 _CONSTANTS: Final = {NULL: None, FALSE: False, TRUE: True}
 _ALIKE: Final = _READERS.keys() - {INTERVAL, EXPRESSION}
 """The types with payloads that every caller of ``decode_values`` allows."""
@@ -185,6 +190,10 @@ def decode_values(values: pb.Values, *, expressions: bool = False, intervals: bo
         raise _malformed("an expression where only constants may stand")
     if INTERVAL in kinds and not intervals:
         raise errors.error(errors.INVALID, "an interval cannot be stored", hint="store a timestamp: now() + 5m")
+    for at in values.infinite:
+        if at >= count or types[at] != TIMESTAMP or out[at] not in _INFINITY_FOR:
+            raise _malformed("an infinite value that is not the first or last timestamp")
+        out[at] = _INFINITY_FOR[out[at]]
     return out
 
 

@@ -57,7 +57,7 @@ class Place(NamedTuple):
 
 
 def _clear(values: pb.Values) -> None:
-    for name in ("types", "integers", "texts", "floats", "blobs"):
+    for name in ("types", "integers", "texts", "floats", "blobs", "infinite"):
         values.ClearField(name)
 
 

@@ -1020,6 +1020,7 @@ class Values(_message.Message):
     FLOATS_FIELD_NUMBER: _builtins.int
     BLOBS_FIELD_NUMBER: _builtins.int
     EXPRESSIONS_FIELD_NUMBER: _builtins.int
+    INFINITE_FIELD_NUMBER: _builtins.int
     types: _builtins.bytes
     @_builtins.property
     def integers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
@@ -1031,6 +1032,12 @@ class Values(_message.Message):
     def blobs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]: ...
     @_builtins.property
     def expressions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Expression]: ...
+    @_builtins.property
+    def infinite(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """The positions in `types`, from 0, of the timestamps that are infinite. Their payloads are the first microsecond of
+        the year 1 for -infinity, and the last one of 9999 for infinity. A reader that ignores this field gets those times.
+        """
+
     def __init__(
         self,
         *,
@@ -1040,10 +1047,11 @@ class Values(_message.Message):
         floats: _abc.Iterable[_builtins.float] | None = ...,
         blobs: _abc.Iterable[_builtins.bytes] | None = ...,
         expressions: _abc.Iterable[Global___Expression] | None = ...,
+        infinite: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["blobs", b"blobs", "expressions", b"expressions", "floats", b"floats", "integers", b"integers", "texts", b"texts", "types", b"types"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["blobs", b"blobs", "expressions", b"expressions", "floats", b"floats", "infinite", b"infinite", "integers", b"integers", "texts", b"texts", "types", b"types"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
