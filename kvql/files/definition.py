@@ -65,6 +65,11 @@ class Definition:
         return frozenset(name for name, kind in self.fields.items() if " DEFAULT " in kind).union(self.table.sequences)
 
     @property
+    def json_columns(self) -> list[str]:
+        """The columns of the types json and jsonb."""
+        return [name for name, kind in self.fields.items() if kind.split(" ")[0].lower() in ("json", "jsonb")]
+
+    @property
     def pair(self) -> tuple[ast.Column, ast.Column]:
         """The key and the value of a pair. Older servers do not know ``key.key`` and ``key.value``."""
         before = (KEY,) * self.hides_pair

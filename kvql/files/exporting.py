@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import json
 import os
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from itertools import chain, islice
 from typing import Any, Final, TextIO
 
 from kvql import ast, errors
-from kvql.files import formats, options, results
+from kvql.files import formats, json_columns, options, results
 from kvql.files.definition import Definition
 from kvql.files.destination import Destination
 from kvql.files.host import Host, Report, namespaces, with_pairs
@@ -154,7 +156,7 @@ class _Export:
         try:
             self._host.check()
             with self._result(query, self._source, tells_expiry=True) as result:
-                yield self._with_nulls(self._pages(result.rows))
+                yield map(self._respelt, self._with_nulls(self._pages(result.rows)))
         finally:
             session.exports = False
             if foreign is not None:
@@ -178,6 +180,24 @@ class _Export:
             [(key, with_nulls(value, columns, definition.fields), end) for key, value, end in page] for page in pages
         )
 
+    @property
+    def _spelling(self) -> json_columns.Spelling:
+        """The spelling of JSON columns from which IMPORT makes the same values."""
+        if self._form == formats.KVQL:
+            return json_columns.for_table(has_constraints=self._definition.table.keyed)
+        return json_columns.as_cell if self._form in (*DIALECTS, formats.XLSX) else json_columns.unambiguous
+
+    def _respelt(self, page: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
+        columns = self._definition.json_columns
+        spell = self._spelling
+        return [(key, json_columns.respelt(row, columns, spell), end) for key, row, end in page] if columns else page
+
+    def _respelt_cells(self, names: list[str], cells: tuple[Any, ...]) -> tuple[Any, ...]:
+        """Spell the JSON columns of a result's row. Its last cell is the stored row, which tells null from NULL."""
+        pieces = json_columns.scalars(cells[-1], self._definition.json_columns, self._spelling)
+        texts = {name: json.loads(piece) for name, piece in pieces.items() if piece[0] == '"'}
+        return tuple(map(texts.get, names, cells))
+
     def _batches(self, pages: Iterator[list[tuple[Any, ...]]]) -> Iterator[Batch]:
         for page in pages:
             keys, values, times = zip(*page, strict=True)
@@ -188,11 +208,19 @@ class _Export:
 
     def _write_rows(self, path: str) -> None:
         """Write the result of the statement's query, or else the pairs with a column for each field."""
-        own, is_star = self._statement.query, self._definition.view or self._definition.hides_pair
-        query = own or (self._select(ast.Star()) if is_star else self._select(ast.Column((KEY,)), ast.Star(VALUE)))
-        with self._result(query, self._source if own else None, tells_expiry=False) as result:
+        own = self._statement.query
+        definition = self._definition
+        columns: list[ast.Expression] = [ast.Column((KEY,)), ast.Star(VALUE)]
+        if definition.view or definition.hides_pair:
+            columns = [ast.Star()]
+        if has_json := bool(definition.json_columns) and not definition.view:
+            columns.append(definition.pair[1])
+        with self._result(own or self._select(*columns), self._source if own else None, tells_expiry=False) as result:
             names = [column.name for column in result.columns or ()]
-            rows = chain.from_iterable(self._pages(result.rows))
+            rows: Iterator[tuple[Any, ...]] = chain.from_iterable(self._pages(result.rows))
+            if has_json:
+                names.pop()
+                rows = map(partial(self._respelt_cells, names), rows)
             self.notices += results.write(path, self._form, self._options, names, rows)
 
     def _write_script(self, pages: Iterator[list[tuple[Any, ...]]], file: TextIO) -> None:

@@ -14,6 +14,7 @@ from kvql.errors import Error
 from kvql.files import formats, options
 from kvql.files.definition import Definition
 from kvql.files.host import Host, Report
+from kvql.files.json_columns import admitted, respelt
 from kvql.files.keys import Keys, Pairs
 from kvql.files.pages import Findings
 from kvql.files.reading import format_of, rows_of
@@ -110,7 +111,13 @@ class _Import:
                 pairs, failed = self._keys.pairs(page)
                 for origin, error in failed:
                     self._rejected.add(origin, error)
-                yield pairs._replace(keys=None) if self._target.found.table.keyed else pairs
+                yield self._for_target(pairs)
+
+    def _for_target(self, pairs: Pairs) -> Pairs:
+        found = self._target.found
+        if (columns := found.json_columns) and not found.table.constraints:
+            pairs = pairs._replace(values=[respelt(value, columns, admitted) for value in pairs.values])
+        return pairs._replace(keys=None) if found.table.keyed else pairs
 
     # ── IMPORT ────────────────────────────────────────────────────────────────────────────────────────────────────
 

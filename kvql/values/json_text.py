@@ -116,6 +116,11 @@ def is_json_null(value: Any) -> bool:
     return type(value) is Json and value.text == "null"
 
 
+def is_read_as_json(value: Any) -> bool:
+    """Return whether a value in a new row is a text that even a table with constraints reads as JSON."""
+    return type(value) is str and (value.lstrip().startswith(("{", "[")) or value.startswith(EXACT_MARK))
+
+
 class NotJson(ValueError):
     """The text is not valid JSON. The mistake is at the position ``at`` or before it."""
 

@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.files import formulas, pages
+from kvql.files import formulas, json_columns, pages
 from kvql.files.columns import NULL, Written, numbers_of, objects, written_texts
 from kvql.files.options import Options
 from kvql.files.pages import ABSENT, Fragments, Origin, Texts, value_of
@@ -44,6 +44,8 @@ class Reading(NamedTuple):
     """The sign beside the numbers, such as ``$``."""
     has_formulas: bool = False
     """Whether a cell may be protected against spreadsheets."""
+    is_declared: bool = False
+    """Whether the type is that of a declared column. Then JSON need not be an object or an array."""
 
 
 def _keeps(reading: Reading, types: set[Type]) -> bool:
@@ -138,6 +140,8 @@ class Column:
                 out = _BOOLEANS.get(text.lower())
             elif kind is Type.TIMESTAMP:
                 out = f'"{timestamp_text(parse_timestamp(text))}"'
+            elif self.reading.is_declared:
+                out = json_columns.of_cell(text)
             else:
                 out = Json.parse(text).text if self.reading.is_given else text
         except Error:

@@ -108,7 +108,7 @@ class Survey:
                 continue
             is_key, (name, kind) = name == key, given.get(name, (name, None))
             if kind is not None:
-                reading = self._forced(name, seen, kind)
+                reading = self._forced(name, seen, kind)._replace(is_declared=name in declared)
             elif is_key and _CONVERTED not in seen.of:  # a key stays as it is written, even NA or 1.200
                 sorts = set(+seen.of)
                 is_number = bool(sorts) and (seen.is_plain or sorts == {Spelling.WHOLE}) and not any(seen.units)

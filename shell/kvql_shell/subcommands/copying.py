@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvql import ast, errors
 from kvql.errors import Error
+from kvql.files import json_columns
 from kvql.files.nulls import with_nulls
 from kvql.files.pages import Origin
 from kvql.files.rejected import Rejected
@@ -125,6 +126,8 @@ class Copy:
         self._rejected, self._allow_empty = rejected, allow_empty
         self._nulls = self._source.definition.nullable & self._target.definition.defaulted
         """The columns in which the target would replace an absent NULL by its default."""
+        self._json_columns = [*{*self._source.definition.json_columns} & {*self._target.definition.json_columns}]
+        self._spelling = json_columns.for_table(has_constraints=bool(self._target.definition.table.constraints))
         self._is_empty = not has_pairs(target)
         """Whether the target has no pairs yet, so that there is nothing to compare."""
         self._at_once = 16
@@ -201,7 +204,7 @@ class Copy:
         """Write pairs, and return the keys of those that the target refuses."""
         failed = set[bytes]()
         for some in _batches(pairs):
-            rows = tuple([tuple(map(ast.Literal, (self._target.text(one.key), *one[1:3]))) for one in some])
+            rows = tuple(map(self._row, some))
             try:
                 self._target.client.run(changed(self._target.write, rows=rows))
             except Error as e:
@@ -213,6 +216,10 @@ class Copy:
                 else:
                     failed = failed.union(*[self._put((pair,), rejected) for pair in some])
         return failed
+
+    def _row(self, pair: Pair) -> tuple[ast.Literal, ...]:
+        value = json_columns.respelt(pair.value, self._json_columns, self._spelling)
+        return tuple(map(ast.Literal, (self._target.text(pair.key), value, pair.expires_at)))
 
     def _delete_others(self) -> int:
         """Delete the pairs of the target that the source does not have, and return their number."""

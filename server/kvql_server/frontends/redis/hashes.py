@@ -17,6 +17,7 @@ import msgspec
 
 from kvql import errors
 from kvql.values import Json, Type
+from kvql.values.json_text import STORED_NULL
 from kvql.values.sql_types import TYPE_NAMES
 from kvql_server.catalog.records import Field
 from kvql_server.engines.base import Entry
@@ -93,7 +94,11 @@ async def _read(pairs: Pairs, key: bytes, function: Callable[[Mapping[str, Any]]
     value = _json_of(pairs.count_lookup(await pairs.get(key_of(key))))
 
     def read() -> T:
-        return function({} if value is None else value.load())
+        fields = {} if value is None else value.load()
+        for column in pairs.fields:
+            if TYPE_NAMES[column.type] is Type.JSON and fields.get(column.name) == STORED_NULL:
+                fields[column.name] = None
+        return function(fields)
 
     return await pairs.call.work.aside(read) if _is_long(value, count) else read()
 

@@ -14,20 +14,22 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.result import Notice
 from kvql.values import Json, Type
+from kvql.values.json_text import JSON_NULL
 from kvql_server.sql.expressions.constants import Known
-from kvql_server.sql.expressions.fields import exact, shown
+from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.items import Item, types_of
-from kvql_server.sql.expressions.library import arrays, casts, operators, readings
+from kvql_server.sql.expressions.library import arrays, casts, json_scalars, operators, readings
 from kvql_server.sql.expressions.library.operand_types import (
     FIELD_TYPE,
     JSON_NULL_TYPE,
+    MEMBER_TYPE,
     NULL_TYPE,
     OperandType,
     Origin,
     exactly,
     united,
 )
-from kvql_server.sql.expressions.library.readings import JSON_NULL, NUMBERS, Quoted, Types
+from kvql_server.sql.expressions.library.readings import NUMBERS, Quoted, Types
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
@@ -39,8 +41,16 @@ _NOTES_MAX: Final = 20
 def meet(builder: Builder, operands: Sequence[Item], *, is_ordered: bool = False) -> list[Item]:
     """Convert the constants of an operator that compares its first operand with each of the others. ``is_ordered`` is
     true for ``<``, ``>`` and BETWEEN."""
+    met = _converted_for(builder, operands, is_ordered=is_ordered)
+    if builder.rules.dialect.has_json_scalars or not _asks_for_null(builder, met, is_ordered=is_ordered):
+        return met
+    builder.needs_rows = True
+    return [with_json_null(builder, item) for item in met]
+
+
+def _converted_for(builder: Builder, operands: Sequence[Item], *, is_ordered: bool) -> list[Item]:
     if any(item.type.is_as_json for item in operands):
-        return _beside_null(builder, [as_json(builder, item) for item in operands], is_ordered)
+        return [as_json(builder, item) for item in operands]
     subject, *others = _beside_times(builder, in_days(builder, operands))
     as_key = partial(readings.as_key, is_ordered=is_ordered)
     if subject.names_key:
@@ -48,13 +58,12 @@ def meet(builder: Builder, operands: Sequence[Item], *, is_ordered: bool = False
     if subject.kind not in (None, str) and all(item.names_key for item in others):
         return [converted(builder, subject, as_key), *others]
     wanted = wanted_by([subject])
-    met = [_read(builder, subject, wanted_by(others)), *[_read(builder, item, wanted) for item in others]]
-    return _beside_null(builder, met, is_ordered)
+    return [_read(builder, subject, wanted_by(others)), *[_read(builder, item, wanted) for item in others]]
 
 
-def _beside_null(builder: Builder, operands: list[Item], is_ordered: bool) -> list[Item]:
-    """Make ``null`` a value if it is compared with this constant, or if it is an item whose equality with a constant
-    is tested."""
+def _asks_for_null(builder: Builder, operands: list[Item], *, is_ordered: bool) -> bool:
+    """Return whether KVQL's rules make ``null`` a value in a comparison: beside this constant, or if the equality of an
+    item with constants is tested."""
 
     def is_null(item: Item) -> bool:
         if item.kind is Quoted and item.known is not None and Type.JSON in item.types:
@@ -65,20 +74,17 @@ def _beside_null(builder: Builder, operands: list[Item], is_ordered: bool) -> li
         return item.is_constant and (not item.is_given or item.kind is Quoted)
 
     is_item = not is_ordered and operands[0].type.origin is Origin.JSON_ITEM and all(map(is_json, operands[1:]))
-    if not any(map(is_null, operands)) and not is_item:
-        return operands
-    builder.needs_rows = True
-    null = builder.bind(JSON_NULL)
+    return any(map(is_null, operands)) or is_item
 
-    def with_null(item: Item) -> Item:
-        if item.type.origin is Origin.JSON_NULL:
-            return replace(builder.constant(JSON_NULL), type=FIELD_TYPE)
-        if item.is_constant or not (item.raw or item.type.origin is Origin.JSON_ITEM):
-            return item
-        code = f"{builder.bind(exact)}({item.raw or item.code}, {null})"
-        return replace(item, code=code, depth=item.depth + 1, raw="")
 
-    return list(map(with_null, operands))
+def with_json_null(builder: Builder, item: Item) -> Item:
+    """Return an operand that gives JSON's null instead of NULL where a member or an item is ``null``."""
+    if item.type.origin is Origin.JSON_NULL:
+        return replace(builder.constant(JSON_NULL), type=MEMBER_TYPE)
+    if item.is_constant or not (item.raw or item.type.origin is Origin.JSON_ITEM):
+        return item
+    code = f"{builder.bind(json_scalars.member)}({item.raw or item.code})"
+    return replace(item, code=code, depth=item.depth + 1, raw="")
 
 
 def in_days(builder: Builder, operands: Sequence[Item]) -> Sequence[Item]:
@@ -178,7 +184,8 @@ def as_json(builder: Builder, item: Item) -> Item:
     if not item.is_given or item.kind is not str:
         return item
     json = converted(builder, item, _json_constant)
-    return replace(json, is_given=json.kind is not str, type=JSON_NULL_TYPE if json.kind is type(None) else json.type)
+    json = replace(json, is_given=json.kind is not str, type=JSON_NULL_TYPE if json.kind is type(None) else json.type)
+    return with_json_null(builder, json) if builder.rules.dialect.has_json_scalars else json
 
 
 def beside_array(builder: Builder, item: Item, other: Item) -> str | None:

@@ -227,11 +227,6 @@ def field_or(value: Any, name: str, default: Any) -> Any:
     return default if found is MISSING else found
 
 
-def exact(value: Any, null: Any) -> Any:
-    """Return ``null`` for a field that contains JSON's null, and NULL for one that is absent."""
-    return null if value is None else present(value)
-
-
 def array_or_item(field: Any, item: Any) -> Any:
     """Compute ``ARRAY[item]``. ``field`` is the pair's field of that name, or MISSING."""
     return json_array([item]) if field is MISSING else index(field, item)

@@ -29,7 +29,7 @@ from kvql_server.engines.index_entries import NULL, PART, Definition
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.fields import MISSING, kvql, reach, shown
-from kvql_server.sql.expressions.library import casts, types
+from kvql_server.sql.expressions.library import casts, json_scalars, types
 from kvql_server.sql.expressions.library.ordering import group_key, json_python, narrow_decoder
 from kvql_server.sql.expressions.partial import computed, decoded, has_other_order, reads_array_text, test
 
@@ -71,6 +71,8 @@ def definition(index: Index, fields: tuple[Field, ...]) -> Definition:
     functions = {at: computed(formula, fields, dialect) for at, formula in formulas.items()}
     conversions = [(at, _conversion(converted[path])) for at, path in enumerate(index.paths) if path in converted]
     conversions += [(at, sortable[path]) for at, path in enumerate(index.paths) if path in sortable]
+    jsons = {(field.name,) for field in fields if named(field.type).name in ("json", "jsonb")}
+    conversions += [(at, json_scalars.from_item) for at, path in enumerate(index.paths) if path in jsons]
     # an expression is a conversion of the whole value
     paths = tuple([() if at in formulas else path for at, path in enumerate(index.paths)])
     term = _term_function(paths, [*conversions, *functions.items()])
@@ -81,6 +83,8 @@ def definition(index: Index, fields: tuple[Field, ...]) -> Definition:
     version = VERSION + 0.5 if index.condition and reads_array_text(index.condition) else VERSION
     if any(one.name.casefold() in names and has_other_order(one) for one in fields):
         version += 0.25  # earlier releases compared these values as texts
+    if dialect.has_json_scalars and any(name.casefold() in names for (name,) in jsons):
+        version += 0.125  # earlier releases took JSON's null for NULL
     form = _hash(
         json.dumps([version, index.paths, index.condition, used, *([] if dialect is KVQL else [dialect.name])])
     )

@@ -13,23 +13,29 @@ from typing import TYPE_CHECKING, Any
 from kvql.errors import Error
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library import types
+from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.operand_types import OperandType, united
-from kvql_server.sql.expressions.library.types.base import Conversion, restored
+from kvql_server.sql.expressions.library.types.base import Conversion, DataType
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
 
 
-def sortable(operand: OperandType) -> Conversion | None:
+def ordered_type(operand: OperandType, rules: Rules = OWN) -> DataType | None:
+    """Return the record of an operand's type if this has an order of its own."""
+    sql = operand.sql if operand.is_json else operand.declared
+    record = None if sql is None else types.of(sql, rules)
+    return None if record is None or record.sortable is None else record
+
+
+def sortable(operand: OperandType, rules: Rules = OWN) -> Conversion | None:
     """Return the function that gives a value its sortable form, or None if the values are sorted as they are."""
-    return None if operand.declared is None else types.of(operand.declared).sortable
+    record = ordered_type(operand, rules)
+    return None if record is None else record.sortable
 
 
-def _among(items: Sequence[Item]) -> Conversion | None:
-    for item in items:
-        if (convert := sortable(item.type)) is not None:
-            return convert
-    return None
+def _among(builder: Builder, items: Sequence[Item]) -> DataType | None:
+    return next(filter(None, [ordered_type(item.type, builder.rules) for item in items]), None)
 
 
 def applied(builder: Builder, convert: Conversion, item: Item) -> Item:
@@ -43,23 +49,24 @@ def applied(builder: Builder, convert: Conversion, item: Item) -> Item:
 
 def comparable(builder: Builder, items: Sequence[Item]) -> Sequence[Item]:
     """Return the operands of ``<`` or BETWEEN in the form in which they must be compared."""
-    convert = _among(items)
+    record = _among(builder, items)
+    convert = None if record is None else record.sortable
     return items if convert is None else [applied(builder, convert, item) for item in items]
 
 
 def choosing(builder: Builder, choose: Callable[..., Any], items: Sequence[Item]) -> Callable[..., Any]:
     """Return a function such as ``greatest`` that heeds the order of these operands."""
-    convert = _among(items)
-    if convert is None:
+    record = _among(builder, items)
+    if record is None or (convert := record.sortable) is None:
         return choose
     builder.needs_rows = True
-    return lambda *values: restored(choose(*map(convert, values)))
+    return lambda *values: record.restored(choose(*map(convert, values)))
 
 
 def of_alternatives(builder: Builder, items: Sequence[Item]) -> OperandType | None:
     """Return the type of alternatives as in ``coalesce(address, '::')``, if it has its own order, and each constant
     text among them is one of its values."""
-    if _among(items) is None:
+    if _among(builder, items) is None:
         return None
     texts = [item.known for item in items if item.is_given and item.kind is str and item.known is not None]
     either = united([item.type for item in items if not (item.is_given and item.kind is str)])

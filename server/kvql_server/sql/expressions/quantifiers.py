@@ -12,8 +12,8 @@ from kvql.values import Type
 from kvql_server.sql.expressions import comparands, conditions, own_order
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import EVERY, Item, deepest, malformed
-from kvql_server.sql.expressions.library import casts, readings
-from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, TRUTH_TYPE, exactly
+from kvql_server.sql.expressions.library import readings, types
+from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, TRUTH_TYPE, of_type
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.subquery_results import array_items
@@ -50,7 +50,9 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         if is_membership:
             return _membership(builder, values, among, every)
         # the smallest and the largest value of each type decide about all others
-        has_extremes = op in _ORDERED and not any(own_order.sortable(one.type) for one in (*values, *among.rows))
+        has_extremes = op in _ORDERED and not any(
+            own_order.sortable(one.type, builder.rules) for one in (*values, *among.rows)
+        )
         items = f"{among.code}.{'extremes' if has_extremes else 'values'}"
         return _loop(builder, comparison, values[0], items, among.rows[0], every)
     if is_membership and (changing := _changing(builder, among.known, values[0].types)):
@@ -67,10 +69,14 @@ def quantified(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
         raise errors.error(errors.TYPE_MISMATCH, "ANY and ALL need an array or a subquery", hint=hint)
     items = f"{builder.bind(array_items)}({among.code}, skipped, {comparands.row_of(builder, among)})"
     element = (sql := among.type.declared) and sql.element
-    if builder.rules.dialect.resolves_overloads and element and element.stored not in OF_FIELD:
-        read, builder.is_special = casts.reader(element.stored), True
+    if (
+        builder.rules.dialect.resolves_overloads
+        and element
+        and (element.stored not in OF_FIELD or of_type(element).is_json)
+    ):
+        read, builder.is_special = types.of(element, builder.rules).from_item, True
         items = f"{builder.bind(lambda found: found and [*map(read, found)])}({items})"
-        return _loop(builder, comparison, values[0], items, Item("", type=exactly(element.stored)), every)
+        return _loop(builder, comparison, values[0], items, Item("", type=of_type(element)), every)
     return _loop(builder, comparison, values[0], items, Item("", type=FIELD_TYPE), every)
 
 

@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
+from kvql.values.json_text import JSON_NULL
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import formula_in
 from kvql_server.sql.expressions import own_order
@@ -279,7 +280,8 @@ def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
     """Return the restriction of one comparison, if it has one with these constants of the condition."""
     op, field = pb.OP_IN if written.operator == pb.OP_ANY else written.operator, written.field
     if op == pb.OP_IS_NULL:
-        return [Restriction(field.path, pb.OP_EQ, (None,), written)]
+        # under KVQL's rules, JSON's null is NULL too
+        return [Restriction(field.path, pb.OP_EQ, (None, JSON_NULL) if field.type.is_json else (None,), written)]
     values = values_of(written, constants)
     if not values:
         return []

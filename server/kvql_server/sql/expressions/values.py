@@ -52,6 +52,7 @@ from kvql_server.sql.expressions.library.operand_types import (
     united,
 )
 from kvql_server.sql.expressions.library.readings import ANY, NUMBERS, Types, time_in
+from kvql_server.sql.expressions.library.types import of as record_of
 from kvql_server.sql.expressions.scope import type_of_field
 
 if TYPE_CHECKING:
@@ -234,9 +235,12 @@ def declared(builder: Builder, item: Item, field: Field) -> Item:
     JSON stores times and bytes as text, and some decimals as integers."""
     target = casts.ALIASES[field.type]
     own = type_of_field(field)
-    if builder.rules.dialect.has_json_scalars and own.origin is Origin.JSONB:
-        # it can be a number or a text, and null is NULL
-        return replace(item, raw="", type=MEMBER_TYPE.with_sql(own.declared))
+    if own.is_json:
+        read = builder.bind(record_of(named(field.type), builder.rules).from_item)
+        if builder.rules.dialect.has_json_scalars:
+            return replace(item, code=f"{read}({item.code})", raw="", type=MEMBER_TYPE.with_sql(own.declared))
+        raw = f"{read}({item.raw or item.code})"
+        return replace(item, code=f"present({raw})", raw=raw, type=own)
     if target in (Type.NULL, Type.TEXT, Type.INTEGER, Type.BOOLEAN, Type.JSON):
         item.type = own
         return item

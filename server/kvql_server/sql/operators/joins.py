@@ -555,9 +555,12 @@ class Expand(Join):
         [function], joining, work = self.functions, columnar().joining, self.work
         columns, item = [batch[slot] for slot in function.arguments], function.added[0]
         is_converted = Type.JSON not in item.type.stored  # the items of an array of SQL get its type
+        keeps_null = item.type.is_json and self.context.dialect.has_json_scalars
+        is_converted |= keeps_null and function.node.name == "unnest"
         if function.node.name in ("unnest", "json_array_elements", "jsonb_array_elements") and not is_converted:
             wishes = self.context.fields_of(item, "") or [("",)] * (item in self.carried)
-            if (found := await joining.items_of(columns[0], item, self.ordinality, wishes, work)) is not None:
+            found = await joining.items_of(columns[0], item, self.ordinality, wishes, work, keeps_null=keeps_null)
+            if found is not None:
                 for start in range(0, len(found[1]), PIECE_ROWS):
                     await work.turn()
                     for value in found[1][start : start + PIECE_ROWS]:

@@ -22,7 +22,7 @@ from kvql_server.sql.expressions.index_terms import sortable_terms
 from kvql_server.sql.expressions.items import EVERY, NEGATED
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.restrictions import Condition
-from kvql_server.sql.expressions.scope import Found
+from kvql_server.sql.expressions.scope import Found, type_of_field
 from kvql_server.sql.expressions.trees import SUBQUERY, Node, walk
 from kvql_server.sql.operators.rows import Filter
 from kvql_server.sql.operators.sorting import Sort
@@ -239,6 +239,8 @@ def index_in_order(scan: Scan, ordering: Ordering) -> Lookup | None:
     record = scan.table.record
     if not (ordering.fields and record.indexes and scan.table.is_current) or scan.path.keys is not None or scan.chosen:
         return None
+    if any((field.name,) in ordering.fields and type_of_field(field).is_json for field in record.fields):
+        return None  # the place of JSON's null depends on the dialect
     lookup = None if scan.branches else index_choice.for_order(record, scan.where, scan.lookup, ordering)
     return None if lookup and lookup.tied and scan.keys_to_read is not EVERYWHERE else lookup
 

@@ -26,8 +26,8 @@ from kvql_server.sql.expressions.items import (
 )
 from kvql_server.sql.expressions.library import casts, origins
 from kvql_server.sql.expressions.library.aggregates import AGGREGATES, SORTED, result_type
-from kvql_server.sql.expressions.library.operand_types import OperandType, exactly, of_type
-from kvql_server.sql.expressions.library.types.base import restored
+from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, OperandType, exactly, of_type
+from kvql_server.sql.expressions.library.types import of as record_of
 from kvql_server.sql.expressions.steps import WINDOW_FUNCTIONS
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, WINDOW, Node, Slot, blamed, walk
 from kvql_server.sql.operators import windows
@@ -44,6 +44,10 @@ from kvql_server.sql.reading.pushdown import Pushed, is_copied
 
 _CHOOSING: Final = frozenset({"min", "max", "mode", "percentile_disc"})
 """The aggregates that choose one of their values by its order."""
+_TAKING_JSON: Final = frozenset({
+    "any_value", "count", "json_agg", "json_object_agg", "jsonb_agg", "jsonb_object_agg", "mode", "percentile_disc",
+})  # fmt: skip
+"""The aggregates for which JSON's null is a value."""
 
 
 def calls_in(nodes: Iterable[Node], kind: int) -> list[Node]:
@@ -350,17 +354,31 @@ def _call(flow: Flow, node: Node) -> Call:
         result = context.slot(exactly(Type.FLOAT if node.name in ("percent_rank", "cume_dist") else Type.INTEGER))
     result.name, passes = "", None if condition is None else flow.slots([condition])[0]
     context.results[node.identity] = result
+    if node.name == "array_agg":
+        slots[0] = flow.as_item(slots[0])
+    elif node.name in AGGREGATES and node.name not in _TAKING_JSON:
+        slots = [_as_plain(flow, slot) for slot in slots]
     if node.name in _CHOOSING:
         slots[0] = flow.sortable(slots[0])
     return Call(node.name, bool(node.step.flags & DISTINCT), slots, passes, _sort_keys(flow, order), result, node)
+
+
+def _as_plain(flow: Flow, slot: Slot) -> Slot:
+    """Return the argument of an aggregate that takes JSON only in KVQL, with the values and the order of a field."""
+    plain = flow.without_json_null(slot)
+    if plain is not slot:
+        plain.type = FIELD_TYPE
+    return plain
 
 
 def _finish(flow: Flow, calls: Sequence[Call]) -> None:
     """Restore results that are in their sortable form. By PostgreSQL's rules, sums of small integers are ``bigint``."""
     context, nodes = flow.context, flow.context.nodes
     for call in calls:
-        if call.name in _CHOOSING and own_order.sortable(call.arguments[0].type):
-            node = nodes.converted(call.result, restored, "restored")
+        if call.name in _CHOOSING and (record := own_order.ordered_type(call.arguments[0].type, context.builder.rules)):
+            if call.arguments[1:] and call.arguments[1].type.only is Type.JSON:  # an array of fractions
+                record = record_of(record.sql.array, context.builder.rules)
+            node = nodes.converted(call.result, record.restored, "restored")
         elif call.name == "sum" and context.dialect.resolves_overloads and _is_small(call.arguments[0]):
             node = nodes.operator(pb.OP_CAST, [nodes.of_slot(call.result)], "int8")
         else:

@@ -12,6 +12,7 @@ from kvql.values import Json, Type
 from kvql.values.sql_types import named
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.items import DISTINCT, FILTER
+from kvql_server.sql.expressions.library import json_scalars
 from kvql_server.sql.expressions.library.arrays import object_of, piece_of
 from kvql_server.sql.expressions.library.operand_types import of_type
 from kvql_server.sql.expressions.library.row_functions import ROW_FUNCTIONS, RowFunction
@@ -91,8 +92,20 @@ class Flow:
 
     def sortable(self, slot: Slot) -> Slot:
         """Return a slot that is sorted as the type of this one demands. For most types, it is the same slot."""
-        convert = own_order.sortable(slot.type)
+        convert = own_order.sortable(slot.type, self.context.builder.rules)
         return slot if convert is None else self.slots([self.context.nodes.converted(slot, convert, "sortable")])[0]
+
+    def without_json_null(self, slot: Slot) -> Slot:
+        """Return a slot that has NULL where this one has JSON's null."""
+        if not (slot.type.is_json and self.context.dialect.has_json_scalars):
+            return slot
+        return self.slots([self.context.nodes.converted(slot, json_scalars.without_null, "without_null")])[0]
+
+    def as_item(self, slot: Slot) -> Slot:
+        """Return a slot that has the values of this one as an array stores them."""
+        if not (slot.type.is_json and self.context.dialect.has_json_scalars):
+            return slot
+        return self.slots([self.context.nodes.converted(slot, json_scalars.to_item, "as_item")])[0]
 
     def producer(self, call: Node, *, is_value: bool = False) -> Producer:
         """Compute the arguments of a function that returns rows, and make slots for its columns."""
@@ -110,6 +123,9 @@ class Flow:
                 from kvql_server.sql.planning.literals import in_rows
 
                 arguments = in_rows(self, arguments, 1)
+            elif call.name.startswith("json") and arguments[0] in self.context.quoted:
+                nodes = self.context.nodes
+                arguments[:1] = self.slots([nodes.operator(pb.OP_CAST, [nodes.of_slot(arguments[0])], "jsonb")])
             function = row_function(call.name, [slot.type for slot in arguments], self.context.builder.rules)
             function = _of_records(function) if is_value and function.columns[1:] else function
         types = function.types([slot.type for slot in arguments])

@@ -15,7 +15,7 @@ from kvql_server.request.context import Call
 from kvql_server.sql.costing import steps_of
 from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.items import malformed
-from kvql_server.sql.expressions.library.operand_types import ANY_TYPE
+from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, MEMBER_TYPE, OperandType
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.rows import Append, Distinct, Subtract
 from kvql_server.sql.operators.sources import Given, Named, Recursion, Shared
@@ -23,6 +23,7 @@ from kvql_server.sql.operators.subqueries import Subquery
 from kvql_server.sql.planning import selects
 from kvql_server.sql.planning.binding import Binder, Planned
 from kvql_server.sql.planning.clauses import ClauseBinder
+from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.names import Names, Nest, Pairs
 from kvql_server.sql.planning.opening import STATEMENT, Query
 from kvql_server.sql.planning.sources import SET_OPERATIONS, Plan, renamed
@@ -123,6 +124,9 @@ class Planner:
         self._repeats -= 1
         if len(plan.slots) > 1 and step.op in (pb.OP_SUBQUERY, pb.OP_ARRAY_OF):
             raise errors.error(errors.SYNTAX, "subquery must return only one column")
+        if step.op == pb.OP_ARRAY_OF:
+            flow = Flow(plan.last)
+            plan = plan._replace(slots=[flow.as_item(plan.slots[0])], last=flow.last)
         number = nest.number if nest.imports else None
         subquery = Subquery(plan.last, plan.slots, step.op, at, nest.outer, number)
         is_unique = volatile != self.binder.volatile
@@ -183,15 +187,7 @@ class Planner:
         for at, source in enumerate(sources):
             if source.kind == pb.Source.QUERY:
                 if definition is not None and may_recur and len(stack) == 1 and at == len(sources) - 2:
-                    slots = [
-                        self.context.slot(
-                            slot.type
-                            if self.context.dialect.unifies_columns and len(slot.type.stored) == 1
-                            else ANY_TYPE,
-                            name=slot.name,
-                        )
-                        for slot in stack[0].slots
-                    ]
+                    slots = [self.context.slot(self._in_later_rounds(slot.type), slot.name) for slot in stack[0].slots]
                     definition.last = Given(self.context, slots, "last round"), stack[0]
                 is_removed = any(one.kind == pb.Source.EXCEPT for one in sources[at + 1 : at + 2])
                 self.binder.is_negated ^= is_removed
@@ -207,6 +203,14 @@ class Planner:
         if len(stack) != 1:
             raise malformed("the queries are not combined")
         return stack[0]
+
+    def _in_later_rounds(self, first: OperandType) -> OperandType:
+        """Return the type of a recursive query's column that has this type in the first round."""
+        if not self.context.dialect.unifies_columns:
+            return ANY_TYPE
+        if first.is_json:
+            return MEMBER_TYPE.with_sql(first.sql)
+        return first if len(first.stored) == 1 else ANY_TYPE
 
     def _operation(self, source: pb.Source, first: Plan, second: Plan, last: Given | None) -> Plan:
         if len(first.slots) != len(second.slots):

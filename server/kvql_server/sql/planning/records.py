@@ -81,8 +81,12 @@ def records(flow: Flow, call: Node, source: pb.Source) -> Producer:
         return tuple(out) if out[1:] else out[0]
 
     def rows(value: Any) -> Iterator[Any]:
+        if is_json and type(value) is str:
+            value = Json(arrays.piece_of(value))  # a JSON string is never read as JSON
         items = () if value is None else arrays.items_of(value) if name.endswith("set") else [arrays.json_in(value)]
         return map(row, [None] if items is None else items)
 
+    arguments = flow.slots(call.children)
+    is_json = context.dialect.has_json_scalars and arguments[0].type.is_json
     slots = [context.slot(of_type(sql) if cast else AS_JSON_TYPE) for sql, cast in zip(types, casters, strict=True)]
-    return Producer(rows, flow.slots(call.children), slots, call)
+    return Producer(rows, arguments, slots, call)

@@ -170,6 +170,9 @@ class From:
         rules, own = self._context.builder.rules, [one.name for one in view.record.fields]
         with self._context.under(Rules(view.dialect, rules.zone if view.dialect.has_time_zones else "")):
             plan = self._queries.plan(view.query, self._queries.nest_in(self._nest), None)
+            if not rules.dialect.has_json_scalars:
+                flow = Flow(plan.last)
+                plan = plan._replace(slots=[*map(flow.without_json_null, plan.slots)], last=flow.last)
         if len(plan.slots) != len(own):
             message = f"view {name} no longer fits the columns of its tables"
             raise errors.error(errors.INVALID_REFERENCE, message, hint="drop the view, and create it again")

@@ -8,6 +8,7 @@ from math import inf, prod
 from operator import eq
 from typing import Any, Final, NamedTuple
 
+from kvql.dialects import dialect_of
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import named
@@ -19,6 +20,7 @@ from kvql_server.sql.expressions.fields import shown
 from kvql_server.sql.expressions.library import twins
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.restrictions import Condition, Restriction, Written, restricted
+from kvql_server.sql.expressions.scope import type_of_field
 from kvql_server.transaction import Transaction
 
 FOUND_MAX: Final = 8192
@@ -207,9 +209,15 @@ def _usable(record: Namespace, where: Condition, found: Sequence[Restriction]) -
         return record.indexes
     scope = Scope("", record.fields)
     known = partial.terms(where, scope, found)
-    return [
-        one for one in record.indexes if not one.condition or partial.holds(one.condition, scope, known, where.rules)
-    ]
+    jsons = {field.name.casefold() for field in record.fields if type_of_field(field).is_json}
+
+    def is_complete(index: Index) -> bool:
+        is_foreign = dialect_of(index).has_json_scalars != where.rules.dialect.has_json_scalars
+        if is_foreign and any(name.casefold() in jsons for name in partial.decoded(index.condition).names):
+            return False  # the two dialects differ on JSON's null
+        return partial.holds(index.condition, scope, known, where.rules)
+
+    return [one for one in record.indexes if not one.condition or is_complete(one)]
 
 
 def _equal(index: Index, found: Sequence[Restriction], *, with_doubted: bool = False) -> list[list[str]]:

@@ -13,6 +13,7 @@ import numpy as np
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, to_micros, type_of
+from kvql.values.json_text import JSON_NULL
 from kvql_server.request.context import Work
 from kvql_server.sql.expressions import Builder, Item, branches, comparands, doubts, values
 from kvql_server.sql.expressions.constants import Known
@@ -23,6 +24,7 @@ from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, exactl
 from kvql_server.sql.expressions.library.signatures import ARRAY
 from kvql_server.sql.expressions.restrictions import MIRRORED
 from kvql_server.sql.expressions.runtime import ttl_of
+from kvql_server.sql.expressions.scope import type_of_field
 from kvql_server.sql.expressions.trees import VOLATILE, Node, Reference
 from kvql_server.sql.vectors.by_rows import ByRows, Make, Spent, operands, scratch
 from kvql_server.sql.vectors.dictionary import exact
@@ -34,8 +36,11 @@ from kvql_server.sql.vectors.terms import (
     Choice,
     Clock,
     Field,
+    FirstItem,
     Fixed,
     IsNull,
+    JsonColumn,
+    JsonMember,
     JsonType,
     Logic,
     OfSlot,
@@ -94,10 +99,10 @@ class Program:
             combine = None if op == pb.OP_NOT else np.minimum if op == pb.OP_AND else np.maximum
             return Logic([below(child, is_test=is_test) for child in children], combine, is_test=is_test)
         if (field := self._field(node, below)) is not None:
-            return field if op != pb.OP_CALL or node.name == "->" else self._shown(field)
+            return self._member(field, item) if op != pb.OP_CALL or node.name == "->" else self._shown(field)
         if op == pb.OP_CALL and node.name in _PATHS and (names := self._path(node)):
             along = Along(below(children[0]), names)
-            return self._shown(along) if node.name.endswith((">>", "_text")) else along
+            return self._shown(along) if node.name.endswith((">>", "_text")) else self._member(along, item)
         if op == pb.OP_CASE or (op == pb.OP_CALL and node.name == "coalesce"):
             return self._choice(node, below) if len(children) <= _BRANCHES_MAX else Opaque()
         if (fused := self._fused(node, below)) is not None:
@@ -113,6 +118,12 @@ class Program:
         call = self._operator(node, list(zip(terms, [self._items[child] for child in children], strict=True)))
         is_of_field = reads_raw and self._items[children[0]].raw
         return JsonType(call, terms[0]) if is_of_field and isinstance(terms[0], Field) else call
+
+    def _keeps_null(self, item: Item) -> bool:
+        return item.type.is_json and self._rules.dialect.has_json_scalars
+
+    def _member(self, member: Field | Along, item: Item) -> Term:
+        return JsonMember(member) if self._keeps_null(item) else member
 
     def _special(self, node: Node, below: Callable[[Node], Term]) -> Term:
         """Return the term of an operator for which no kernel is right."""
@@ -159,6 +170,8 @@ class Program:
             )
         if found.column == "key.ttl":
             return self._time_to_live(reference)
+        if found.declared is not None and type_of_field(found.declared).is_json:
+            return JsonColumn(slot, (found.column, *found.path), JSON_NULL if self._keeps_null(item) else None)
         field = Field(slot, (found.column, *found.path), is_reported=bool(found.path) and found.declared is None)
         declared = found.declared
         if declared is None or item.location is not None:
@@ -184,6 +197,7 @@ class Program:
         """Return the field that ``a.b``, ``a[0]`` or ``a ->> 'b'`` reads, if the last step is constant."""
         steps: list[Any] = []
         is_shown = node.op == pb.OP_CALL and node.name == "->>"
+        is_arrow = node.op == pb.OP_CALL and self._rules.dialect.has_json_scalars
         while node.op in (pb.OP_FIELD, pb.OP_INDEX) or node.name == "->" or (is_shown and not steps):
             if self._items[node].is_special:
                 break
@@ -195,14 +209,15 @@ class Program:
         if not steps:
             return None
         reference = node.reference
+        kind = FirstItem if is_arrow and steps[-1] in (0, -1) else Field
         if reference is None or (
             self._items[node].location is None and (reference.found.path or reference.found.clock)
         ):
-            return Field(below(node), ("", *steps), is_reported=True)
+            return kind(below(node), ("", *steps), is_reported=True)
         slot, found, columns, _ = reference
         if slot.is_checked or (columns is not None and (found.column != "value" or "key.event" in columns)):
-            return Field(below(node), ("", *steps), is_reported=True)
-        return Field(slot, (found.column, *found.path, *steps), is_reported=True)
+            return kind(below(node), ("", *steps), is_reported=True)
+        return kind(slot, (found.column, *found.path, *steps), is_reported=True)
 
     def _path(self, node: Node) -> Sequence[str]:
         """Return the names in a constant path, or none."""

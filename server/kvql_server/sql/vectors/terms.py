@@ -17,6 +17,7 @@ from typing import Any, TypeAlias
 
 import numpy as np
 
+from kvql.values.json_text import JSON_NULL, STORED_NULL
 from kvql_server.engines.columns.growing import Array
 from kvql_server.request.context import Work
 from kvql_server.sql.expressions.fields import LOOKS_MAX
@@ -26,12 +27,12 @@ from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.by_rows import ByRows, Found, home_of, spread_mask, spread_rows
 from kvql_server.sql.vectors.concatenation import chosen, patched
-from kvql_server.sql.vectors.decoding import ABSENT, UNREADABLE
+from kvql_server.sql.vectors.decoding import ABSENT, PRESENT, UNREADABLE
 from kvql_server.sql.vectors.dictionary import FALSE, FIRST, NULL, TRUE, Dictionary
 from kvql_server.sql.vectors.documents import Documents, Objects, Path, Source, nulls, opened, plain
 from kvql_server.sql.vectors.kernels import Kernel
 from kvql_server.sql.vectors.kernels.comparisons import truth_of
-from kvql_server.sql.vectors.kinds import Coded, Mask, Plain, Typed, either, some, spread, truths
+from kvql_server.sql.vectors.kinds import Coded, Mask, Plain, Typed, either, nulls_of, some, spread, truths
 
 Value: TypeAlias = Plain | Documents
 
@@ -162,6 +163,63 @@ class Field(Term):
         await self.value(run, active)
         _, states = await (await self.documents(run, active)).read(run.work)
         return ~run.everything if states is None else states == ABSENT
+
+
+class JsonColumn(Field):
+    """A column of the type ``json`` or ``jsonb``. ``null`` is the value that a stored JSON null stands for."""
+
+    def __init__(self, owner: Slot, path: Path, null: Any) -> None:
+        super().__init__(owner, path, is_reported=False)
+        self._null = null
+
+    async def value(self, run: Run, active: Mask) -> Value:
+        column = await super().value(run, active)
+        assert isinstance(column, Documents)
+        values, _ = await column.read(run.work)
+        texts = values.odd if isinstance(values, Typed) else spread(values) if isinstance(values, Constant) else values
+        rows = some(texts.codes == texts.dictionary.find([STORED_NULL])[0]) if isinstance(texts, Coded) else None
+        return await _replaced(column, rows, self._null, run, active)
+
+
+class JsonMember(Term):
+    """A member or an item whose ``null`` is JSON's null."""
+
+    def __init__(self, member: Field | Along) -> None:
+        self._member = member
+
+    async def value(self, run: Run, active: Mask) -> Value:
+        member = await self._member.value(run, active)
+        assert isinstance(member, Documents)
+        values, states = await member.read(run.work)
+        rows = nulls_of(values)
+        if rows is not None and states is not None:
+            rows = some(rows & (states == PRESENT))
+        return await _replaced(member, rows, JSON_NULL, run, active)
+
+
+async def _replaced(column: Documents, rows: Mask, value: Any, run: Run, active: Mask) -> Value:
+    """Return values of which some are replaced. Between objects and arrays, these rows are doubtful instead."""
+    if rows is None:
+        return column
+    vector = await opened(column, run.work)
+    if isinstance(vector, Documents):
+        run.doubt(rows, active)
+        return vector
+    numbers = np.flatnonzero(rows)
+    return patched(vector, numbers, Constant(value, len(numbers)))
+
+
+class FirstItem(Field):
+    """The item at 0 or -1 in ``jsonb``. A scalar is its own first item, so a value without one is doubtful."""
+
+    async def value(self, run: Run, active: Mask) -> Value:
+        item = await super().value(run, active)
+        assert isinstance(item, Documents)
+        _, states = await item.read(run.work)
+        if states is not None and (is_absent := some(states == ABSENT)) is not None:
+            _, owners = await item.at(item.path[:-1]).read(run.work)
+            run.doubt(is_absent if owners is None else is_absent & (owners != ABSENT), active)
+        return item
 
 
 class Along(Term):

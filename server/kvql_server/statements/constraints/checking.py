@@ -19,8 +19,7 @@ from kvql_server.catalog.records import CASCADE, NAMESPACE, NO_ACTION, RESTRICT,
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, Put
 from kvql_server.model.key_ranges import denied
 from kvql_server.model.rules import value_error
-from kvql_server.sql.expressions.fields import kvql
-from kvql_server.sql.expressions.library.assigning import assigned
+from kvql_server.sql.expressions.library.assigning import assigned, of_member
 from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.statements.constraints import declared, violations
@@ -245,12 +244,13 @@ class _Checker:
     async def _assign(self, child: Table, key: Constraint, name: str, action: str, values: Values) -> None:
         transaction, fields = self._transaction, child.record.fields
         entry: Any = await transaction.get(child.name, name)
-        row, given = json_python(entry.value), dict(zip(key.columns, map(kvql, values), strict=False))
+        row, given = json_python(entry.value), dict(zip(key.columns, values, strict=False))
         for field in [one for one in fields if one.name in key.columns]:
             if action == SET_DEFAULT:
                 row[field.name] = declared.default_of(field, transaction.time, self._rules.zone)
             else:
-                row[field.name] = assigned(field, given[field.name] if action == CASCADE else None, self._rules)
+                new = of_member(field, given[field.name]) if action == CASCADE else None
+                row[field.name] = assigned(field, new, self._rules)
         value = declared.dump_row(fields, row)
         if (complete := completer(child.name, child.record, self._rules.zone)) is not None:
             value = complete(value, row.keys() - key.columns)

@@ -16,6 +16,7 @@ from kvql.errors import Error
 from kvql.names import listed, nearest, short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, type_of
+from kvql.values.json_text import is_read_as_json
 from kvql.values.sql_types import TYPE_NAMES
 from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions.fields import kvql
@@ -57,7 +58,7 @@ def conform(
             for one in fields
             if one.type in ("json", "jsonb")
             and one.name in given
-            and (one.name in kept or (takes_scalars and not _spells_json(given[one.name])))
+            and (one.name in kept or (takes_scalars and not is_read_as_json(given[one.name])))
         }
         if as_they_are:
             fields = [replace(one, type="any") if one.name in as_they_are else one for one in fields]
@@ -65,10 +66,6 @@ def conform(
     except Error as e:
         e.item, e.part = 0, pb.PART_VALUE
         raise
-
-
-def _spells_json(value: Any) -> bool:
-    return type(value) is str and value.lstrip().startswith(("{", "["))
 
 
 def build(

@@ -7,6 +7,7 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
 from kvql import errors
+from kvql.values.json_text import is_json_null
 from kvql_server.catalog.records import Namespace
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import denied
@@ -20,10 +21,10 @@ if TYPE_CHECKING:
 
 
 def stored(value: Any) -> Any:
-    """Return ``value`` unchanged if it can be the value of a pair. Raise 22023 for an interval."""
+    """Return a value as that of a pair, which has NULL for JSON's null. Raise 22023 for an interval."""
     if isinstance(value, timedelta):
         raise errors.error(errors.INVALID, "an interval cannot be stored", hint="store a timestamp: now() + 5m")
-    return value
+    return None if is_json_null(value) else value
 
 
 class Admission:
@@ -77,7 +78,8 @@ class Admission:
             value = declared.conform(self.fields, value, now, self._zone, takes_scalars=self._is_constrained, kept=kept)
         if self.complete is not None:
             value = self.complete(value, kept)
-        error = rules.value_error(stored(value), self.words, item)
+        value = stored(value)
+        error = rules.value_error(value, self.words, item)
         if error is not None:
             raise error
         return value

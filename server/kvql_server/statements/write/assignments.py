@@ -11,6 +11,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, to_interval_micros, to_micros, type_of
+from kvql.values.json_text import STORED_NULL
 from kvql_server.catalog.records import ALWAYS, Field
 from kvql_server.engines.base import Entry
 from kvql_server.model import rules
@@ -72,6 +73,10 @@ class Assignments:
                 from kvql_server.statements.constraints.violations import only_default
 
                 raise only_default(field.name, is_identity=False)
+            elif self.targets[-1].is_in_json and builder.rules.dialect.has_json_scalars:
+                from kvql_server.sql.expressions.postgres.jsons import literal
+
+                items.append(literal(builder, builder.new_value(assignment.expression, base, converts=True)))
             else:
                 items.append(builder.new_value(assignment.expression, base, converts=self.targets[-1].declared))
             if rest := self.targets[-1].rest:
@@ -170,6 +175,8 @@ class Assignments:
                         document = _document(key, value, path)
                         if self.new_fields.missing:
                             self.new_fields.look(document)
+                    if target.is_in_json and not self._rules.dialect.has_json_scalars:
+                        _forget_json_null(document, path[0])
                     with_member(document, path, self._member(target.declared, new))
                     if target.field is None:
                         changed_inside.add(path[0])
@@ -195,6 +202,11 @@ class Assignments:
             if field.name in changed_inside:
                 document[field.name] = assigned(field, kvql(document[field.name]), self._rules)
         return dump_row(self._admission.fields, document)
+
+
+def _forget_json_null(row: Any, column: str | int) -> None:
+    if row.get(column) == STORED_NULL:
+        row[column] = None
 
 
 def _default(builder: Builder, field: Field) -> Item:

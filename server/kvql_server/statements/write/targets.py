@@ -31,7 +31,7 @@ class Target:
     """The left side of an assignment: a column such as ``key.ttl``, or a field or an item inside a JSON value. In the
     second case, ``path`` has the names and indexes that lead to it, and ``column`` is empty."""
 
-    __slots__ = ("column", "declared", "field", "from_one", "is_meant", "path", "rest", "step")
+    __slots__ = ("column", "declared", "field", "from_one", "is_in_json", "is_meant", "path", "rest", "step")
 
     def __init__(self, scope: Scope, assignment: pb.Assignment, dialect: Dialect = KVQL) -> None:
         parts, inside = _read(assignment)
@@ -54,6 +54,8 @@ class Target:
         """The declaration that converts the value: that of the field, or one for an item of its array."""
         if inside and self.from_one and (array := found.declared) is not None:
             self.declared = Field(array.name, array.type.removesuffix("[]"), array.arguments)
+        self.is_in_json = bool(inside) and found.declared is not None and found.type.is_json
+        """Whether the subscripts lead into a column of the type ``json`` or ``jsonb``."""
         self.is_meant = is_meant(parts, found.path)
         """Whether the name clearly means a field, because it begins with ``value``."""
         self.step = 0

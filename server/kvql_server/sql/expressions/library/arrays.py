@@ -16,6 +16,7 @@ import msgspec
 from kvql import errors
 from kvql.errors import Error
 from kvql.values import NESTING_MAX, Json, as_json, bare_value, display
+from kvql.values.json_text import is_json_null
 from kvql_server.sql.expressions.fields import kvql
 from kvql_server.sql.expressions.library.lengths import check_length, text_length
 from kvql_server.sql.expressions.library.ordering import json_python
@@ -64,7 +65,9 @@ def value_of(piece: str) -> Any:
 
 def text_of(value: Any) -> str | None:
     """Return a value as ``->>`` gives it."""
-    return value if value is None or type(value) is str else display(value)
+    if value is None or type(value) is str:
+        return value
+    return None if is_json_null(value) else display(value)
 
 
 def items_of(value: Any) -> list[Any] | None:

@@ -12,16 +12,17 @@ import math
 from collections.abc import Callable
 from datetime import datetime, timedelta
 from decimal import Decimal
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any, Final
 
 from kvql import errors
 from kvql.values import Json, Type, display, timestamp_text, type_of
 from kvql.values.intervals import stored_text
+from kvql.values.json_text import EXACT_MARK
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import Field
-from kvql_server.sql.expressions.fields import plain
-from kvql_server.sql.expressions.library import arrays, casts, types
+from kvql_server.sql.expressions.fields import kvql, plain
+from kvql_server.sql.expressions.library import arrays, casts, json_scalars, types
 from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.readings import ANY, OF_FIELD
 from kvql_server.sql.expressions.library.types.base import Conversion
@@ -65,6 +66,13 @@ def _as_json(value: Any) -> Json:
     return value if type(value) is Json else Json(arrays.piece_of(value))
 
 
+def of_member(field: Field, member: Any) -> Any:
+    """Return the value for ``assigned`` that gives a field this decoded member of another row."""
+    if member is not None and named(field.type).name in _JSON:
+        return _as_json(json_scalars.from_item(kvql(member)))
+    return kvql(member)
+
+
 def assigned(field: Field, value: Any, rules: Rules = OWN) -> Any:
     """Return the member that a row stores for a value. A text is read as a value of the field's type. NaN is NULL, as
     in pandas, except under PostgreSQL's rules."""
@@ -72,11 +80,7 @@ def assigned(field: Field, value: Any, rules: Rules = OWN) -> Any:
         if field.not_null:
             raise errors.error(errors.NOT_NULL, f"null value in column {field.name} violates not-null constraint")
         return None
-    piece = storer(field.name, field.type, field.arguments, rules)(value)
-    if piece is None and rules.dialect.has_json_scalars:
-        hint = "store SQL's NULL instead; in SQLAlchemy, declare JSON(none_as_null=True)"
-        raise errors.error(errors.NOT_SUPPORTED, f"column {field.name}: a lone JSON null cannot be stored", hint=hint)
-    return piece
+    return storer(field.name, field.type, field.arguments, rules)(value)
 
 
 @lru_cache(maxsize=4096)
@@ -86,8 +90,8 @@ def storer(column: str, name: str, arguments: tuple[int, ...] = (), rules: Rules
     sql = named(name, arguments)
     target, has_length = sql.stored, (sql.element or sql).category == "S" and bool(arguments)
     cast, taken = casts.caster(name, () if has_length else arguments, rules), _taken(sql, rules)
-    if rules.dialect.has_json_scalars and sql.name in _JSON:
-        cast = casts.json_value
+    if sql.name in _JSON:
+        cast = partial(_json_member, casts.json_value if rules.dialect.has_json_scalars else cast)
     is_plain = not arguments and not types.of(sql, rules).narrows
     as_it_is = {Type.TEXT: str, Type.INTEGER: int, Type.BOOLEAN: bool}.get(target) if is_plain else None
 
@@ -112,6 +116,15 @@ def storer(column: str, name: str, arguments: tuple[int, ...] = (), rules: Rules
             raise
 
     return stored
+
+
+def _json_member(read: Conversion, value: Any) -> Any:
+    """Convert a value for a JSON column. ``read`` does so unless the value has its exact spelling."""
+    is_exact = type(value) is str and value.startswith(EXACT_MARK)
+    found = casts.json_value(value.removeprefix(EXACT_MARK)) if is_exact else read(value)
+    if type(found) is Json and not json_scalars.is_nested(found):
+        found = arrays.value_of(found.text)
+    return json_scalars.to_item(json_scalars.member(found))
 
 
 def _taken(sql: SqlType, rules: Rules) -> frozenset[Type]:

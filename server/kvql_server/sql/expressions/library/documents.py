@@ -1,6 +1,7 @@
 """Define the functions and operators for JSON objects and arrays.
 
-A JSON number, text or truth value is a plain value of that type, and JSON's null is NULL. Every function whose name
+A JSON number, text or truth value is a plain value of that type, and so is JSON's null (``json_scalars``).
+Every function whose name
 begins with ``jsonb_`` also exists with ``json_``.
 """
 
@@ -15,7 +16,7 @@ from kvql.values import Json, Type, type_of
 from kvql.values.json_text import is_object
 from kvql.values.texts import shorten
 from kvql_server.sql.expressions import fields
-from kvql_server.sql.expressions.library import arrays
+from kvql_server.sql.expressions.library import arrays, json_scalars
 from kvql_server.sql.expressions.library.arrays import array_of, item_pieces, member_pieces, piece_of, text_of, value_of
 from kvql_server.sql.expressions.library.lengths import check_length, text_length
 from kvql_server.sql.expressions.library.operators import concat, joined
@@ -59,12 +60,9 @@ def json_array_length(value: Json) -> int:
     return arrays.size_of(value)
 
 
-_TYPE_NAMES: Final = {'"': "string", "{": "object", "[": "array", "t": "boolean", "f": "boolean"}
-
-
 @define(_both("typeof"), Type.TEXT, VALUE, json_at=(0,))
 def type_name(value: Any) -> str:
-    return _TYPE_NAMES.get(piece_of(value)[0], "number")
+    return json_scalars.kind_of(value)
 
 
 @define("json_keys", Type.JSON, JSON)
@@ -148,7 +146,7 @@ def json_contains(value: Json, item: Any) -> bool:
 
 def _names(value: Any) -> set[str]:
     """Return the names of an object, the texts among the items of an array, or a text itself."""
-    return {name for name in (json_python(value) if type(value) is Json else [value]) if type(name) is str}
+    return {name for name in (json_python(value) if json_scalars.is_nested(value) else [value]) if type(name) is str}
 
 
 def _are_in(value: Any, names: Json) -> Iterator[bool]:
@@ -277,7 +275,7 @@ def _without_nulls(content: Any) -> Any:
 
 @define(_both("strip_nulls"), _json_types, VALUE, json_at=(0,))
 def strip_nulls(value: Any) -> Any:
-    return Json.dump(_without_nulls(json_python(value))) if type(value) is Json else to_json(value)
+    return Json.dump(_without_nulls(json_python(value))) if json_scalars.is_nested(value) else to_json(value)
 
 
 # ── changing ──────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -288,7 +286,7 @@ _Edit: TypeAlias = Callable[[Any, Any, bool], None]
 
 def _changed(value: Any, path: Json, edit: _Edit) -> Json:
     """Apply ``edit`` to the object or array in which a path ends. If the path leads nowhere, nothing changes."""
-    if type(value) is not Json:
+    if not json_scalars.is_nested(value):
         raise errors.error(errors.INVALID, f"cannot change a path in a value of type {type_of(value).name}")
     names = list(map(text_of, _items(path)))
 

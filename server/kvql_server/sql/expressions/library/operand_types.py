@@ -90,6 +90,13 @@ class OperandType:
         return self.origin in (Origin.MEMBER, Origin.JSON_ITEM)
 
     @property
+    def is_json(self) -> bool:
+        """Whether the values are ``json`` or ``jsonb`` in PostgreSQL, and not merely found in documents."""
+        if self.declared is not None:
+            return self.declared.name in ("json", "jsonb")
+        return self.is_member or self.is_as_json or self.origin is Origin.JSONB
+
+    @property
     def is_sql_array(self) -> bool:
         return self.origin in (Origin.SQL_ARRAY, Origin.LISTED)
 

@@ -31,7 +31,7 @@ from kvql.values import (
     type_of,
 )
 from kvql.values.intervals import SplitInterval, months_and_micros, parse_interval, scaled_interval, spelt_interval
-from kvql.values.json_text import is_object
+from kvql.values.json_text import is_json_null, is_object
 from kvql.values.times import difference, is_infinite, shifted
 from kvql_server.sql.expressions.library import arrays, casts
 from kvql_server.sql.expressions.library.lengths import TEXT_BYTES_MAX, check_length, text_length
@@ -190,6 +190,8 @@ def boolean(value: Any) -> bool | None:
     nor NULL."""
     if value is None or value is True or value is False:
         return value
+    if is_json_null(value):
+        return None
     raise errors.error(errors.TYPE_MISMATCH, f"a condition must be BOOLEAN, not {type_of(value).name}")
 
 

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from kvql import errors
 from kvql.errors import Error
 from kvql.values import Json, Type, parse_timestamp, type_of
+from kvql.values.json_text import JSON_NULL
 from kvql_server.sql.expressions.library import arrays, casts
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, FIELD_TYPE, VALUE_TYPE, OperandType, exactly
 
@@ -34,10 +35,6 @@ DAYS_FROM_NOW: Final = {"now": None, "today": 0, "tomorrow": 1, "yesterday": -1}
 """The words that are times under PostgreSQL's rules."""
 _TIME_LENGTH_MAX: Final = 64
 _JSON_STARTS: Final = frozenset('{["-0123456789tfn')
-
-
-JSON_NULL: Final = Json("null")
-"""Stands for JSON's null inside a comparison with this constant. It is never the result of an expression."""
 
 
 class Quoted(str):

@@ -26,8 +26,9 @@ from kvql_server.sql.expressions.library import (
 )
 from kvql_server.sql.expressions.library.functions import FUNCTIONS
 from kvql_server.sql.expressions.library.match import UNICODE
-from kvql_server.sql.expressions.library.operand_types import Origin, of_type
+from kvql_server.sql.expressions.library.operand_types import of_type
 from kvql_server.sql.expressions.library.signatures import Function
+from kvql_server.sql.expressions.postgres import jsons
 from kvql_server.sql.expressions.postgres.conversions import (
     DATE,
     FLOAT8,
@@ -39,6 +40,7 @@ from kvql_server.sql.expressions.postgres.conversions import (
     TIMESTAMP,
     UNKNOWN,
     alike,
+    as_plain,
     cast,
     common,
     computed,
@@ -69,6 +71,11 @@ def translated(builder: Builder, name: str, operands: list[Item], plain: Plain) 
     ):
         return plain(operands)
     operands = arguments(builder, function, operands)
+    if not name.endswith("_array_length"):
+        operands = [
+            item if not item.type.is_json or _takes_scalars(function, len(operands), at) else as_plain(builder, item)
+            for at, item in enumerate(operands)
+        ]
     if name.startswith("regexp_") or (name == "substring" and len(operands) == 2):
         operands[1] = pattern(builder, operands[1])
     item = _RULES[name](builder, name, operands, plain) if name in _RULES else plain(operands)
@@ -79,6 +86,12 @@ def translated(builder: Builder, name: str, operands: list[Item], plain: Plain) 
     if name.endswith("to_json") or (name.startswith("json_") and sql_of(item).name == "jsonb"):
         return marked(item, SQL_TYPES["json"])
     return marked(item, SQL_TYPES["uuid"]) if name in ("gen_random_uuid", "uuid_generate_v4") else item
+
+
+def _takes_scalars(function: Function, count: int, at: int) -> bool:
+    """Return whether an argument can be any JSON value."""
+    each = [one.taking(count) for one in function.definitions]
+    return any(taken and {Type.JSON, Type.BOOLEAN} <= taken[at].keys() for taken in each)
 
 
 def arguments(builder: Builder, function: Function, operands: list[Item]) -> list[Item]:
@@ -158,15 +171,15 @@ def _row(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Ite
 
 
 def _changed_json(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
-    """A new value that is NULL gives NULL. Where it may be JSON's null instead, it is stored."""
+    """A new value that is NULL gives NULL."""
     new = operands[2]
-    if new.type.is_member or new.type.origin is Origin.JSON_NULL or (new.is_constant and new.kind is not type(None)):
+    if new.is_constant and new.kind is not type(None):
         return plain(operands)
     return computed(builder, lambda result, _: result, JSONB, plain(operands), new)
 
 
-def _member(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
-    return marked(plain(operands), SQL_TYPES["json"] if sql_of(operands[0]).name == "json" else JSONB)
+def _of_same_json(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    return marked(plain(operands), SQL_TYPES["json"] if name.startswith("json_") else JSONB)
 
 
 # ── arrays ────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -189,6 +202,7 @@ def _of_arrays(builder: Builder, name: str, operands: list[Item], plain: Plain) 
     if sql.element is None:
         return plain(operands)
     items = [placed(builder, item, sql if place == "A" else sql.element) for place, item in places]
+    items = [jsons.as_item(builder, item) for item in items]
     rest = operands[len(items) :]
     if sql.name in VECTORS and name == "array_slice":
         rest = [computed(builder, lambda at: at + 1, INT4, cast(builder, item, INT4)) for item in rest]
@@ -348,7 +362,11 @@ _RULES: Final[dict[str, Callable[[Any, str, list[Item], Plain], Item]]] = {
         ("row", _row),
         ("json_build_object jsonb_build_object json_build_array jsonb_build_array", _of_json),
         ("jsonb_set jsonb_insert", _changed_json),
-        ("-> #> jsonb_strip_nulls", _member),
+        ("-> ->>", jsons.arrow),
+        ("#> json_extract_path jsonb_extract_path", jsons.member),
+        ("jsonb_path_query_first", jsons.first_of_path),
+        ("json_array_length jsonb_array_length", jsons.array_length),
+        ("json_strip_nulls jsonb_strip_nulls", _of_same_json),
         (" ".join(_ARRAY_PLACES), _of_arrays),
         ("array_lower array_upper", _position),
         ("array_to_string cardinality", _joined_items),

@@ -9,14 +9,14 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
-from kvql.values import Json, Type, from_micros, type_of, zones
+from kvql.values import Type, from_micros, type_of, zones
 from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType, named
 from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions import values
 from kvql_server.sql.expressions.comparands import converted
 from kvql_server.sql.expressions.items import Item, deepest
-from kvql_server.sql.expressions.library import arrays, assigning, casts, operand_types
-from kvql_server.sql.expressions.library.operand_types import Origin, of_type
+from kvql_server.sql.expressions.library import arrays, assigning, casts, json_scalars, operand_types
+from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, MEMBER_TYPE, Origin, of_type
 from kvql_server.sql.expressions.library.readings import DAYS_FROM_NOW
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.library.types import of as record_of
@@ -62,10 +62,7 @@ def marked(item: Item, sql: SqlType) -> Item:
     if sql is UNKNOWN:
         return item
     if sql.name in JSONS:
-        own = item.type
-        if not (own.is_member or own.is_as_json):
-            own = own.with_origin(Origin.JSONB if own.stored == {Type.JSON} else Origin.MEMBER)
-        return replace(item, type=own.with_sql(sql))
+        return replace(item, type=MEMBER_TYPE.with_sql(sql).with_actual(item.type.only if item.is_constant else None))
     is_mixed = sql.category == "N" and Type.INTEGER in item.types and sql.stored is not Type.INTEGER
     return replace(item, type=item.type.with_sql(sql) if is_mixed else of_type(sql))
 
@@ -121,10 +118,10 @@ def assigned(builder: Builder, item: Item, field: Field) -> Item:
     own, sql = sql_of(item), named(field.type)
     if is_quoted(item):
         return cast(builder, item, sql) if (sql.element or sql).category == "D" else item
-    if item.type.origin is Origin.JSON_NULL and sql.name in JSONS:
-        return builder.constant(Json("null"))
     if sql.category == "S" and own is not BOOL:
         return shown(builder, item)
+    if sql.name not in JSONS:
+        item = as_plain(builder, item)
     adapt = assigning.adapter(own, field, builder.rules)
     return item if adapt is None else computed(builder, adapt, UNKNOWN, item)
 
@@ -147,6 +144,11 @@ def cast(builder: Builder, item: Item, sql: SqlType) -> Item:
     elif sql.name in JSONS and own.name in JSONS:
         builder.is_special = True
         return marked(replace(item, is_given=False, parts=[]), sql)
+    elif item.type.is_json and sql.category in "BN":
+        return computed(builder, lambda value: target.cast(json_scalars.for_cast(sql, value)), sql, item)
+    elif item.type.is_json and sql.stored is not Type.NULL:
+        item = as_plain(builder, item)
+        builder.is_special = True
     elif target.adapter(record_of(own, builder.rules)):
         return computed(builder, target.cast_from(own), sql, item)
     # the kernels for vectors know neither the smaller types nor the zone
@@ -195,12 +197,7 @@ def shown(builder: Builder, item: Item) -> Item:
         return _called(builder, f"{sql.name}out", item)
     if sql.stored in (Type.TEXT, Type.INTEGER, Type.DECIMAL, Type.NULL):
         return item
-    if item.type.origin is Origin.JSON_NULL:
-        return builder.constant("null")
-    text = computed(builder, record_of(sql, builder.rules).text, TEXT, item)
-    if item.type.origin is Origin.MEMBER and item.raw and not item.is_constant:
-        text.code, builder.needs_rows = f"('null' if {item.raw} is None else {text.code})", True
-    return text
+    return computed(builder, record_of(sql, builder.rules).text, TEXT, item)
 
 
 def for_json(builder: Builder, item: Item) -> Item:
@@ -212,12 +209,26 @@ def for_json(builder: Builder, item: Item) -> Item:
     return computed(builder, record.json_text, JSONB if sql.element else TEXT, item)
 
 
+def as_plain(builder: Builder, item: Item) -> Item:
+    """Return an operand for an operator that takes JSON only in KVQL, as in ``value -> 'n' + 1``. It is like a field:
+    JSON's null is NULL."""
+    if not item.type.is_json:
+        return item
+    if item.known is not None:
+        return builder.known(builder.constants.derive(json_scalars.without_null, item.known))
+    builder.settle(item)
+    code = f"{builder.bind(json_scalars.without_null)}({item.code})"
+    return replace(item, code=code, depth=item.depth + 1, type=FIELD_TYPE, parts=[])
+
+
 def alike(builder: Builder, items: Sequence[Item], what: str) -> tuple[list[Item], SqlType]:
     """Convert alternatives, such as the results of CASE, to their common type."""
     if clash := clashing(items):
         raise errors.error(errors.TYPE_MISMATCH, f"{what} types {clash[0]} and {clash[1]} cannot be matched")
     sql = common(items)
     sql = sql.sized(()) if any(map(is_quoted, items)) else sql
+    if sql.name not in JSONS:
+        items = [as_plain(builder, item) for item in items]
     return [placed(builder, item, sql) for item in items], sql
 
 

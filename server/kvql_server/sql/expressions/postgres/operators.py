@@ -14,10 +14,11 @@ from kvql.values import Json, Type, zones
 from kvql.values.sql_types import SQL_TYPES, VECTORS, SqlType, named, spelling
 from kvql.values.times import difference
 from kvql_server.sql.expressions import conditions, values
-from kvql_server.sql.expressions.items import AS_WRITTEN, HAS_ELSE, HAS_OPERAND, Item
-from kvql_server.sql.expressions.library import arrays, casts, documents, interval_parts, operand_types, operators
-from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, Origin, of_type
-from kvql_server.sql.expressions.postgres import calls
+from kvql_server.sql.expressions.items import AS_WRITTEN, HAS_ELSE, HAS_OPERAND, OR_FIELD, Item
+from kvql_server.sql.expressions.library import arrays, documents, interval_parts, operand_types, operators
+from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, of_type
+from kvql_server.sql.expressions.library.types import of as record_of
+from kvql_server.sql.expressions.postgres import calls, jsons
 from kvql_server.sql.expressions.postgres.calls import Plain
 from kvql_server.sql.expressions.postgres.conversions import (
     BOOL,
@@ -34,6 +35,7 @@ from kvql_server.sql.expressions.postgres.conversions import (
     TIMESTAMP,
     UNKNOWN,
     alike,
+    as_plain,
     cast,
     clashing,
     common,
@@ -86,8 +88,17 @@ def translated(builder: Builder, step: pb.Step, name: str, operands: list[Item],
     else:
         item = _RULES[step.op](builder, step, operands, own) if step.op in _RULES and operands else own(operands)
     changed = {at: new for at, (new, old) in enumerate(zip(used, operands, strict=False)) if new is not old}
-    is_special = builder.is_special or len(used) != len(operands) or not all(i.is_constant for i in changed.values())
+    is_special = (
+        builder.is_special
+        or len(used) != len(operands)
+        or not all(_suits_vectors(new, operands[at]) for at, new in changed.items())
+    )
     return replace(item, is_special=is_special, converted=changed)
+
+
+def _suits_vectors(new: Item, old: Item) -> bool:
+    """Return whether the kernels can take a converted operand: a constant, or a member whose null has become NULL."""
+    return new.is_constant or (old.type.is_json and new.type is FIELD_TYPE and new.location is not None)
 
 
 def _no_operator(left: str, sign: str, right: str) -> Error:
@@ -98,8 +109,12 @@ def _compared(builder: Builder, operands: list[Item], sign: str = "=") -> list[I
     if (clash := clashing(operands)) and not any(item.names_key for item in operands):
         raise _no_operator(clash[0], sign, clash[1])
     sql = common(operands)
+    if sql.name in JSONS and not any(item.type.is_json for item in operands):
+        return operands  # KVQL's own rules read a quoted literal beside a document
     if sql.name in JSONS:
-        return operands  # KVQL's own rules read a quoted literal as JSON there
+        operands = [jsons.literal(builder, item) for item in operands]
+        return [as_plain(builder, item) for item in operands] if any(map(is_quoted, operands)) else operands
+    operands = [as_plain(builder, item) for item in operands]
     first = sql_of(operands[0]) if sql.category == "D" else UNKNOWN
     return [placed(builder, placed(builder, item, first), sql) for item in operands]
 
@@ -116,20 +131,21 @@ def _quantified(builder: Builder, step: pb.Step, operands: list[Item], plain: Pl
         return plain(operands)
     among = placed(builder, among, (TEXT if is_quoted(left[0]) else sql_of(left[0])).array)
     element = sql_of(among).element or UNKNOWN
+    if element.name in JSONS:
+        builder.is_special = True  # each item must be read, even in a constant
+        return plain([placed(builder, left[0], element), replace(among, known=None, is_given=False)])
+    left, among = [as_plain(builder, left[0])], as_plain(builder, among)
     if among.is_constant and element.stored not in (Type.JSON, Type.NULL):
         among = computed(builder, calls.flat, element.array, among)
     return plain([placed(builder, left[0], element), among])
 
 
-def _is_null(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
-    """JSON's null is a value, so only an absent member is NULL."""
-    [item] = operands
-    if item.type.origin is Origin.JSON_NULL:
-        return plain([builder.constant(True)])
-    if item.type.origin is not Origin.MEMBER or not item.raw:
+def _is_missing(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
+    """JSON's null is a value, so a member is NULL only if it is absent."""
+    if not operands[0].type.is_json:
         return plain(operands)
     builder.needs_rows = True
-    return conditions.is_missing(builder, step, operands)
+    return conditions.is_null(builder, step, operands)
 
 
 def _logic(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
@@ -139,6 +155,7 @@ def _logic(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) 
 def _search(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
     if (sql := sql_of(operands[0])).category in "ABDNT":
         raise _no_operator(sql.title, "~" if step.op == pb.OP_MATCH else "~~", "text")
+    operands = [as_plain(builder, item) for item in operands]
     return plain([operands[0], calls.pattern(builder, operands[1])] if step.op == pb.OP_MATCH else operands)
 
 
@@ -157,6 +174,7 @@ def _case(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -
 def _sign(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
     if step.op == pb.OP_NEGATE and sql_of(operands[0]).category == "T":
         return computed(builder, interval_parts.negate, INTERVAL, *operands)
+    operands = [as_plain(builder, item) for item in operands]
     return marked(plain(operands), sql_of(operands[0]).sized(()))
 
 
@@ -169,6 +187,9 @@ def _beside(sql: SqlType, sign: str) -> SqlType:
 
 def _arithmetic(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
     sign = _ARITHMETIC[step.op]
+    if sign == "-" and jsons.removes(*operands):
+        return computed(builder, jsons.without, JSONB, *operands)
+    operands = [as_plain(builder, item) for item in operands]
     a, b = [
         cast(builder, item, sql.sized(()))
         if (is_quoted(item) or not item.types) and (sql := _beside(sql_of(other), sign)) is not UNKNOWN
@@ -227,6 +248,8 @@ def _concat(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain)
             one for one in each if one.element_oid
         )
         both = [placed(builder, item, sql) for item in operands]
+        has_items = sql.element is not None and sql.element.name in JSONS
+        both = [jsons.as_array(builder, item) if has_items else as_plain(builder, item) for item in both]
         for item in both:
             builder.settle(item)
         builder.is_special, single = True, builder.bind(documents.build_array)
@@ -238,9 +261,7 @@ def _concat(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain)
         return builder.folded(marked(item, sql.sized(())), both)
     sql = common(operands)
     if sql.name in JSONS:
-        both = [placed(builder, item, JSONB) for item in operands]
-        both = [builder.constant(Json("[null]")) if i.type.origin is Origin.JSON_NULL else i for i in both]
-        return computed(builder, lambda a, b: operators.concat(arrays.listed(a), arrays.listed(b)), JSONB, *both)
+        return computed(builder, jsons.joined, JSONB, *[placed(builder, item, JSONB) for item in operands])
     if sql.stored is Type.BYTES:
         return plain([placed(builder, item, sql) for item in operands])
     if sql.category in "BNDT" and not all(item.types for item in operands):
@@ -259,12 +280,12 @@ def _subscript(builder: Builder, step: pb.Step, operands: list[Item], plain: Pla
         )
     element = sql if base.is_array_item else sql.element
     if element is None and not base.type.is_sql_array:
-        return plain(operands)
+        return plain(operands) if step.flags & OR_FIELD else jsons.member(builder, "", operands, plain)
     element = element or UNKNOWN
-    read = partial(_item_at, int(sql.name not in VECTORS), casts.reader(element.stored))
+    read = partial(_item_at, int(sql.name not in VECTORS), record_of(element, builder.rules).from_item)
     item = computed(builder, read, element, base, cast(builder, position, INT8))
     if element.name in JSONS:
-        return marked(replace(item, type=FIELD_TYPE), element)
+        return item
     return replace(item, is_array_item=True)
 
 
@@ -283,6 +304,7 @@ def _array(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) 
         items = [shown(builder, item) for item in items]
     elif sql.stored in (Type.FLOAT, Type.TIMESTAMP):  # a JSON array of KVQL refuses NaN and the infinities
         return marked(builder.folded(values.call(builder, "json_build_array", items), items), sql.array)
+    items = [jsons.as_item(builder, item) for item in items]
     return marked(plain(items), (TEXT if is_text else sql).array)
 
 
@@ -294,5 +316,5 @@ _RULES: Final[dict[int, Callable[[Any, pb.Step, list[Item], Plain], Item]]] = {
     **dict.fromkeys(_COMPARISONS, _comparison), **dict.fromkeys(_ARITHMETIC, _arithmetic), pb.OP_ANY: _quantified,
     pb.OP_AND: _logic, pb.OP_OR: _logic, pb.OP_NOT: _logic, pb.OP_LIKE: _search, pb.OP_MATCH: _search,
     pb.OP_CASE: _case, pb.OP_NEGATE: _sign, pb.OP_PLUS: _sign, pb.OP_CONCAT: _concat, pb.OP_INDEX: _subscript,
-    pb.OP_JSON_ARRAY: _array, pb.OP_JSON_OBJECT: _object, pb.OP_IS_NULL: _is_null,
+    pb.OP_JSON_ARRAY: _array, pb.OP_JSON_OBJECT: _object, pb.OP_IS_MISSING: _is_missing,
 }  # fmt: skip

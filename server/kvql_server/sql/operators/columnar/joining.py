@@ -182,14 +182,19 @@ def _items(starts: Array, counts: Array, take: Callable[[Array], Batch], ordinal
 
 
 async def items_of(
-    column: Sequence[Any], item: Slot, ordinality: Slot | None, wishes: Sequence[Path], work: Work
+    column: Sequence[Any], item: Slot, ordinality: Slot | None, wishes: Sequence[Path], work: Work, *, keeps_null: bool
 ) -> tuple[Iterator[tuple[Array, Batch]], Sequence[Any]] | None:
     """Return the items of arrays in documents, and the values that are no arrays. Return None if the function must be
-    called for each row."""
+    called for each row. With ``keeps_null``, that is so if an item is ``null``."""
     items = await column.items(wishes, work) if isinstance(column, Documents) else None
     if items is None or not isinstance(column, Documents):
         return None
     starts, counts, is_other = extents(column, items)
+    if (
+        keeps_null
+        and await documents.nulls(Documents(items, ("",), ranges(starts, counts)[0], wishes), work) is not None
+    ):
+        return None
     others = () if is_other is None else await documents.plain(column.take(np.flatnonzero(is_other)), work)
     texts = others.odd if isinstance(others, Typed) else others
     for start in range(0, len(texts or ()), 256):

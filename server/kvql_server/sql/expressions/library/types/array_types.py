@@ -90,11 +90,15 @@ class Array(DataType):
         convert = self.element.sortable
         if convert is None:
             return None
-        return lambda value: self._map(convert, value) if arrays.is_array(value) else value
+        read = self.element.from_item
+        return lambda value: self._map(lambda item: convert(read(item)), value) if arrays.is_array(value) else value
+
+    def restored(self, form: Any) -> Any:
+        return self._map(partial(self._stored, self.element.restored), form) if arrays.is_array(form) else form
 
     @property
     def has_json_spelling(self) -> bool:
-        return self.element.has_json_spelling
+        return self.element.has_json_spelling or self.element.sql.name in ("json", "jsonb")
 
     def json_text(self, value: Any) -> Json:
         return self._map(lambda item: self.element.json_text(self.element.from_item(item)), value)

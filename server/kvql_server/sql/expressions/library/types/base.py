@@ -16,7 +16,6 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.values import Json, Type, display, quote, sql_types, type_of
 from kvql.values.sql_types import OF_STORED, SQL_TYPES, Modifier, SqlType
-from kvql_server.sql.expressions.library import arrays
 from kvql_server.sql.expressions.library.environment import OWN, Rules
 
 Conversion: TypeAlias = Callable[[Any], Any]
@@ -113,6 +112,10 @@ class DataType:
         """If the type has its own order: the function that gives any value, also NULL, a form with that order.
         ``restored`` undoes it."""
         return None
+
+    def restored(self, form: Any) -> Any:
+        """Return the value that has this sortable form."""
+        return form.partition(_AFTER_KEY)[2] if type(form) is str else form
 
     # ── inside JSON ───────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -251,13 +254,6 @@ class Ordered(Spelt):
         except ValueError:  # a text of another column, which comes after all values
             key = "\x7f"
         return key + _AFTER_KEY + value
-
-
-def restored(value: Any) -> Any:
-    """Return the value that has this sortable form."""
-    if arrays.is_array(value):
-        return arrays.array_of_values(map(restored, arrays.items_of(value) or ()))
-    return value.partition(_AFTER_KEY)[2] if type(value) is str else value
 
 
 # ── the registry ──────────────────────────────────────────────────────────────────────────────────────────────────

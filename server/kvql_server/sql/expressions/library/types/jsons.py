@@ -1,7 +1,7 @@
 """Define ``json``, ``jsonb`` and ``jsonpath``.
 
 A value of the type JSON is an object or an array. In an expression, a cast to JSON can also give a number, a text or a
-truth value.
+truth value, and JSON's null if the dialect tells it from NULL (``json_scalars``).
 """
 
 from __future__ import annotations
@@ -10,7 +10,8 @@ from decimal import Decimal
 from typing import Any
 
 from kvql.values import Json, Type, as_json
-from kvql_server.sql.expressions.library import arrays
+from kvql.values.json_text import JSON_NULL, STORED_NULL
+from kvql_server.sql.expressions.library import arrays, json_scalars
 from kvql_server.sql.expressions.library.types.base import Conversion, DataType, decoded, define, invalid, refused
 
 
@@ -28,6 +29,11 @@ def json_value(value: Any) -> Any:
         error.hint = "a text in JSON needs double quotes: '\"a\"'; to_jsonb(…) takes a text as it is"
         raise error
     return items[0]
+
+
+def json_or_null(value: Any) -> Any:
+    """Do the same as ``json_value``, but return JSON's null for the text ``null``."""
+    return None if value is None else json_scalars.member(json_value(value))
 
 
 class Nested(DataType):
@@ -50,11 +56,22 @@ class PlainJson(Nested):
 
     @property
     def expression_cast(self) -> Conversion:
-        return json_value
+        return json_or_null if self.rules.dialect.has_json_scalars else json_value
 
     def adapter(self, source: DataType) -> Conversion | None:
         # write a JSON string with its quotes, or the cast would read its content as JSON
         return arrays.piece_of if isinstance(source, PlainJson) else None
+
+    def to_item(self, value: Any) -> Any:
+        return json_scalars.to_item(value)
+
+    def from_item(self, item: Any) -> Any:
+        if type(item) is not str or item != STORED_NULL:
+            return item
+        return JSON_NULL if self.rules.dialect.has_json_scalars else None
+
+    def json_text(self, value: Any) -> Any:
+        return value
 
     def format(self, value: Any) -> str:
         return arrays.piece_of(value)
@@ -66,16 +83,23 @@ class PlainJson(Nested):
         return value
 
     def unpack(self, data: bytes) -> Any:
-        return json_value(decoded(data))
+        return json_or_null(decoded(data))
 
     def as_parameter(self, value: Any) -> Any:
         """Leave JSON that is not an array or object as a text, for a cast to read."""
-        return value if type(value) is Json else arrays.piece_of(value)
+        return value if json_scalars.is_nested(value) else arrays.piece_of(value)
 
 
 @define("jsonb", oid=3802, array_oid=3807)
 class Jsonb(PlainJson):
     width = 2
+
+    @property
+    def sortable(self) -> Conversion | None:
+        return json_scalars.sortable if self.rules.dialect.has_json_scalars else None
+
+    def restored(self, form: Any) -> Any:
+        return json_scalars.restored(form)
 
     def format(self, value: Any) -> str:
         return _sorted(arrays.piece_of(value))

@@ -1,0 +1,116 @@
+"""Compute with JSON's scalars, which PostgreSQL treats as JSON like its objects and arrays.
+
+In an expression, a JSON number, string or truth value is the plain value, and only the type of the expression says that
+it is JSON. JSON's null is ``JSON_NULL``. Under KVQL's rules that is NULL instead: see ``without_null``.
+"""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from typing import Any, Final
+
+from kvql import errors
+from kvql.values import Json
+from kvql.values.json_text import JSON_NULL, STORED_NULL, is_json_null
+from kvql.values.sql_types import SqlType
+from kvql_server.sql.expressions.fields import MISSING, kvql
+from kvql_server.sql.expressions.library import arrays
+from kvql_server.sql.expressions.library.ordering import json_python
+
+_KINDS: Final = {"n": "null", '"': "string", "t": "boolean", "f": "boolean", "[": "array", "{": "object"}
+
+
+def kind_of(value: Any) -> str:
+    """Return what ``jsonb_typeof`` returns."""
+    return "string" if type(value) is str else _KINDS.get(arrays.piece_of(value)[0], "number")
+
+
+def is_nested(value: Any) -> bool:
+    """Return whether a value is an object or an array."""
+    return type(value) is Json and value.text[0] in "{["
+
+
+def member(found: Any) -> Any:
+    """Return a part of a decoded JSON value, which is MISSING if it is absent, as a value of the type ``jsonb``."""
+    return JSON_NULL if found is None else None if found is MISSING else found
+
+
+def without_null(value: Any) -> Any:
+    return None if is_json_null(value) else value
+
+
+def at_position(value: Any, position: Any) -> Any:
+    """Compute ``->`` for a scalar. PostgreSQL stores it as an array of one item, which is the scalar."""
+    return value if type(position) is int and position in (0, -1) and not is_nested(value) else None
+
+
+def for_cast(target: SqlType, value: Any) -> Any:
+    """Return a value for a cast to a number or a truth value. Raise error 22023 if it is of another kind."""
+    kind = kind_of(value)
+    if kind != ("boolean" if target.category == "B" else "number"):
+        raise errors.error(errors.INVALID, f"cannot cast jsonb {kind} to type {target.title}")
+    return value
+
+
+def required(kind: str, action: str, value: Any) -> Any:
+    """Return NULL, or a value of this kind. Raise error 22023 for any other."""
+    if value is None or kind_of(value) == kind:
+        return value
+    raise errors.error(errors.INVALID, f"cannot {action} {f'an {kind_of(value)}' if is_nested(value) else 'a scalar'}")
+
+
+# ── in rows and arrays ────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def to_item(value: Any) -> Any:
+    """Return what a JSON column or an item of ``jsonb[]`` stores for a value."""
+    if type(value) is str and value == STORED_NULL:
+        raise errors.error("22P05", "unsupported Unicode escape sequence: \\u0000 cannot begin this JSON string")
+    return STORED_NULL if is_json_null(value) else value
+
+
+def from_item(item: Any) -> Any:
+    return JSON_NULL if type(item) is str and item == STORED_NULL else item
+
+
+# ── order ─────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+_EMPTY, _NULL, _STRING, _NUMBER, _BOOLEAN, _ARRAY, _OBJECT = range(7)
+"""PostgreSQL's order (manual, "jsonb Indexing"). An empty array comes first only if it is the whole value."""
+_RANKS: Final = {type(None): _NULL, str: _STRING, int: _NUMBER, Decimal: _NUMBER, float: _NUMBER, bool: _BOOLEAN}
+
+
+def sortable(value: Any) -> Json | None:
+    """Return an array whose order in KVQL is that of the value in PostgreSQL."""
+    if value is None:
+        return None
+    if type(value) in _RANKS:
+        return Json(f"[{_RANKS[type(value)]}, {arrays.piece_of(value)}]")
+    content = json_python(Json(arrays.piece_of(value)))
+    return Json.dump([_EMPTY, 0] if content == [] else _flat(content))
+
+
+def _flat(content: Any) -> list[Any]:
+    """Return a rank and a scalar, or a rank and a count before the parts of an array or object."""
+    if type(content) is list:
+        return [_ARRAY, len(content), *[part for item in content for part in _flat(item)]]
+    if type(content) is dict:
+        names = sorted(content, key=lambda name: (len(name.encode()), name))
+        return [_OBJECT, len(content), *[part for name in names for part in (name, *_flat(content[name]))]]
+    return [_RANKS[type(content)], content]
+
+
+def restored(form: Json | None) -> Any:
+    """Undo ``sortable``."""
+    if form is None:
+        return None
+    parts = iter(json_python(form))
+
+    def read() -> Any:
+        rank = next(parts)
+        payload = next(parts)
+        if rank == _OBJECT:
+            return {next(parts): read() for _ in range(payload)}
+        return [read() for _ in range(payload)] if rank in (_EMPTY, _ARRAY) else payload
+
+    return member(kvql(read()))

@@ -1,0 +1,130 @@
+"""Translate the operators and functions of ``json`` and ``jsonb``, for which JSON's null is a value."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.values import Type
+from kvql.values.sql_types import SQL_TYPES, SqlType
+from kvql_server.sql.expressions import comparands, fields, values
+from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.library import arrays, casts, json_scalars, operators
+from kvql_server.sql.expressions.postgres.conversions import INT4, JSONB, cast, computed, is_quoted, marked, sql_of
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.builder import Builder
+
+Plain = Callable[[list[Item]], Item]
+
+
+def as_item(builder: Builder, item: Item) -> Item:
+    """Return an operand as an array stores it."""
+    return computed(builder, json_scalars.to_item, sql_of(item), item) if item.type.is_json else item
+
+
+def as_array(builder: Builder, item: Item) -> Item:
+    """Return an operand of ``||`` as an array, if it is an item for ``jsonb[]``."""
+    if not item.type.is_json:
+        return item
+    builder.settle(item)
+    code = f"{builder.bind(arrays.array_of_values)}([{builder.bind(json_scalars.to_item)}({item.code})])"
+    return builder.folded(marked(Item(code, item.depth + 3), sql_of(item).array), [item])
+
+
+def literal(builder: Builder, item: Item) -> Item:
+    """Read a quoted literal beside JSON. One that is not JSON stays a text, as in ``value -> 'name' = 'ann'``."""
+    is_json = is_quoted(item) and item.known is not None and builder.constants.derive(_is_json, item.known).value
+    return cast(builder, item, JSONB) if is_json else item
+
+
+def _is_json(text: str) -> bool:
+    try:
+        casts.json_value(text)
+    except Error:
+        return False
+    return True
+
+
+# ── members ───────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def _type_of_member(base: Item) -> SqlType:
+    return SQL_TYPES["json"] if sql_of(base).name == "json" else JSONB
+
+
+def member(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    """Translate a subscript, ``#>`` or ``jsonb_extract_path``."""
+    sql = SQL_TYPES["json"] if name.startswith("json_") else _type_of_member(operands[0])
+    return marked(comparands.with_json_null(builder, plain(operands)), sql)
+
+
+def arrow(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    """Translate ``->`` or ``->>``."""
+    base, step = operands
+    found = member(builder, name, operands, plain) if name == "->" else plain(operands)
+    if not may_be_scalar_itself(base, step):
+        return found
+    show = arrays.text_of if name == "->>" else lambda value: value
+    if base.location is None or not step.is_constant:
+        return computed(builder, lambda value, at: show(_item(value, at)), sql_of(found), base, step)
+    # keep the path, so that the row is decoded once
+    value = builder.name("t")
+    itself = f"{builder.bind(show)}({builder.bind(json_scalars.at_position)}({base.code}, 0))"
+    code = f"({itself} if ({value} := {found.code}) is None else {value})"
+    return replace(found, code=code, depth=max(found.depth, base.depth) + 3)
+
+
+def may_be_scalar_itself(base: Item, step: Item) -> bool:
+    """Return whether ``base -> step`` can mean the first item of a scalar."""
+    is_first = step.kind is int and step.value in (0, -1) if step.is_constant else Type.INTEGER in step.types
+    return is_first and base.type.is_json and sql_of(base).name == "jsonb"
+
+
+def _item(value: Any, step: Any) -> Any:
+    if json_scalars.is_nested(value):
+        return json_scalars.member(fields.index(value, step))
+    return json_scalars.at_position(value, step)
+
+
+def first_of_path(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    """Translate ``jsonb_path_query_first``."""
+    items = builder.folded(values.call(builder, "jsonb_path_query_array", operands), operands)
+    return computed(builder, partial(_item, step=0), JSONB, items)
+
+
+# ── operators that need an object or an array ─────────────────────────────────────────────────────────────────────
+
+
+def joined(a: Any, b: Any) -> Any:
+    """Compute ``||``."""
+    return operators.concat(*[one if json_scalars.is_nested(one) else arrays.array_of_values([one]) for one in (a, b)])
+
+
+def removes(value: Item, part: Item) -> bool:
+    """Return whether ``value - part`` is the operator of ``jsonb``."""
+    is_part = part.types <= {Type.TEXT, Type.INTEGER, Type.JSON} and not part.type.is_json
+    return value.type.is_json and is_part
+
+
+def without(value: Any, part: Any) -> Any:
+    """Compute ``-``. Beside a number, a scalar has the meaning that it has in KVQL."""
+    if not json_scalars.is_nested(value):
+        if type(part) in operators.NUMBERS:
+            return operators.subtract(json_scalars.without_null(value), part)
+        raise errors.error(errors.INVALID, "cannot delete from scalar")
+    if type(part) is int and not arrays.is_array(value):
+        raise errors.error(errors.INVALID, "cannot delete from object using integer index")
+    return operators.subtract(value, part)
+
+
+def array_length(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    if not operands[0].type.is_json:
+        return marked(plain(operands), INT4)
+    length = partial(json_scalars.required, "array", "get array length of")
+    [item] = operands
+    return computed(builder, lambda value: arrays.size_of(length(value)), INT4, item)
