@@ -77,7 +77,7 @@ def start(file: str | None, print_port: bool, **flags: Any) -> None:
     audit.start_logging(settings.log_format, settings.log_level)
     os.environ.setdefault("GRPC_EXPERIMENTS", grpc_threads.experiments())
     from kvql_server.engines import opening
-    from kvql_server.frontends.grpc import serving
+    from kvql_server.serving import running
 
     imports.fit_address_space()
     imports.load_all()  # an import by the first statement of its kind would block all requests
@@ -89,7 +89,7 @@ def start(file: str | None, print_port: bool, **flags: Any) -> None:
     os.environ.setdefault("NUMPY_MADVISE_HUGEPAGE", "0")
     opening.import_columns_in_thread("kvql_server.sql.operators.columnar")
     try:
-        code = event_loop.runner()(serving.serve(settings, print_port=print_port))
+        code = event_loop.runner()(running.serve(settings, print_port=print_port))
     except StartError as e:
         fail(str(e), e.code)
     except config.SettingsError as e:

@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import ast
+import graphlib
 import re
 import tokenize
+from collections.abc import Iterator
 from pathlib import Path
+
+import pytest
 
 from kvql.dialects import KVQL, POSTGRES, Dialect
 
@@ -144,3 +148,62 @@ def test_each_difference_of_the_dialects_differs_and_is_used() -> None:
     assert [name for name in names if getattr(KVQL, name) == getattr(POSTGRES, name)] == []
     used = {name for path in product_files() for name in re.findall(r"\.(\w+)", path.read_text("utf-8"))}
     assert [name for name in names if name not in used] == []
+
+
+_SERVER = ROOT / "server" / "kvql_server"
+_COMMIT = re.compile(
+    r"\bbase\.Transaction\b|engines\.base import (?:\([^)]*|.*)\bTransaction\b"
+    r"|\.commit_(?:many|puts|large|apart)\b|(?:transaction|committing)\.commit\b"
+)
+
+
+def test_no_frontend_commits() -> None:
+    files = sorted((_SERVER / "frontends").rglob("*.py"))
+    assert [(path.name, found) for path in files for found in _COMMIT.findall(path.read_text("utf-8"))] == []
+
+
+@pytest.mark.parametrize("module", ["direct", "chains", "foreign", "transactions"])
+def test_the_commits_of_the_executor_are_found(module: str) -> None:
+    assert _COMMIT.search((_SERVER / "executor" / f"{module}.py").read_text("utf-8"))
+
+
+def _imports(node: ast.AST) -> Iterator[ast.Import | ast.ImportFrom]:
+    """Yield the imports that can run, also those inside functions."""
+    for child in ast.iter_child_nodes(node):
+        if isinstance(child, ast.Import | ast.ImportFrom):
+            yield child
+        elif isinstance(child, ast.If) and ast.unparse(child.test) == "TYPE_CHECKING":
+            continue
+        elif not isinstance(child, ast.expr):
+            yield from _imports(child)
+
+
+def circle_in(top: Path, package: Path) -> list[str]:
+    """Return modules of a package that import each other in a circle. ``top`` is its folder in ``sys.path``."""
+    paths = {
+        ".".join(path.relative_to(top).with_suffix("").parts).removesuffix(".__init__"): path
+        for path in package.rglob("*.py")
+    }
+    graph = graphlib.TopologicalSorter[str]()
+    for module, path in paths.items():
+        for node in _imports(ast.parse(path.read_text("utf-8"))):
+            for alias in node.names:
+                name = alias.name if isinstance(node, ast.Import) else f"{node.module}.{alias.name}"
+                graph.add(module, name if name in paths else name.rpartition(".")[0])
+    try:
+        graph.prepare()
+    except graphlib.CycleError as e:
+        return list(e.args[1])
+    return []
+
+
+@pytest.mark.parametrize("package", ["serving", "frontends", "executor", "statements/prepared"])
+def test_no_circle_of_imports_hides_inside_functions(package: str) -> None:
+    assert circle_in(_SERVER.parent, _SERVER / package) == []
+
+
+def test_a_hidden_circle_is_found(tmp_path: Path) -> None:
+    (package := tmp_path / "example").mkdir()
+    (package / "__init__.py").write_text("def run():\n    from example import part\n")
+    (package / "part.py").write_text("from example import run\n")
+    assert set(circle_in(tmp_path, package)) == {"example", "example.part"}

@@ -1,4 +1,4 @@
-"""Open the ports of a server: for gRPC, and for the clients of Redis and PostgreSQL."""
+"""Open the port for gRPC, load its certificate, and share the open files of the process among all ports."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ import ipaddress
 import os
 import resource
 import socket
-import ssl
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -15,9 +14,7 @@ from typing import Final
 import grpc
 
 from kvql_server.frontends.grpc.certificate_reload import Certificates
-from kvql_server.frontends.shared.listener import listen
 from kvql_server.system import certs, exits, hangup
-from kvql_server.system.config import address
 from kvql_server.system.exits import StartError
 from kvql_server.system.settings import Settings
 
@@ -67,27 +64,6 @@ def connections_max(host: str, port: int, settings: Settings) -> int:
     return min(max(soft - _OWN_FILES, soft // 2) // (addresses + others), INT_MAX)
 
 
-def for_clients(
-    name: str, settings: Settings, certificates: Certificates | None, sockets: list[socket.socket] | None = None
-) -> tuple[list[socket.socket], ssl.SSLContext | None, int]:
-    """Open the port of the setting ``redis`` or ``postgres``, if it is set and there are no ``sockets`` yet. Returns
-    the last arguments of a ``frontends.shared.listener.Listener``."""
-    place, clients = (settings.redis, "Redis") if name == "redis" else (settings.postgres, "PostgreSQL")
-    host, port = address(place, name) if place else address(settings.listen)
-    if place and port < 0:
-        raise StartError(f"setting {name} must be HOST:PORT", exits.USAGE)
-    if place and not sockets:
-        try:
-            sockets = listen(host, port or _free_port(host))
-        except OSError as e:
-            raise StartError(
-                f"cannot listen on {place} for {clients} clients: {e.strerror or e}; choose another with --{name}",
-                exits.PORT_IN_USE,
-            ) from e
-    context = None if certificates is None else certificates.context()
-    return sockets or [], context, connections_max(host, port, settings)
-
-
 def listener(
     settings: Settings, host: str, port: int, interceptors: Sequence[grpc.aio.ServerInterceptor] = ()
 ) -> grpc.aio.Server:
@@ -123,7 +99,7 @@ def listener(
 def bind(server: grpc.aio.Server, credentials: grpc.ServerCredentials | None, host: str, port: int) -> int:
     if port > 0:
         _check_free(host, port)
-    port = port or _free_port(host)
+    port = port or free_port(host)
     place = f"unix:{host}" if port < 0 else f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     try:
         bound = server.add_insecure_port(place) if credentials is None else server.add_secure_port(place, credentials)
@@ -139,7 +115,7 @@ def bind(server: grpc.aio.Server, credentials: grpc.ServerCredentials | None, ho
     return bound
 
 
-def _free_port(host: str) -> int:
+def free_port(host: str) -> int:
     """Return a port that is free on all addresses, or 0 if the system can choose it. For a name, the system would look
     only at the first address: for ``localhost``, gRPC would listen on ::1 alone if the port is taken on 127.0.0.1."""
     with contextlib.suppress(ValueError):

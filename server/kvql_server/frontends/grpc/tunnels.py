@@ -14,26 +14,23 @@ from typing import Any, Final
 
 import grpc
 
-from kvql import errors
 from kvql_server.frontends.grpc.forwarding import Forwarder, with_origin
-from kvql_server.frontends.postgres.server import PostgresListener, PostgresServer
-from kvql_server.frontends.postgres.wire import failure
-from kvql_server.frontends.redis.server import RedisServer
 from kvql_server.frontends.shared.listener import Client, Listener
 from kvql_server.request.sessions import FORCE_S
 from kvql_server.system.settings import Settings
 
 REDIS, POSTGRES = METHODS = "/kvql.cluster.Redis/Connect", "/kvql.cluster.Postgres/Connect"
-_NOBODY_LEADS: Final = "no server leads the store at the moment; connect again in some seconds"
+NOBODY_LEADS: Final = "no server leads the store at the moment; connect again in some seconds"
 _PIECE_BYTES: Final = 64 * 1024
 
 
 class TunnelEnd(grpc.GenericRpcHandler):
     """On the leader, receives the clients of the other servers."""
 
-    def __init__(self, server: RedisServer | PostgresServer) -> None:
+    def __init__(self, method: str, server: Listener[Any], secret: str) -> None:
+        self._method = method
         self._server = server
-        self._method = REDIS if isinstance(server, RedisServer) else POSTGRES
+        self._secret = secret
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
         method: Any = handler_call_details.method
@@ -41,7 +38,7 @@ class TunnelEnd(grpc.GenericRpcHandler):
 
     async def _serve(self, _: Any, context: Any) -> None:
         """Connect the call to a connection of the client's protocol, by a pair of sockets."""
-        client = with_origin(context, self._server.backend.lock.secret)
+        client = with_origin(context, self._secret)
         if client is context:
             await context.abort(grpc.StatusCode.PERMISSION_DENIED, "only servers of this store can forward clients")
         here, there = socket.socketpair()
@@ -68,7 +65,7 @@ async def _receive(context: Any, here: socket.socket) -> None:
         here.shutdown(socket.SHUT_WR)
 
 
-class TunnelStart(Listener["_Forwarded"]):
+class TunnelStart(Listener["Forwarded"]):
     """On a server that stands by, accepts clients and connects them to the leader."""
 
     method: str
@@ -86,21 +83,11 @@ class TunnelStart(Listener["_Forwarded"]):
         super().__init__(settings, sockets, context, connections_max)
         self.forwarder = forwarder
 
-    def connection(self, number: int, peer: str) -> _Forwarded:
-        return _Forwarded(self, peer)
+    def connection(self, number: int, peer: str) -> Forwarded:
+        return Forwarded(self, peer)
 
 
-class RedisForwarder(TunnelStart):
-    method, needs_tls = REDIS, RedisServer.needs_tls
-    nobody_leads = f"-LOADING {_NOBODY_LEADS}\r\n".encode()
-
-
-class PostgresForwarder(TunnelStart, PostgresListener["_Forwarded"]):
-    method = POSTGRES
-    nobody_leads = failure(errors.error(errors.UNAVAILABLE, _NOBODY_LEADS), "FATAL")
-
-
-class _Forwarded(Client, asyncio.StreamReaderProtocol):
+class Forwarded(Client, asyncio.StreamReaderProtocol):
     """The connection of one client. It ends together with the call to the leader."""
 
     def __init__(self, listener: TunnelStart, peer: str) -> None:

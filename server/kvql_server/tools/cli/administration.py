@@ -38,12 +38,13 @@ def opened(settings: Settings, login: Callable[[], Login]) -> Iterator[Run]:
     """Return a context manager with the function that carries out statements. ``login`` is called if a server uses the
     store. Raises ``StartError`` if the store cannot be used."""
     from kvql_server.engines.disk.os_files import lock_holder
-    from kvql_server.frontends.grpc import remote, serving
+    from kvql_server.frontends.grpc import remote
+    from kvql_server.serving import store
 
     clock, engine, url = SystemClock(), None, None
     if settings.in_mongodb:  # no server has to know
         with asyncio.Runner() as runner:
-            engine = runner.run(serving.open_mongodb(settings, clock))
+            engine = runner.run(store.open_mongodb(settings, clock))
             with _stopped(settings, engine, clock, runner) as run:
                 yield run
         return
@@ -52,7 +53,7 @@ def opened(settings: Settings, login: Callable[[], Login]) -> Iterator[Run]:
         url = holder.url if holder.held else None
     if url is None:
         try:
-            engine = serving.open_engine(settings, clock, _find_server)
+            engine = store.open_engine(settings, clock, _find_server)
         except _ServerFound as e:
             url = e.url
     if url is not None:
@@ -78,7 +79,7 @@ def _find_server(leader: Any, _lives: bool) -> None:
 @contextmanager
 def _stopped(settings: Settings, engine: Any, clock: SystemClock, runner: asyncio.Runner) -> Iterator[Run]:
     """Use the store of a stopped server."""
-    from kvql_server.frontends.grpc import serving
+    from kvql_server.serving import store
 
     executor = Executor(engine, clock, settings)
 
@@ -102,7 +103,7 @@ def _stopped(settings: Settings, engine: Any, clock: SystemClock, runner: asynci
         finally:
             runner.run(engine.close())
     except base.EngineError as e:
-        raise serving.engine_failed(e) from e
+        raise store.engine_failed(e) from e
 
 
 # ── what the commands do ──────────────────────────────────────────────────────────────────────────────────────────

@@ -25,7 +25,7 @@ from kvql_server.engines.etcd.members import NoAnswer
 from kvql_server.engines.etcd.metrics import read_status
 from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.engines.hashtable.follower import Follower
-from kvql_server.frontends.grpc.serving import open_engine
+from kvql_server.serving.store import open_engine
 from kvql_server.sql.history import retention
 from kvql_server.system.clock import ManualClock, SystemClock
 from kvql_server.system.exits import StartError

@@ -9,9 +9,10 @@ from typing import Any, NamedTuple
 import grpc
 import pytest
 from kvql_server.frontends.grpc.forwarding import ORIGIN, Forwarder, Leader, signed
-from kvql_server.frontends.grpc.tunnels import REDIS, RedisForwarder, TunnelEnd
+from kvql_server.frontends.grpc.tunnels import REDIS, TunnelEnd
 from kvql_server.frontends.redis.server import RedisServer
 from kvql_server.frontends.shared.listener import STRANGERS_MAX, listen
+from kvql_server.serving.ports import RedisForwarder
 from kvql_server.system.settings import Settings
 
 from tests.server.frontends.redis.wire import Door, Wire, request
@@ -40,7 +41,7 @@ async def standby() -> AsyncIterator[Standby]:
         here.service.lock.secret = SECRET
         leader = RedisServer(here.service, [], None, 1_000)
         leader.settings = settings
-        here.server.add_generic_rpc_handlers((TunnelEnd(leader),))
+        here.server.add_generic_rpc_handlers((TunnelEnd(REDIS, leader, SECRET),))
         forwarder = Forwarder(settings)
         listener = RedisForwarder(forwarder, settings, listen("127.0.0.1", 0), None, 1_000)
         made = Standby(here, Door(here, listener), forwarder)

@@ -1,0 +1,234 @@
+"""Run a server: open the store, create users and keys, listen, handle signals, and shut down.
+
+If the server cannot start, its exit code says why (``docs/operations/messages.md``).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import gc
+import logging
+import os
+import signal
+import sys
+import threading
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from kvql_server.catalog import first_start
+from kvql_server.catalog.tokens import Tokens
+from kvql_server.engines import base
+from kvql_server.engines.opening import LockedEngine
+from kvql_server.executor import Executor
+from kvql_server.frontends.grpc import listening
+from kvql_server.frontends.grpc.calls import Service
+from kvql_server.frontends.grpc.forwarding import Forwarder
+from kvql_server.frontends.grpc.peers import Peers
+from kvql_server.frontends.grpc.server import Health, Server, grpc_server, set_health
+from kvql_server.frontends.grpc.urls import advertised_url, announce, local_url
+from kvql_server.request.idempotency import count_stored
+from kvql_server.serving import http_port
+from kvql_server.serving.first_users import is_public, make_users, read_users
+from kvql_server.serving.ports import Ports
+from kvql_server.serving.store import engine_failed, open_engine, open_mongodb
+from kvql_server.system import audit, certs, exits, hangup, systemd
+from kvql_server.system.clock import SystemClock
+from kvql_server.system.config import address, is_loopback
+from kvql_server.system.exits import StartError
+from kvql_server.system.settings import Settings
+
+_LOG: Final = logging.getLogger("kvql.server")
+
+
+async def serve(settings: Settings, *, print_port: bool) -> int:
+    """Run the server until a signal or a failure. Returns the exit code."""
+    host, port = address(settings.listen)
+    if settings.advertise:
+        address(settings.advertise, "advertise")
+    http_port.check(settings)
+    public = is_public(settings)
+    if settings.plain_text and public:
+        raise StartError("plain text is for loopback and Unix sockets only; leave out --plain-text", exits.USAGE)
+    if public and (commands := first_start.commands_needed(settings)):
+        needed = "a server that other machines can reach needs certificates and a user; run first:"
+        raise StartError("\n  ".join((needed, *commands)), exits.CERTIFICATES)
+    ports = Ports(host, port, print_port)
+    if not certs.are_missing(Path(settings.certs)):
+        ports.load_certificates(settings)  # if the certificates are invalid, stop before any file is created
+    clock = SystemClock()
+    if settings.in_etcd:
+        read_users(settings, public=public)  # hash passwords now, not when this server takes over
+        engine = await _open_or_forward(settings, clock, ports)
+    else:
+        engine = await open_mongodb(settings, clock) if settings.in_mongodb else open_engine(settings, clock)
+    try:
+        try:
+            return await _serve_engine(settings, engine, clock, ports)
+        finally:
+            await engine.close()
+    except base.EngineError as e:
+        raise engine_failed(e) from e
+
+
+async def _open_or_forward(settings: Settings, clock: SystemClock, ports: Ports) -> Any:
+    """Open a store in etcd, and return the engine. While another server leads, listen already, and forward all calls to
+    that server."""
+    loop = asyncio.get_running_loop()
+    # contains each new leader with whether it lives, None after SIGHUP, and at the end the engine or an exception
+    events: asyncio.Queue[Any] = asyncio.Queue()
+
+    def report(event: Any) -> None:
+        loop.call_soon_threadsafe(events.put_nowait, event)
+
+    def on_follow(followed: tuple[int, float]) -> None:
+        ports.followed = followed
+
+    def work() -> None:
+        try:
+            report(open_engine(settings, clock, lambda *state: report(state), lambda: url, on_follow))
+        except Exception as e:  # noqa: BLE001 - the event loop raises it again, below
+            report(e)
+
+    on_follow((0, time.monotonic()))
+    forwarder, server, url, bound, state = Forwarder(settings), None, "", 0, None
+    hangup.also(lambda: report(None) if forwarder.leader else None)
+    threading.Thread(target=work, name="kvql-open", daemon=True).start()
+    try:
+        while True:
+            event = await events.get()
+            state = state if event is None else event
+            if isinstance(state, Exception):
+                raise state
+            if not isinstance(state, tuple):
+                ports.sockets = {name: one.release() for name, one in ports.listeners.items()}
+                return state
+            leader, lives = state
+            await forwarder.follow(leader.url, leader.token)
+            if server is None and leader.url:
+                host, port, certificates = ports.host, ports.port, ports.load_certificates(settings)
+                server = listening.listener(settings, host, port)
+                server.add_generic_rpc_handlers((forwarder,))
+                bound = listening.bind(server, listening.credentials(settings, port, certificates), host, port)
+                ports.port = port if port < 0 else bound
+                await server.start()
+                ports.forward_others(forwarder, settings)
+                ports.open_http(settings)
+                url = advertised_url(settings, host, ports.port)
+                _LOG.info("the others reach this server at %s; calls are forwarded to the leader", url)
+            if lives and leader.url:  # after a leader was killed, nobody answers until a server has taken over
+                _print(ports.lines(bound))
+                systemd.notify(systemd.READY)
+    finally:
+        await forwarder.follow("", "")
+        if server is not None:
+            await server.stop(None)
+
+
+async def _serve_engine(settings: Settings, engine: LockedEngine, clock: SystemClock, ports: Ports) -> int:
+    host, port = ports.host, ports.port
+    executor = Executor(engine, clock, settings)
+    ports.followed, ports.executor = None, executor
+    executor.sessions.figures.sources.append(ports.gauges)
+    await executor.start()
+    await count_stored(engine, executor.sessions)
+    await make_users(engine, settings, port)
+    certificates = ports.load_certificates(settings)
+    tokens = Tokens(engine, executor.catalog, settings.token_lifetime_s, settings.refresh_lifetime_s, clock)
+    await engine.synced(await tokens.load())
+    service = Service(engine, executor, tokens, settings, engine.lock)
+    server, healthy = grpc_server(settings, service, host, port)
+    bound = listening.bind(server, listening.credentials(settings, port, certificates), host, port)
+    ports.open_others(service, server)
+    if (http := ports.open_http(settings)) is not None:
+        http.lead(service)
+    if executor.peers is not None:
+        server.add_generic_rpc_handlers((others := Peers(executor.peers, settings),))
+        executor.peers.meet(advertised_url(settings, host, port if port < 0 else bound), others.send)
+    await server.start()
+    maintenance = [asyncio.create_task(work) for work in (service.tick(), service.show_gateways())]
+    place = f"unix:{host}" if port < 0 else f"{host}:{bound}"
+    audit.event("start", "ok", actor="kvql-server", what=place)
+    url = local_url(host, port if port < 0 else bound)
+    announced = advertised_url(settings, host, port if port < 0 else bound)
+    command = None
+    if is_loopback(host, port) and not settings.plain_text:
+        command = await first_start.connect_command(engine, settings, url)
+    announce(engine.lock, announced, command or "")
+    if settings.in_etcd:
+        _LOG.info("this server leads; the others reach it at %s", announced)
+    lines = ports.lines(bound)
+    if command:
+        shown = ["to connect:", f"  {command}", *([] if http is None else [f"  {http.url}"])]
+        # on a terminal, an empty line before and after the command separates it from the log
+        lines += ["", *shown, ""] if sys.stdout is not None and sys.stdout.isatty() else shown
+    # tell the garbage collector to ignore the objects that exist now, because they live as long as the server
+    gc.collect(1)  # a full collection takes some tenths of a second, in which a server that takes over answers nobody
+    gc.freeze()
+    # a full garbage collection can stop the server for 0.2 s, so it runs only every ten minutes (``Service.tick``)
+    gc.set_threshold(*gc.get_threshold()[:2], listening.INT_MAX)
+    try:
+        return await _until_stopped(settings, service, server, healthy, lines)
+    finally:
+        for task in maintenance:
+            task.cancel()
+        for listener in ports.listeners.values():
+            listener.close()
+        if http is not None:
+            http.close()
+        service.close()
+        audit.event("stop", "ok", actor="kvql-server", what=place)
+
+
+async def _until_stopped(
+    settings: Settings, service: Service, server: Server, healthy: Health, lines: Sequence[str]
+) -> int:
+    stop = asyncio.Event()
+    loop = asyncio.get_running_loop()
+
+    def on_signal() -> None:
+        if stop.is_set():
+            os._exit(1)  # the second signal ends the server without waiting for running requests
+        stop.set()
+
+    for number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(number, on_signal)
+    await set_health(healthy, serves=True)
+    _print(lines)
+    systemd.notify(systemd.READY)
+    stopped: asyncio.Future[Any] = asyncio.create_task(stop.wait())
+    failed: asyncio.Future[Any] = service.failed
+    serves = True
+    while not (await asyncio.wait([stopped, failed], timeout=0.5, return_when=asyncio.FIRST_COMPLETED))[0]:
+        if serves != service.executor.has_store:
+            await set_health(healthy, serves=(serves := not serves))
+    systemd.notify(systemd.STOPPING)
+    await healthy.enter_graceful_shutdown()
+    service.stop_serving()
+    if service.failed.done():
+        stopped.cancel()
+        sys.stderr.write(f"kvql-server: stopped: {service.failed.result()}\n")
+        _LOG.error("the engine has stopped: %s", service.failed.result())
+        service.end_sessions()
+        await server.stop(1.0)
+        return exits.STOPPED
+    await _drain(settings, service)
+    service.end_sessions()
+    await server.stop(1.0)
+    return 0
+
+
+def _print(lines: Sequence[str]) -> None:
+    with contextlib.suppress(OSError):  # ignore the error if standard output is closed
+        click.echo("\n".join(lines), nl=bool(lines))
+
+
+async def _drain(settings: Settings, service: Service) -> None:
+    """Wait until all running requests have ended, but at most ``shutdown_grace_s`` seconds."""
+    ends = asyncio.get_running_loop().time() + settings.shutdown_grace_s
+    while service.busy and asyncio.get_running_loop().time() < ends:  # noqa: ASYNC110 - the process ends soon
+        await asyncio.sleep(0.02)

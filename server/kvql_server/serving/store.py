@@ -1,0 +1,102 @@
+"""Open the store that the settings name, and choose the exit code if that fails."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from kvql_server.catalog.records import Catalog
+from kvql_server.engines import base, opening
+from kvql_server.engines.opening import LockedEngine
+from kvql_server.sql.history import retention
+from kvql_server.system import exits, private_file
+from kvql_server.system.clock import SystemClock
+from kvql_server.system.exits import StartError
+from kvql_server.system.settings import Settings
+
+_LOG: Final = logging.getLogger("kvql.server")
+
+
+def open_engine(
+    settings: Settings,
+    clock: SystemClock,
+    on_leader: Callable[[Any, bool], None] = lambda leader, lives: None,
+    own_url: Callable[[], str] = lambda: "",
+    on_follow: Callable[[tuple[int, float]], None] = lambda followed: None,
+) -> LockedEngine:
+    """Open the storage engine that the settings name. Raises StartError if the store cannot be used.
+
+    If another server has opened a store in etcd, wait until it ends; ``on_leader`` is called with each such server,
+    and with whether it lives. ``own_url`` returns the URL of this server, as soon as it is known.
+    """
+    if settings.engine == "memory":
+        return opening.in_memory(clock)
+    options: dict[str, Any] = {"sync": settings.sync, "checkpoint_interval_s": settings.checkpoint_interval_s}
+    try:
+        if not settings.in_etcd:
+            return _open_folder(settings, clock, options)
+        keep = partial(retention.keep_in_copy, catalog=Catalog())
+        return opening.in_etcd(
+            settings.engine,
+            clock,
+            on_leader=on_leader,
+            own_url=own_url,
+            keep_history=keep,
+            on_follow=on_follow,
+            **options,
+        )
+    except base.BadAddress as e:
+        raise StartError(f"setting engine: {e}", exits.USAGE) from e
+    except base.Locked as e:
+        raise StartError(str(e), exits.LOCKED) from e
+    except base.EngineError as e:
+        raise engine_failed(e) from e
+    except OSError as e:
+        file = f"{e.filename}: " if e.filename else ""
+        what = f"open the store in etcd: {file}" if settings.in_etcd else f"use the folder {settings.data}: "
+        raise StartError(f"cannot {what}{e.strerror or e}", exits.FOLDER) from e
+
+
+async def open_mongodb(settings: Settings, clock: SystemClock) -> LockedEngine:
+    """Open the store in MongoDB that the settings name. Raises StartError if it cannot be used."""
+    usual = Settings()
+    for name in ("sync", "checkpoint_interval_s", "max_bytes"):
+        if getattr(settings, name) != getattr(usual, name):
+            raise StartError(f"setting {name} does not apply to a store in MongoDB; leave it out", exits.USAGE)
+    try:
+        return await opening.in_mongodb(settings.engine, clock)
+    except base.BadAddress as e:
+        raise StartError(f"setting engine: {e}", exits.USAGE) from e
+    except base.EngineError as e:
+        raise engine_failed(e) from e
+
+
+def _open_folder(settings: Settings, clock: SystemClock, options: dict[str, Any]) -> LockedEngine:
+    folder = Path(settings.data)
+    if folder.exists() and private_file.is_foreign(folder.stat()):
+        raise StartError(f"the folder {settings.data} belongs to another user, and so do its users", exits.FOLDER)
+    engine = opening.in_folder(settings.data, clock, **options)
+    # change the permissions of the folder only now, because the engine has checked that it is a store
+    if not private_file.close_folder(folder):
+        _LOG.warning("other users can read the folder %s; run as its owner: chmod 700 %s", folder, folder)
+    return engine
+
+
+def engine_failed(error: base.EngineError) -> StartError:
+    """Convert an error of the storage engine, during the start or the shutdown of the server, to a StartError with the
+    right exit code."""
+    match error:
+        case base.StoreFull():
+            code = exits.FULL
+        case base.DiskFailed():
+            code = exits.DISK
+        case base.Unusable() | base.Unreachable():
+            code = exits.FOLDER
+        case base.OutcomeUnknown():
+            code = exits.STOPPED
+        case _:
+            code = exits.DAMAGED
+    return StartError(str(error), code)
