@@ -37,8 +37,8 @@ SAVED = {
     "utf-8.csv": CLEAN.encode("utf-8-sig"),
     "utf-16.csv": CLEAN.replace(",", "\t").encode("utf-16"),
     "utf-16-be.csv": ("\ufeff" + CLEAN).encode("utf-16-be"),
-    "a.csv.gz": gzip.compress(CLEAN.encode()),
-    "packed.csv": gzip.compress(CLEAN.encode()),
+    "a.csv.gz": gzip.compress(CLEAN.encode(), mtime=0),
+    "packed.csv": gzip.compress(CLEAN.encode(), mtime=0),
     "a.csv.bz2": bz2.compress(CLEAN.encode()),
     "a.csv.xz": lzma.compress(CLEAN.encode()),
 }
