@@ -76,6 +76,11 @@ class SqlType(NamedTuple):
         head, word, tail = self.title.partition(" with")
         return f"{head}({','.join(map(str, sizes))}){word}{tail}"
 
+    @property
+    def cast_name(self) -> str:
+        """The name for a cast that cuts no text: ``character`` would mean ``character(1)``."""
+        return self.name if self.name.lstrip("_") == "bpchar" else self.title
+
     def with_modifier(self, modifier: int) -> SqlType:
         """Return this type with the arguments that a ``typmod`` stands for."""
         if self.takes == "digits":

@@ -209,7 +209,7 @@ async def _execute(portal: Portal, node: ast.Execute) -> str:
     await statement.check_columns(session)
     if node.arguments:
         pairs = zip(node.arguments, statement.parameters, strict=True)
-        items = tuple([ast.Item(ast.Cast(argument, ast.TypeName(sql.title))) for argument, sql in pairs])
+        items = tuple([ast.Item(ast.Cast(argument, ast.TypeName(sql.cast_name))) for argument, sql in pairs])
         with closing(await portal.inner(ast.Select(items))) as query:
             await query.start()
             await query.keep_all()

@@ -67,7 +67,7 @@ class _ChainPairs(Pairs):
         return [await self._chain.get(key) for key in keys]
 
     async def put(
-        self, pairs: Mapping[str, Any], expires_at: int | None = DEFAULT, nulls: frozenset[str] = frozenset()
+        self, pairs: Mapping[str, Any], expires_at: int | None = DEFAULT, kept: frozenset[str] = frozenset()
     ) -> None:
         if expires_at == DEFAULT:
             expires_at = self._chain.default_end
@@ -76,7 +76,7 @@ class _ChainPairs(Pairs):
         for key, value in pairs.items():
             self._chain.put(key, value, expires_at)
 
-    async def replace(self, key: str, old: Entry | None, value: Any, nulls: frozenset[str] = frozenset()) -> None:
+    async def replace(self, key: str, old: Entry | None, value: Any, kept: frozenset[str] = frozenset()) -> None:
         self._chain.put(key, value, self._chain.default_end if old is None else old.expires_at)
 
     def delete(self, keys: Sequence[str]) -> Coroutine[Any, Any, int]:

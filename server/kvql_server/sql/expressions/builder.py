@@ -248,9 +248,9 @@ class Builder:
         from kvql_server.sql.expressions.library.assigning import adapter
 
         if self.rules.dialect.casts_on_assignment:
-            from kvql_server.sql.expressions.postgres import conversions
+            from kvql_server.sql.expressions.postgres import assignments
 
-            return conversions.assigned(self, item, field)
+            return assignments.for_field(self, item, field)
         source = item.type.declared if item.type.origin is Origin.JSONB else None  # a column can have a JSON scalar
         if source is None or (adapt := adapter(source, field, self.rules)) is None:
             return item

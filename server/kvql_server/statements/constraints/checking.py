@@ -20,7 +20,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, Put
 from kvql_server.model.key_ranges import denied
 from kvql_server.model.rules import value_error
 from kvql_server.sql.expressions.library.assigning import assigned, of_member
-from kvql_server.sql.expressions.library.environment import OWN, Rules
+from kvql_server.sql.expressions.library.environment import OWN, Rules, rules_of
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.statements.constraints import declared, violations
 from kvql_server.statements.constraints.rows import Row, Table, Turn, Values, table_of, values_of
@@ -78,7 +78,7 @@ async def check_deferred(transaction: Transaction, turn: Turn, *, is_commit: boo
 
 async def validate(transaction: Transaction, call: Call, table: str, name: str) -> None:
     """Check all rows of a table against one of its constraints or unique indexes."""
-    checker = _Checker(transaction, call.work.turn, may_defer=False)
+    checker = _Checker(transaction, call.work.turn, rules_of(call.statement), may_defer=False)
     with transaction.unrestricted():
         found = await checker.table(table)
         assert found is not None
@@ -326,7 +326,7 @@ class _Checker:
                 changes = _as_new(table, [(key, entry.value) for key, entry in page])
                 if constraint is not None and constraint.kind == records.CHECK:
                     for change in changes:
-                        check_row(table.name, table.record.fields, constraint, change[1])
+                        check_row(table.name, table.record.fields, constraint, change[1], self._rules.zone)
                 elif constraint is not None and constraint.parent:
                     await self._parents(table, constraint, changes, seen)
                 else:

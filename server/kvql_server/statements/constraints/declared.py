@@ -9,8 +9,6 @@ from json.encoder import encode_basestring
 from types import NoneType
 from typing import Any
 
-from msgspec.structs import replace
-
 from kvql import errors
 from kvql.errors import Error
 from kvql.names import listed, nearest, short
@@ -20,7 +18,7 @@ from kvql.values.json_text import is_read_as_json
 from kvql.values.sql_types import TYPE_NAMES
 from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions.fields import kvql
-from kvql_server.sql.expressions.library.assigning import assigned, storer
+from kvql_server.sql.expressions.library.assigning import assigned, of_member, storer
 from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.statements.constraints import defaults
@@ -52,16 +50,14 @@ def conform(
             part=pb.PART_VALUE,
         )
     try:
-        given = {name: kvql(piece) for name, piece in json_python(value).items()}
-        as_they_are = {
-            one.name
-            for one in fields
-            if one.type in ("json", "jsonb")
-            and one.name in given
-            and (one.name in kept or (takes_scalars and not is_read_as_json(given[one.name])))
-        }
-        if as_they_are:
-            fields = [replace(one, type="any") if one.name in as_they_are else one for one in fields]
+        members = json_python(value)
+        given = {name: kvql(member) for name, member in members.items()}
+        for field in fields if kept or takes_scalars else ():
+            name = field.name
+            if field.type not in ("json", "jsonb") or name not in given:
+                continue
+            if name in kept or (takes_scalars and not is_read_as_json(given[name])):
+                given[name] = of_member(field, members[name])
         return build(fields, given, now, Rules(zone=zone), kept)
     except Error as e:
         e.item, e.part = 0, pb.PART_VALUE
@@ -102,6 +98,14 @@ def _check_names(fields: Sequence[Field], given: Iterable[str]) -> None:
                 hint=f"did you mean {near}?" if near else f"the fields are {listed(names)}",
                 part=pb.PART_VALUE,
             )
+
+
+def unchanged(old: Any, new: Any) -> set[str]:
+    """Return the fields that have the same member in two values of a pair."""
+    if not all(type(value) is Json and value.text.startswith("{") for value in (old, new)):
+        return set()
+    before = json_python(old)
+    return {name for name, member in json_python(new).items() if name in before and before[name] == member}
 
 
 def dump_row(fields: Sequence[Field], row: Mapping[str, Any]) -> Json:

@@ -17,7 +17,7 @@ from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.constants import Constants
-from kvql_server.sql.expressions.library.environment import Rules
+from kvql_server.sql.expressions.library.environment import Rules, stored_rules
 from kvql_server.sql.expressions.partial import decoded
 
 DEFAULT: Final = object()
@@ -54,9 +54,7 @@ def shown(field: Field) -> str:
 
 
 def declared_rules(field: Field, zone: str) -> Rules:
-    """Return the rules for a default or a generated column: the dialect of its declaration, in the writer's zone."""
-    dialect = dialect_of(field)
-    return Rules(dialect, zone if dialect.has_time_zones else "")
+    return stored_rules(dialect_of(field), zone)
 
 
 def value_of(field: Field, now: int, zone: str) -> Any:

@@ -7,15 +7,15 @@ from functools import lru_cache
 from threading import get_ident
 from typing import Any, Final, NamedTuple, Protocol
 
-from kvql.dialects import Dialect, dialect_of
+from kvql.dialects import dialect_of
 from kvql.values import Json
 from kvql_server.catalog.records import CHECK, Constraint, Field, Namespace
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.library.assigning import assigned
-from kvql_server.sql.expressions.library.environment import Rules
+from kvql_server.sql.expressions.library.environment import Rules, stored_rules
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.partial import decoded
-from kvql_server.statements.constraints import defaults, violations
+from kvql_server.statements.constraints import violations
 from kvql_server.statements.constraints.declared import dump_row
 
 _STEPS_MAX: Final = 10_000
@@ -26,18 +26,17 @@ class _Row(NamedTuple):
 
 
 @lru_cache(maxsize=1024)
-def _compiled(
-    table: str, expression: str, fields: tuple[Field, ...], dialect: Dialect, _thread: int
-) -> Callable[..., Any]:
+def _compiled(table: str, expression: str, fields: tuple[Field, ...], rules: Rules, _thread: int) -> Callable[..., Any]:
     """Each thread needs a function of its own, because this remembers the last row that it has decoded."""
-    builder = Builder(Scope(table, fields), 0, _STEPS_MAX, rules=Rules(dialect))
+    builder = Builder(Scope(table, fields), 0, _STEPS_MAX, rules=rules)
     code = builder.program(decoded(expression), 0).code
     return builder.compiled(code)
 
 
-def check(table: str, fields: tuple[Field, ...], constraint: Constraint, value: Json) -> None:
-    """Raise 23514 if a CHECK is false for a row."""
-    if _compiled(table, constraint.check, fields, dialect_of(constraint), get_ident())(None, _Row(value)) is False:
+def check(table: str, fields: tuple[Field, ...], constraint: Constraint, value: Json, zone: str) -> None:
+    """Raise 23514 if a CHECK is false for a row, in the zone of the session."""
+    rules = stored_rules(dialect_of(constraint), zone)
+    if _compiled(table, constraint.check, fields, rules, get_ident())(None, _Row(value)) is False:
         raise violations.failed_check(table, constraint, list(map(json_python(value).get, constraint.columns)))
 
 
@@ -57,7 +56,7 @@ def generator(table: str, fields: tuple[Field, ...], field: Field, zone: str) ->
 def _generator(table: str, fields: tuple[Field, ...], field: Field, zone: str, _thread: int) -> Generator:
     builder = Builder(Scope(table, fields), 0, _STEPS_MAX, rules=Rules(dialect_of(field)))
     item = builder.program(decoded(field.generated), 0)
-    builder.rules = rules = defaults.declared_rules(field, zone)
+    builder.rules = rules = stored_rules(dialect_of(field), zone)
     function = builder.compiled(builder.for_field(item, field).code)
     reads = frozenset(path[0] for _, path in builder.paths if path)
     return Generator(lambda row: assigned(field, function(None, _Row(row)), rules), reads)
@@ -83,7 +82,7 @@ def completer(table: str, record: Namespace, zone: str) -> Completer | None:
                     row[field.name] = compute(value)
             value = dump_row(fields, row)
         for constraint in checks:
-            check(table, fields, constraint, value)
+            check(table, fields, constraint, value, zone)
         return value
 
     return completed if generated or checks else None

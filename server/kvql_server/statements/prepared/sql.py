@@ -8,7 +8,6 @@ from typing import Any, Final
 
 from kvql.codec import decode_values
 from kvql.dialects import dialect_of
-from kvql.result import ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE, ON_NULL, SEQUENCE, Field, Namespace, formula_in
 from kvql_server.engines.base import SYSTEM_NAMESPACE, WholeEntry
@@ -24,6 +23,7 @@ from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.sql.expressions.library.glue import Glued
 from kvql_server.sql.expressions.partial import decoded
 from kvql_server.sql.expressions.steps import steps_of
+from kvql_server.sql.planning.sources import Plan
 from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements.constraints import defaults
 from kvql_server.statements.prepared.by_keys import KEYS_MAX, ByKeys, Ending
@@ -63,12 +63,13 @@ class Statements(ByKeys):
             code.unless(f"type(v) is not Json or not {_all_found(builder)}")
 
     def select(self, command: pb.SelectCommand) -> Ending:
-        rows, self._code.columns = self._query(command)
+        rows, plan = self._query(command)
+        self._code.columns = planned.columns_of(plan)
         self._code.is_query = len(self._code.translate().builders) == 1
         return rows, f"len({rows})", 0
 
-    def _query(self, command: pb.SelectCommand) -> tuple[str, tuple[ResultColumn, ...]]:
-        """Return the variable with the rows of a SELECT, and its columns."""
+    def _query(self, command: pb.SelectCommand) -> tuple[str, Plan]:
+        """Return the variable with the rows of a SELECT, and its plan."""
         self._code.translate()
         with ExitStack() as closing:
             steps = range(steps_of(command))
@@ -76,7 +77,7 @@ class Statements(ByKeys):
                 planned.planned(self._transaction, self._call, command, steps, closing, planned.of_select)
             )
             need(not planner.context.if_field)
-            return Loops(self._code, self._pairs_max).rows(plan.last, plan.slots), planned.columns_of(plan)
+            return Loops(self._code, self._pairs_max).rows(plan.last, plan.slots), plan
 
     def update_rows(self, command: pb.UpdateRowsCommand | pb.DeleteRowsCommand) -> Ending:
         only(command, "namespace", "assignments", "where", "returning", "alias", "sources")
@@ -184,8 +185,9 @@ class Statements(ByKeys):
         need(not request.queries or (command.HasField("select") and not command.on_conflict.assignments))
         if command.HasField("select"):
             need(not (dialect_of(request).casts_on_assignment or request.tell_expiry))  # these add casts, and a column
-            found, columns = self._query(command.select)
-            need(len((convert := converter(len(columns))).named) == len(columns))
+            found, plan = self._query(command.select)
+            need(len((convert := converter(len(plan.slots))).named) == len(plan.slots))
+            need(insert_rows.row_caster(self._call, self._transaction.time, plan.slots, convert.fields) is None)
             need(convert.columns == convert.named and not convert.reserved)
             return convert, found, False
         convert = converter(width := command.width)
@@ -252,7 +254,9 @@ class Statements(ByKeys):
     def _code_of(self, command: pb.InsertCommand, record: Namespace, at: int, value: Any, field: Field | None) -> str:
         """Return the code for one of the values after VALUES."""
         if type(value) is not pb.Expression:
-            return self._code.hole(command, "values", at)
+            hole = self._code.hole(command, "values", at)
+            adapt = insert_rows.constant_step(self._call, type(value), field)
+            return hole if adapt is None else f"{self._code.bind(adapt)}({hole}, now)"
         if record.fields and defaults.is_word(value):
             self._has_default = True
             return self._code.bind(defaults.DEFAULT)

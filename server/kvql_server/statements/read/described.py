@@ -114,7 +114,7 @@ def _without_operands(node: Any, parameters: Parameters, field: str = "") -> Any
 def _cast(node: Any, types: Sequence[SqlType]) -> Any:
     """Return a tree with casts around parameters."""
     if isinstance(node, ast.Param) and isinstance(node.name, int) and class_of(types[node.name]).casts_parameters:
-        return ast.Cast(node, ast.TypeName(types[node.name].title), span=node.span)
+        return ast.Cast(node, ast.TypeName(types[node.name].cast_name), span=node.span)
     if isinstance(node, tuple):
         return tuple([_cast(one, types) for one in node])
     if not isinstance(node, Syntax):

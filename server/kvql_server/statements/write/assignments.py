@@ -10,7 +10,7 @@ from typing import Any
 from kvql import errors
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Json, to_interval_micros, to_micros, type_of
+from kvql.values import VALUE_BYTES_MAX, Json, to_interval_micros, to_micros, type_of
 from kvql.values.json_text import STORED_NULL
 from kvql_server.catalog.records import ALWAYS, Field
 from kvql_server.engines.base import Entry
@@ -28,7 +28,7 @@ from kvql_server.sql.expressions.misspelt_names import ANY, Program
 from kvql_server.sql.expressions.runtime import ttl_of
 from kvql_server.sql.expressions.values import call as function_call
 from kvql_server.statements.constraints import defaults
-from kvql_server.statements.constraints.declared import default_of, dump_row
+from kvql_server.statements.constraints.declared import default_of, dump_row, unchanged
 from kvql_server.statements.write.admission import Admission, stored
 from kvql_server.statements.write.new_fields import NewFields
 from kvql_server.statements.write.targets import EXPIRES_AT, TTL, Path, Target, from_one, position
@@ -99,6 +99,10 @@ class Assignments:
         self.base = base
         """The number of expression steps (operators, constants and names) in the statement up to the end of its SET
         clause. Errors in later clauses need it to say which step is wrong."""
+
+    def with_paths(self, values: Sequence[Any]) -> list[Any]:
+        """Return what ``row`` would give for values that were computed elsewhere. All subscripts must be constants."""
+        return [(new, *target.rest) if target.rest else new for target, new in zip(self.targets, values, strict=True)]
 
     def begin(self, now: int) -> None:
         """Begin an execution of the statement."""
@@ -177,12 +181,15 @@ class Assignments:
                             self.new_fields.look(document)
                     if target.is_in_json and not self._rules.dialect.has_json_scalars:
                         _forget_json_null(document, path[0])
+                    if target.from_one and len(path) == 2:
+                        _pad(document, *path)
                     with_member(document, path, self._member(target.declared, new))
                     if target.field is None:
                         changed_inside.add(path[0])
             if document is not None:
                 value = self._dump(document, changed_inside)
-            value = self._admission.value(value, self._now, is_built=not self._sets_whole, kept=self._kept)
+            kept = unchanged(entry.value, value) if self._sets_whole and self._admission.fields else self._kept
+            value = self._admission.value(value, self._now, is_built=not self._sets_whole, kept=kept)
         except Error as e:
             e.item, e.part = target.step, pb.PART_STEP
             raise
@@ -202,6 +209,14 @@ class Assignments:
             if field.name in changed_inside:
                 document[field.name] = assigned(field, kvql(document[field.name]), self._rules)
         return dump_row(self._admission.fields, document)
+
+
+def _pad(row: Any, column: Any, index: Any) -> None:
+    """Add NULLs to an array up to an item that will be set."""
+    if index > VALUE_BYTES_MAX // len("null, "):
+        raise errors.error("54000", "array size exceeds the maximum allowed")
+    if items := row.get(column):
+        items += [None] * (index - len(items))
 
 
 def _forget_json_null(row: Any, column: str | int) -> None:

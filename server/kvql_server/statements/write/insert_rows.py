@@ -47,6 +47,7 @@ KEY, VALUE = "key.key", "key.value"
 """The names for the key and the value of a pair that no declared field can have."""
 _SYSTEM_COLUMNS: Final = {"key": KEY, "value": VALUE, TTL: TTL, EXPIRES_AT: EXPIRES_AT}
 _MANY: Final = 8
+_PIECE: Final = 1024
 _HINTED_BYTES_MAX: Final = 1000
 """The maximum length of an INSERT whose error contains the values of a row in its hint."""
 _IN_JSON: Final = frozenset({str, bool, int, Decimal, dict, list, type(None)})
@@ -252,6 +253,16 @@ def translated(call: Call, now: int, value: pb.Expression, base: int, field: Fie
     return builder, (item if field is None else builder.for_field(item, field)).code
 
 
+def constant_step(call: Call, kind: type, field: Field | None) -> Callable[[Any, int], Any] | None:
+    """Return what ``Builder.for_field`` would do for constants of a Python type, as a function of a constant and the
+    time of the statement. Return None if it would do nothing."""
+    if field is None or kind is int or not call.dialect.casts_on_assignment:
+        return None
+    from kvql_server.sql.expressions.postgres.assignments import for_constants
+
+    return for_constants(kind, field.type, rules_of(call.statement))
+
+
 class Values:
     """The rows of ``INSERT … VALUES``."""
 
@@ -280,7 +291,7 @@ class Values:
 
     async def read(self, bytes_max: int = _ALL) -> bool:
         """Compute the expressions after VALUES, and convert the rows."""
-        values = list(self._values)
+        values = await self._adapted()
         for at, value in enumerate(values if self._call.request.insert.values.expressions else ()):
             await self._work.turn()
             if type(value) is pb.Expression:
@@ -288,6 +299,21 @@ class Values:
         rows = list(zip(*[iter(values)] * len(self._convert.named), strict=True))
         self._rows = await self._convert.rows(self._transaction, self._call, rows, 1)
         return True
+
+    async def _adapted(self) -> list[Any]:
+        """Return the values, after the first step of the assignment for those that are constants."""
+        values, fields = list(self._values), self._convert.fields
+        if not (self._has_fields and self._call.dialect.casts_on_assignment):
+            return values
+        size = _PIECE * len(fields)
+        for start in range(0, len(values), size):
+            await self._work.turn()
+            for at, field in enumerate(fields, start):
+                place = slice(at, start + size, len(fields))
+                for kind in set(map(type, values[place])):
+                    if (step := constant_step(self._call, kind, field)) is not None:
+                        values[place] = [step(one, self._now) if type(one) is kind else one for one in values[place]]
+        return values
 
     def _computed(self, value: pb.Expression, at: int) -> Any:
         if self._has_fields and defaults.is_word(value):
@@ -353,7 +379,7 @@ class Selected:
                 )
             setting = "statement_bytes_max" if call.lane.transaction is None else "transaction_bytes_max"
             memory = Memory(transaction.writes.bytes_max, call.work.held, setting)
-            cast = row_caster(call, transaction.time, slots, convert.fields)
+            cast = row_caster(call, transaction.time, slots, convert.fields) or list
             return cls(call, result, stages, lambda page: convert.rows(transaction, call, cast(page)), memory)
         except BaseException:
             _close(result)
@@ -390,9 +416,9 @@ class Selected:
 
 def row_caster(
     call: Call, now: int, slots: Sequence[Slot | None], fields: Sequence[Field | None]
-) -> Callable[[Sequence[Any]], Sequence[Any]]:
+) -> Callable[[Sequence[Any]], Sequence[Any]] | None:
     """Return the function that does ``Builder.for_field`` for the rows of a query. A cell without a slot or a field
-    stays as it is."""
+    stays as it is. Return None if all do."""
     builder = Builder.of(call, Scope(), now, places=False)
     given = [f"e[{at}]" for at in range(len(slots))]
     codes = [
@@ -400,7 +426,7 @@ def row_caster(
         for code, slot, field in zip(given, slots, fields, strict=True)
     ]
     if codes == given:
-        return lambda rows: rows
+        return None
     cast = builder.run(f"def row(k, e):\n return ({builder.spread(codes)})\n", "row")
     return lambda rows: [cast(None, row) for row in rows]
 

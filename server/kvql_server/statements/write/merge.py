@@ -137,7 +137,7 @@ class _Merge:
 
     async def _cast(self, found: _Found, fields: Sequence[Field | None]) -> list[Any]:
         """Return the rows of a clause, with the values in the types of their fields."""
-        cast = row_caster(self._call, self._transaction.time, found.slots, [None, *fields])
+        cast = row_caster(self._call, self._transaction.time, found.slots, [None, *fields]) or list
         return [row async for some in self._call.work.pieces(found.rows, PIECE_ROWS) for row in cast(some)]
 
     async def _numbered(self, rows: list[Any], fields: Sequence[Field | None]) -> list[Any]:
@@ -165,7 +165,7 @@ class _Merge:
                 if assignments is None:
                     transaction.delete(namespace, key)
                 else:
-                    transaction.put(namespace, key, *assignments.apply(key, entry, values))
+                    transaction.put(namespace, key, *assignments.apply(key, entry, assignments.with_paths(values)))
 
     def _assignments(self, clause: pb.MergeClause) -> Assignments:
         """Return the targets of SET. The query has computed their values."""
@@ -177,7 +177,7 @@ class _Merge:
         admission = Admission(transaction, call, self._namespace, self._record)
         builder = Builder.of(call, scope, transaction.time, places=False)
         made = Assignments(builder, given.assignments, admission, 0, time_of(transaction, call))
-        if any(target.rest for target in made.targets):
+        if any(isinstance(step, pb.Expression) for target in made.targets for step in target.rest):
             raise errors.error(errors.NOT_SUPPORTED, "in MERGE, SET supports only constants in brackets")
         return made
 

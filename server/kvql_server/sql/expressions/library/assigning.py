@@ -49,16 +49,24 @@ def adapter(source: SqlType, field: Field, rules: Rules) -> Conversion | None:
     column takes no value of this type."""
     target = named(field.type)
     if source.name in _JSON and target.name in _JSON:
+        if (source.name, target.name) == ("jsonb", "json") and rules.dialect.casts_on_assignment:
+            return types.of(source, rules).text  # it puts the members into the order of jsonb
         return _as_json
     if not rules.dialect.casts_on_assignment:
         return None
     if is_assignable(source, target):
         return types.of(target, rules).adapter(types.of(source, rules))
-    # KVQL also assigns texts and parts of documents, whose values decide whether they fit
-    if source.name not in _JSON and (casts.is_spelt(source) or source.stored not in _taken(target, rules)):
+    if not _may_fit(source, target, rules):
         message = f'column "{field.name}" is of type {target.title} but expression is of type {source.title}'
         raise errors.error(errors.TYPE_MISMATCH, message, hint=f"a cast may help: CAST(… AS {target.title})")
     return None
+
+
+def _may_fit(source: SqlType, target: SqlType, rules: Rules) -> bool:
+    """Return whether the values decide. Unlike PostgreSQL, KVQL assigns texts and parts of documents to any column."""
+    if source.element is not None and target.element is not None:
+        return _may_fit(source.element, target.element, rules) or target.element.name in _JSON
+    return source.name in _JSON or (not casts.is_spelt(source) and source.stored in _taken(target, rules))
 
 
 def _as_json(value: Any) -> Json:

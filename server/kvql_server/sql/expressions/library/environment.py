@@ -21,6 +21,11 @@ class Rules(NamedTuple):
 OWN: Final = Rules()
 
 
+def stored_rules(dialect: Dialect, zone: str) -> Rules:
+    """Return the rules for a stored expression: the dialect of its declaration, and the zone of the writer."""
+    return Rules(dialect, zone if dialect.has_time_zones else "")
+
+
 def rules_of(request: pb.Request) -> Rules:
     dialect = dialect_of(request)
     if dialect is KVQL:

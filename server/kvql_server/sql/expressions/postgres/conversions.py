@@ -10,12 +10,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.values import Type, from_micros, type_of, zones
-from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType, named
-from kvql_server.catalog.records import Field
+from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType
 from kvql_server.sql.expressions import values
 from kvql_server.sql.expressions.comparands import converted
 from kvql_server.sql.expressions.items import Item, deepest
-from kvql_server.sql.expressions.library import arrays, assigning, casts, json_scalars, operand_types
+from kvql_server.sql.expressions.library import arrays, casts, json_scalars, operand_types
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, MEMBER_TYPE, Origin, of_type
 from kvql_server.sql.expressions.library.readings import DAYS_FROM_NOW
 from kvql_server.sql.expressions.library.types import class_of
@@ -71,17 +70,17 @@ def literal(builder: Builder, item: Item) -> Item:
     """Mark a literal with its type, where that of its value does not say it."""
     if item.known is None or not (item.kind is int or item.type.origin is Origin.LISTED):
         return item
-    sql = builder.constants.derive(_type_of_literal, item.known).value
+    sql = builder.constants.derive(type_of_literal, item.known).value
     is_quoted_inside = sql.element_oid and sql.name not in ("_text", "_jsonb")
     return marked(converted(builder, item, casts.caster(sql.title)) if is_quoted_inside else item, sql)
 
 
-def _type_of_literal(value: Any) -> SqlType:
+def type_of_literal(value: Any) -> SqlType:
     if type(value) is int:
         return INT4 if -(2**31) <= value < 2**31 else INT8
     if not arrays.is_array(value):
         return OF_STORED[type_of(value)]
-    each = {_type_of_literal(item) for item in arrays.items_of(value) or () if item is not None} - {TEXT}
+    each = {type_of_literal(item) for item in arrays.items_of(value) or () if item is not None} - {TEXT}
     return (operand_types.common(map(of_type, each)) or (JSONB if each else TEXT)).array
 
 
@@ -111,19 +110,6 @@ def placed(builder: Builder, item: Item, sql: SqlType) -> Item:
     is_list = item.is_given and own.element_oid and sql.element_oid and own.name == "_text"
     sql = FLOAT8 if is_float else sql
     return cast(builder, item, sql.sized(())) if is_quoted(item) or is_float or is_moment or is_list else item
-
-
-def assigned(builder: Builder, item: Item, field: Field) -> Item:
-    """Add the first step of an assignment to an operand: see ``library.assigning``."""
-    own, sql = sql_of(item), named(field.type)
-    if is_quoted(item):
-        return cast(builder, item, sql) if (sql.element or sql).category == "D" else item
-    if sql.category == "S" and own is not BOOL:
-        return shown(builder, item)
-    if sql.name not in JSONS:
-        item = as_plain(builder, item)
-    adapt = assigning.adapter(own, field, builder.rules)
-    return item if adapt is None else computed(builder, adapt, UNKNOWN, item)
 
 
 def cast(builder: Builder, item: Item, sql: SqlType) -> Item:
@@ -161,7 +147,7 @@ def _with_words_read(builder: Builder, item: Item) -> Item:
     """Replace a constant such as ``'tomorrow'`` with its moment."""
     if item.known is None or item.kind is not str or not builder.constants.derive(is_relative, item.known).value:
         return item
-    moment = builder.constants.derive(partial(_relative, builder.rules.zone), item.known, builder.constants.now)
+    moment = builder.constants.derive(partial(relative, builder.rules.zone), item.known, builder.constants.now)
     return marked(builder.known(moment), MOMENT)
 
 
@@ -179,7 +165,7 @@ def is_relative(text: str) -> bool:
     return text.lower() in DAYS_FROM_NOW
 
 
-def _relative(zone: str, word: str, now: int) -> datetime:
+def relative(zone: str, word: str, now: int) -> datetime:
     if (days := DAYS_FROM_NOW[word.lower()]) is None:
         return from_micros(now)
     today = casts.caster("date")(zones.on_clocks_of(zone or "UTC", from_micros(now)))

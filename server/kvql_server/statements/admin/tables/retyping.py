@@ -123,7 +123,7 @@ def _with_converted_default(schema: Schema, old: Field, new: Field) -> Field:
     default, dialect, source, target = decoded(old.default), dialect_of(old), named(old.type), named(new.type)
     is_quoted = len(default.steps) == 1 and type(nodes_of(default)[0].value) is str
     if is_quoted and dialect.infers_literal_types and source.name != target.name and source.category != "S":
-        default = formulas.with_cast(default, source.title)  # the old type has given the literal its meaning
+        default = formulas.with_cast(default, source.cast_name)  # the old type has given the literal its meaning
     for expression in (default, _assignable(default, target, dialect)):
         new = replace(new, default=formulas.encoded(expression))
         try:
