@@ -119,8 +119,7 @@ def _rows(statement: ast.Insert, bound: Parameters, command: pb.InsertCommand) -
     for row in statement.rows:
         if len(row) != command.width:
             raise errors.error(errors.SYNTAX, "VALUES lists must all be of the same length", span=row[-1].span)
-    timed = bool(statement.columns)
-    encode_constants([pair_value(v, bound, timed=timed) for row in statement.rows for v in row], command.values)
+    encode_constants([pair_value(v, bound, timed=True) for row in statement.rows for v in row], command.values)
 
 
 def _merge(statement: ast.Merge, bound: Parameters, command: pb.MergeCommand) -> None:

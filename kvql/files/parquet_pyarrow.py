@@ -26,6 +26,8 @@ _GROUP_BYTES: Final = 1 << 22
 _BATCH_ROWS: Final = 1 << 13
 _PAGE_BYTES: Final = 1 << 16
 _JSON: Final = pa.json_()
+_INFINITIES: Final = {"infinity": 2**63 - 1, "-infinity": 1 - 2**63}
+"""The numbers with which DuckDB stores infinite timestamps. Parquet itself has none."""
 _TYPES: Final = (
     (r"extension<arrow\.json>|(struct|map|.*list(_view)?)<.*", "json"),
     (r"u?int\d+|duration.*", "integer"),
@@ -126,6 +128,10 @@ def _cells(array: Any) -> list[Any]:
         return [None if text == "null" else text for text in _json(array)]
     if types.is_duration(kind):
         array = array.cast(pa.int64())
+    elif types.is_timestamp(kind) and _has_infinities(array):
+        names, numbers = {number: name for name, number in _INFINITIES.items()}, array.cast(pa.int64()).to_pylist()
+        finite = pa.array([None if number in names else number for number in numbers], pa.int64()).cast(kind)
+        return list(map(names.get, numbers, _cells(finite)))
     elif types.is_temporal(kind):
         zone = getattr(kind, "tz", None)
         text = (array.cast(pa.timestamp(kind.unit)) if zone else array).cast(pa.string())
@@ -134,6 +140,10 @@ def _cells(array: Any) -> list[Any]:
         array = pc.replace_substring_regex(text, pattern="$", replacement="+00") if zone else text
     values: list[Any] = array.to_pylist()
     return [value and str(value) for value in values] if str(kind) == "extension<arrow.uuid>" else values
+
+
+def _has_infinities(times: Any) -> bool:
+    return not set(pc.min_max(times.cast(pa.int64())).as_py().values()).isdisjoint(_INFINITIES.values())
 
 
 def _json(array: Any) -> list[str]:
@@ -182,4 +192,9 @@ def write(spool: str, path: str, columns: Sequence[tuple[str, str, int]], longes
 def _converted(texts: Any, kind: Any) -> Any:
     if kind == pa.binary():
         return pa.array([text and bytes.fromhex(text[2:-1]) for text in texts.to_pylist()], kind)
+    if types.is_timestamp(kind) and pc.any(pc.ends_with(texts, pattern="infinity")).as_py():
+        cells = texts.to_pylist()
+        finite = pa.array([None if cell in _INFINITIES else cell for cell in cells], pa.string()).cast(kind)
+        numbers = map(_INFINITIES.get, cells, finite.cast(pa.int64()).to_pylist())
+        return pa.array(numbers, pa.int64()).cast(kind)
     return texts.cast(kind)

@@ -18,7 +18,7 @@ from sqlalchemy.dialects import postgresql
 from sqlalchemy.sql import compiler
 
 from kvql.values.sql_types import SqlType, named
-from kvql.values.times import parse_timestamp
+from kvql.values.times import timestamp_or_infinity
 
 
 def _unless_null(convert: Callable[[Any], Any]) -> Callable[[Any], Any]:
@@ -27,7 +27,7 @@ def _unless_null(convert: Callable[[Any], Any]) -> Callable[[Any], Any]:
 
 def _time_of(value: datetime | str) -> datetime:
     """Return a timestamp. In a document without declared fields, it is an ISO text."""
-    return parse_timestamp(value) if isinstance(value, str) else value
+    return timestamp_or_infinity(value) if isinstance(value, str) else value
 
 
 class _DateTime(types.DateTime):

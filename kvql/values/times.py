@@ -135,6 +135,11 @@ def parse_timestamp(text: str) -> datetime:
         ) from None
 
 
+def timestamp_or_infinity(text: str) -> datetime:
+    """Read a time in ISO 8601, or ``infinity`` with its sign. Raise error 22P02 for other text."""
+    return (text[-1:] in "yY " and INFINITIES.get(text.strip().lower())) or parse_timestamp(text)
+
+
 _MIDNIGHTS: Final = {"today": 0, "yesterday": 1}
 
 
@@ -162,10 +167,8 @@ def parse_past(text: str, now: datetime) -> datetime:
 
 def spelt_timestamp(text: str) -> datetime:
     """Read a time also in other spellings than ISO 8601, unless day and month could be in either order."""
-    if text[-1:] in "yY " and (infinity := INFINITIES.get(text.strip().lower())):
-        return infinity
     try:
-        return parse_timestamp(text)
+        return timestamp_or_infinity(text)
     except Error:
         from kvql.values.spellings import read_time
 

@@ -31,7 +31,8 @@ from kvql.files.pages import (
 from kvql.files.parquet import Machine, chosen_package, converted_errors
 from kvql.files.source import Source
 from kvql.names import VALUE, short
-from kvql.values import Json, as_json, parse_timestamp
+from kvql.values import Json, as_json
+from kvql.values.times import timestamp_or_infinity
 
 _PIECE_ROWS: Final = 1 << 15
 _SCALE_MAX: Final = 7
@@ -52,7 +53,7 @@ _CONSTANT: Final = re.compile("NaN|Infinity")
 _decode: Final = json.JSONDecoder(parse_float=Decimal, parse_constant=str).decode
 _CHANGES: Final[dict[str, Callable[[str], Any]]] = {
     "json": _from_json,
-    "timestamp": parse_timestamp,
+    "timestamp": timestamp_or_infinity,
     "decimal": Decimal,
 }
 

@@ -17,12 +17,18 @@ from kvql.files.readers.table import Table
 from kvql.files.types import numbers
 from kvql.files.types.dates import Converter
 from kvql.names import VALUE, short
-from kvql.values import Json, Type, parse_timestamp, timestamp_text
+from kvql.values import Json, Type, timestamp_text
 from kvql.values.texts import shorten
+from kvql.values.times import timestamp_or_infinity
 
 _BOOLEANS: Final = {
     **dict.fromkeys(("true", "t", "yes", "y", "on", "1"), "true"),
     **dict.fromkeys(("false", "f", "no", "n", "off", "0"), "false"),
+}
+_NOT_FINITE: Final = {
+    "nan": '"NaN"',
+    **dict.fromkeys(("infinity", "+infinity", "inf", "+inf"), '"Infinity"'),
+    **dict.fromkeys(("-infinity", "-inf"), '"-Infinity"'),
 }
 _NUMBERS: Final = (Type.INTEGER, Type.DECIMAL, Type.FLOAT)
 
@@ -82,7 +88,7 @@ class Column:
         trimmed = cell.strip(numbers.SPACES)
         if not cell or cell in self._nulls or trimmed in self._nulls:
             return None
-        if self._unescapes and (self._is_text or formulas.is_text_formula(cell)):
+        if self._unescapes and (self._is_text or formulas.is_text_formula(cell) or cell.lower() == "'-infinity"):
             cell = formulas.plain(cell)
             trimmed = cell.strip(numbers.SPACES)
         if self.reading.date is not None and (date := self.reading.date(cell)) is not None:
@@ -131,7 +137,9 @@ class Column:
             return NULL
         out: str | None = None
         try:
-            if kind in _NUMBERS:
+            if kind is Type.FLOAT and self.reading.is_declared and text.lower() in _NOT_FINITE:
+                out = _NOT_FINITE[text.lower()]
+            elif kind in _NUMBERS:
                 out = numbers.as_json(numbers.without_unit(text)[0], self.reading.mark)
                 if out is not None and kind is Type.INTEGER and not out.lstrip("-").isdigit():
                     number = Decimal(out)
@@ -139,7 +147,7 @@ class Column:
             elif kind is Type.BOOLEAN:
                 out = _BOOLEANS.get(text.lower())
             elif kind is Type.TIMESTAMP:
-                out = f'"{timestamp_text(parse_timestamp(text))}"'
+                out = f'"{timestamp_text(timestamp_or_infinity(text))}"'
             elif self.reading.is_declared:
                 out = json_columns.of_cell(text)
             else:
@@ -173,7 +181,7 @@ class Column:
     def _value(self, text: str) -> Any:
         value, kind = value_of(text), self.reading.kind
         if kind is Type.TIMESTAMP and type(value) is str:
-            return parse_timestamp(value)
+            return timestamp_or_infinity(value)
         if self.reading.is_given and type(value) in (int, Decimal) and kind is not Type.INTEGER:
             return float(value) if kind is Type.FLOAT else Decimal(value)
         return value

@@ -19,7 +19,7 @@ from kvql.files.readers.table import Table
 from kvql.files.types import dates, numbers
 from kvql.files.types.columns import Column, Reading
 from kvql.files.types.numbers import NEEDS, SPACES, Spelling
-from kvql.names import counted, listed, nearest, quoted, short
+from kvql.names import KEY, counted, listed, nearest, quoted, short
 from kvql.values import Json, Type, quote
 from kvql.values.texts import shorten
 
@@ -63,6 +63,14 @@ class _Counts:
     """A cell of a sheet that is a text, but looks like a number."""
     fractions: set[int] = field(default_factory=set)
     """The numbers of digits after the point that such cells have, and -1 if one of them ends with a zero."""
+    nans: int = 0
+    """The number of cells that are exactly ``NaN``."""
+    values: frozenset[str] = frozenset()
+    """The markers of NULL that are values in this column."""
+
+    def keep_nan(self) -> None:
+        self.of[_MISSING] = max(self.of[_MISSING] - self.nans, 0)
+        self.values = frozenset({"NaN"})
 
     @property
     def is_surely_text(self) -> bool:
@@ -108,6 +116,8 @@ class Survey:
                 continue
             is_key, (name, kind) = name == key, given.get(name, (name, None))
             if kind is not None:
+                if kind is Type.FLOAT and name in declared and table.names[0] == KEY:
+                    seen.keep_nan()  # the file is one of EXPORT, which writes NULL as an empty cell
                 reading = self._forced(name, seen, kind)._replace(is_declared=name in declared)
             elif is_key and _CONVERTED not in seen.of:  # a key stays as it is written, even NA or 1.200
                 sorts = set(+seen.of)
@@ -155,6 +165,7 @@ class Survey:
             cells = Counter(block.column(at))
         joined = "\n".join(cells) + "\n"
         seen.is_plain &= not self._nulls and joined.count("\n") == len(cells) and bool(numbers.are_plain(joined))
+        seen.nans += cells.get("NaN", 0)
         new: set[tuple[Hashable, str | None]] = set()
         for cell, count in cells.items():
             sort, unit = found = self._sort(cell, seen)
@@ -316,7 +327,7 @@ class Survey:
             message = f"{counted(count, 'cell')} of column {short(name)} {verb} read as NULL, such as"
             hint = f"to keep such cells, add {_types(name, 'text')}"
             self._note("null", f"{message} {seen.example({_MISSING})}", hint)
-        return self._markers if count else frozenset()
+        return self._markers - seen.values if count else frozenset()
 
     def _note_text(self, name: str, seen: _Counts, sorts: set[Hashable], numeric: set[Hashable]) -> None:
         """Say why a column stays text, if most of its cells look like something else."""

@@ -87,7 +87,7 @@ def test_parquet_of_others(one_package: Kvql, tmp_path: Path) -> None:
         COPY (SELECT i AS id, 1.50::DECIMAL(9, 2) AS price, date '2026-01-10' AS day, [1, 2] AS list,
             'ff'::BLOB AS bytes, time '03:04:05.50' AS clock, '03:04:05+00'::TIMETZ AS utc_clock,
             '2026-01-02 03:04:05.123456789'::TIMESTAMP_NS AS exact, {{'a': 'x'}} AS "a ""big"" one",
-            'NaN'::FLOAT AS nan, CASE i WHEN 7 THEN 'infinity' ELSE '2026-01-02 03:04:05+01' END::TIMESTAMPTZ AS time,
+            'NaN'::FLOAT AS nan, CASE i WHEN 7 THEN '10000-1-1' ELSE '2026-01-02 03:04:05+01' END::TIMESTAMPTZ AS time,
             NULL::INT AS nothing, 'a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11'::UUID AS uuid, '{{"n": 1.50}}'::JSON AS json,
             [{{'m': MAP {{1: 'NaN'::FLOAT}}, 'd': 1.50::DECIMAL(38, 2), 'j': '[1]'::JSON, 'b': '\\x00~"\\x5C'::BLOB}},
                 NULL] AS deep,

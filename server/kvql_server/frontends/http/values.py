@@ -15,9 +15,9 @@ from typing import Any, Final
 import msgspec
 
 from kvql import errors
-from kvql.values import Json, as_json, display, from_python, interval_of, parse_timestamp, to_interval_micros, type_of
+from kvql.values import Json, as_json, display, from_python, interval_of, to_interval_micros, type_of
 from kvql.values.texts import shorten
-from kvql.values.times import INFINITIES
+from kvql.values.times import timestamp_or_infinity
 
 _SAFE: Final = 2**53
 _decode: Final = msgspec.json.Decoder(float_hook=Decimal).decode
@@ -27,7 +27,7 @@ _READERS: Final[dict[str, Callable[[str], Any]]] = {
     "$decimal": Decimal,
     "$float": float,
     "$bytes": bytes.fromhex,
-    "$timestamp": lambda text: INFINITIES.get(text) or parse_timestamp(text),
+    "$timestamp": timestamp_or_infinity,
     "$interval": lambda text: interval_of(int(text)),
     "$json": Json.parse,
 }

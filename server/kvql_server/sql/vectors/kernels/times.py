@@ -15,7 +15,7 @@ import numpy as np
 from kvql.errors import Error
 from kvql.values import parse_interval
 from kvql.values.intervals import DAY, HOUR, MICROSECOND, SECOND
-from kvql.values.times import EPOCH
+from kvql.values.times import EPOCH, is_infinite
 from kvql_server.sql.expressions.library.readings import time_in
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.kernels import Answer, numbers
@@ -47,16 +47,22 @@ _HOUR_TEMPLATE: Final = re.compile(r"HH(?:24|12)?(?::00)*", re.IGNORECASE)
 
 
 def read(values: Sequence[Any]) -> tuple[Plain, Mask]:
-    """Return the times that values are or mean, and the rows of those that are neither times nor NULL."""
+    """Return the times that values are or mean, and the rows of those that are neither finite times nor NULL."""
     for epoch in (EPOCH, EPOCH.replace(tzinfo=None)):
         with suppress(TypeError, ValueError):
             spans = map(sub, map(datetime.fromisoformat, values), repeat(epoch))
             data = np.fromiter(map(floordiv, spans, repeat(MICROSECOND)), np.int64, len(values))
             if data.min() >= FIRST_TIME and data.max() <= LAST_TIME and max(map(len, values)) <= 40:
                 return Typed(TIME, data), None
-    times = [time_in(one) if type(one) is str else one if type(one) is datetime else None for one in values]
+    times = list(map(_finite_time, values))
     wrong = np.array([time is None and one is not None for time, one in zip(times, values, strict=True)])
     return typed(TIME, times), some(wrong)
+
+
+def _finite_time(value: Any) -> datetime | None:
+    if type(value) is str:
+        return time_in(value)
+    return value if type(value) is datetime and not is_infinite(value) else None
 
 
 def _operand(vector: Plain, beside: Plain) -> Typed | None:
