@@ -86,6 +86,8 @@ class Dialect:
     """A lone INTEGER PRIMARY KEY counts by itself, as in SQLite."""
     replaces_view_types: bool = True
     """CREATE OR REPLACE VIEW can change the type of a column, unless another view reads it."""
+    prints_standard_sql: bool = False
+    """A printed definition avoids KVQL's own syntax where it can, because PostgreSQL itself may read it."""
     has_row_security_setting: bool = False
     """With ``row_security = off``, a query fails if rights hide rows from it."""
 
@@ -138,6 +140,7 @@ class _Postgres(Dialect):
     nulls_missing_rows = True
     numbers_integer_keys = False
     replaces_view_types = False
+    prints_standard_sql = True
     has_row_security_setting = True
 
     suggests_undo = False

@@ -169,6 +169,8 @@ class Definition:
             index = _written_index(name, text, namespace, dialect) if text else _index(name, usual, namespace)
             if not text and VALUE in map(str.lower, self.fields):
                 index = changed(index, columns=tuple(map(_of_pair, index.columns)))
+            elif not self.fields:
+                index = changed(index, columns=tuple(map(_in_value, index.columns)))
             steps[name] = Step(index, dialect)
         return steps
 
@@ -218,6 +220,12 @@ def _with_usual_type(column: ast.FieldDef) -> ast.FieldDef:
 
 def _of_pair(column: ast.Expression) -> ast.Expression:
     return ast.Column((KEY, *column.parts)) if isinstance(column, ast.Column) and column.parts[0] == VALUE else column
+
+
+def _in_value(column: ast.Expression) -> ast.Expression:
+    """Return a field of documents so that its first part is not read as the name of the namespace."""
+    is_path = isinstance(column, ast.Column) and len(column.parts) > 1 and column.parts[0] != VALUE
+    return ast.Column((VALUE, *column.parts)) if isinstance(column, ast.Column) and is_path else column
 
 
 def _written_index(name: str, text: str, namespace: ast.Name, dialect: Dialect) -> ast.CreateIndex:

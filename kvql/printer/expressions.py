@@ -96,7 +96,7 @@ def _print(node: ast.Expression) -> tuple[Level, str]:
         case ast.Index(operand=ast.Column(parts=(word,)), index=index) if word.upper() == "ARRAY":
             return Level.POSTFIX, f'"{word}"[{expression(index)}]'
         case ast.Index(operand=operand, index=index):
-            return Level.POSTFIX, f"{_base(operand)}[{expression(index)}]"
+            return Level.POSTFIX, f"{_subscripted(operand)}[{expression(index)}]"
         case ast.Field(operand=operand, name=name):
             return Level.POSTFIX, f"{_base(operand)}.{words.name(name)}"
         case ast.Call():
@@ -133,6 +133,12 @@ def _base(node: ast.Expression) -> str:
     text = expression(node, Level.POSTFIX)
     numeric = isinstance(node, ast.Literal) and isinstance(node.value, int | float | Decimal | timedelta)
     return f"({text})" if numeric and text[0] not in "(TF" else text
+
+
+def _subscripted(node: ast.Expression) -> str:
+    """Return the text of the operand before ``[``. PostgreSQL needs brackets around all but a name and its parts."""
+    is_bare = isinstance(node, ast.Column | ast.Index | ast.Field | ast.Param | ast.Subquery)
+    return expression(node) if is_bare else f"({expression(node)})"
 
 
 def _predicate(node: ast.IsTest | ast.Compare | ast.Like | ast.Between | ast.In) -> tuple[Level, str]:
@@ -189,6 +195,10 @@ def _keyword_call(node: ast.Call) -> tuple[Level, str] | None:
             return Level.PRIMARY, f"extract({field} FROM {expression(time)})"
         case "->", (left, right):
             return Level.CONCAT, f"{expression(left, Level.CONCAT)} -> {expression(right, Level.ADD)}"
+        case "array_slice", (array, low, high):
+            is_bare = isinstance(array, ast.Column) and array.parts[0].upper() != "ARRAY"
+            whole = expression(array) if is_bare else f"({expression(array)})"
+            return Level.POSTFIX, f"{whole}[{expression(low)} : {expression(high)}]"
         case "~", (operand,):
             return Level.CONCAT, f"~ {expression(operand, Level.UNARY)}"  # its precedence in PostgreSQL
         case "=>", (ast.Literal(value=str(name)), value):

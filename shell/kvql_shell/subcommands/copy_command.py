@@ -133,7 +133,7 @@ class _Namespace:
         further = copy_definition.differences(found, wanted, name, is_new=self._is_new) if wanted.fields else []
         if further := [part for part in further if part not in different and not self._is_new]:
             output.warning(f"namespace {name} of the target also has: {listed(further)}")
-        return not different
+        return not different or bool(wanted.fields and not found.fields)  # documents can take the rows of any table
 
 
 class Command:

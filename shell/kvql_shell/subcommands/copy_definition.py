@@ -83,7 +83,13 @@ def differences(wanted: Definition, found: Definition, table: str, *, is_new: bo
         lacking = {kind for kind in kinds if counts[kind] < kinds.count(kind)}
         own = {part: one for part, one in own.items() if part == "columns" or part.partition(" ")[0] in lacking}
     present = list(other.values())
-    return [part for part, one in own.items() if one not in present]
+    return [part for part, one in own.items() if one not in present and not _is_declared_alike(wanted, found, part)]
+
+
+def _is_declared_alike(wanted: Definition, found: Definition, part: str) -> bool:
+    """Return whether a view, constraint or index has the same dialect and text. The translations can differ."""
+    own = wanted.declared.parts.get("view" if part == "query" else part)
+    return own is not None and own in found.declared.parts.values()
 
 
 def _depends_on_rules(definition: Definition, table: str) -> bool:

@@ -98,7 +98,7 @@ def test_indexes_of_documents_under_another_name(copy: Run) -> None:
     ask("./a", "CREATE NAMESPACE t", *[f"CREATE INDEX i{n} ON t {index}" for n, index in enumerate(indexes)])
     assert copy("kvql+file:./a?ns=t", "./b")[0] == 0
     shown = [row[2] for row in definition("./b", "main")]
-    assert shown == ["(value)", "(value.value)", "(value.key, main.a)", "(n) WHERE value.n > 1"]
+    assert shown == ["(value)", "(value.value)", "(value.key, value.main.a)", "(n) WHERE value.n > 1"]
 
 
 def test_a_target_keeps_its_own_definition(copy: Run) -> None:
@@ -144,3 +144,38 @@ def test_all_that_a_user_may_read(copy: Run, server_of: Callable[[str], Server])
     code, said = copy(server.url.replace("admin@", "user@"), "./mine", "--all")
     assert (code, "secret" in said) == (0, False), said
     assert ask("./mine", "SHOW NAMESPACES") == [("shop", "admin", 1)]
+
+
+def test_an_outdated_view_is_reported_or_replaced(copy: Run) -> None:
+    table = "CREATE TABLE t (id int PRIMARY KEY, n int)"
+    ask(
+        "./a",
+        table,
+        "CREATE VIEW v AS SELECT n FROM t",
+        "CREATE VIEW w AS SELECT * FROM v",
+        "INSERT INTO t VALUES (1, 5)",
+    )
+    ask("./b", table, "CREATE VIEW v AS SELECT id AS n, 0 AS old FROM t", "CREATE VIEW w AS SELECT n FROM v")
+    code, said = copy("--all", "./a", "./b")
+    assert (code, "view v of the target differs" in said, ask("./b", "SELECT * FROM w")) == (3, True, [(1,)])
+    code, said = copy("--all", "./a", "./b", "--replace")
+    assert (code, "replaced view v" in said, ask("./b", "SELECT * FROM w")) == (0, True, [(5,)])
+
+
+def test_a_view_that_only_the_target_has_is_never_dropped(copy: Run) -> None:
+    ask("./a", "CREATE TABLE t (id int)", "CREATE VIEW v AS SELECT 1 AS a")
+    ask("./b", "CREATE VIEW v AS SELECT 2 AS b", "CREATE VIEW own AS SELECT b FROM v")
+    code, said = copy("--all", "./a", "./b", "--replace")
+    assert (code, "view v was not copied" in said, ask("./b", "SELECT * FROM own")) == (3, True, [(2,)])
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "part"),
+    [("n > 0", "n > 1", "constraint c"), ("DEFAULT 1", "DEFAULT 2", "field n"), ("n DESC", "n", "index i")],
+)
+def test_another_definition_is_not_verified(copy: Run, old: str, new: str, part: str) -> None:
+    script = "CREATE TABLE t (n int DEFAULT 1 CONSTRAINT c CHECK (n > 0)); CREATE INDEX i ON t (n DESC)"
+    ask("./a", *script.split(";"), "INSERT INTO t VALUES (5)")
+    ask("./b", *script.replace(old, new).split(";"))
+    code, said = copy("--all", "./a", "./b")
+    assert (code, "verified" in said, f"differs from the source in: {part}\n" in said) == (3, False, True)

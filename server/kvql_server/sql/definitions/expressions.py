@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from itertools import chain
 from typing import Any
 
 from kvql import ast
-from kvql.dialects import POSTGRES
-from kvql.names import CLOCKS, RESERVED, exact, in_quotes, is_metadata, part
+from kvql.names import CLOCKS, RESERVED, VALUE, exact, in_quotes, is_metadata, part
 from kvql.node import changed
 from kvql.printer.words import Quoted
 from kvql.values.sql_types import SqlType, named
 from kvql_server.sql.definitions.decoding import chained
 from kvql_server.sql.definitions.sources import Merged, Reference, Sources
 from kvql_server.sql.definitions.translation import Translation, type_named
-from kvql_server.sql.definitions.typed import UNKNOWN, with_operands
+from kvql_server.sql.definitions.typed import JSONB, UNKNOWN, with_operands
 from kvql_server.sql.expressions.library.texts import quote_ident
 
 Columns = list[tuple[str, SqlType]]
@@ -98,7 +98,7 @@ class Expressions:
         left = self.rewritten(node.first, place)
         for operator, operand in node.rest:
             right = self.rewritten(operand, place)
-            if operator == "->" and self.translation.source is POSTGRES:  # the stored text is parsed by KVQL's rules
+            if operator == "->" and self.translation.source.has_json_scalars:  # the stored text was parsed as KVQL
                 step: ast.Expression = ast.Call(operator, (left, right))
             else:
                 step = ast.Chain(left, ((operator, right),))
@@ -127,15 +127,15 @@ class Expressions:
         if found := place.sources.find(parts):
             source = found[0].source
             if source.is_open and len(found) == 1 and not (self.is_translated or self._is_standard):
-                return node
+                return _without_table(node) if place.subquery is None and found[0].is_qualified else node
             return self.merged(found, place)
         source = place.sources.source(parts[0])
         if len(parts) == 1 and parts[0].lower() in CLOCKS:
             clock = ast.Column((parts[0].upper(),)) if self._is_standard else node
             return self.types.marked(clock, _type_of_clock(parts[0].lower()))
         if len(parts) == 1 and source is not None and source.is_narrowed:
-            members = [(name, self.merged((Reference(source, name),), place)) for name in source.columns]
-            return self.translation.operator(ast.JsonObject(tuple(members)))
+            members = [(ast.Literal(name), self.merged((Reference(source, name),), place)) for name in source.columns]
+            return self.types.marked(ast.Call("json_build_object", tuple(chain(*members))), JSONB)
         if source is not None and parts[0].lower() not in RESERVED:
             return ast.Column((self.part(source.name), *map(self._other_part, parts[1:])))
         return node if is_metadata(parts) else ast.Column(tuple(map(self._other_part, parts)))
@@ -163,6 +163,12 @@ class Expressions:
             return column
         inner = self.translation.fields(column, reference.path)
         return inner or ast.Column((*column.parts, *map(self.part, reference.path)))
+
+
+def _without_table(column: ast.Column) -> ast.Column:
+    """Return ``value.total`` for ``orders.total``, because the copy of an index can belong to another namespace."""
+    parts = column.parts[1:]
+    return ast.Column(parts if parts[0].lower() in RESERVED else (VALUE, *parts))
 
 
 def _type_of_clock(word: str) -> SqlType:

@@ -12,7 +12,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from kvql import ast
-from kvql.dialects import KVQL, Dialect, dialect_of
+from kvql.dialects import Dialect, dialect_of
 from kvql.errors import Error
 from kvql.names import KEY, VALUE, part, quoted
 from kvql.parser import parse
@@ -53,7 +53,7 @@ class Printer:
     def __init__(self, name: str, record: Namespace, dialect: Dialect, *, is_standard: bool = False) -> None:
         self.table = name
         self.record = record
-        self.reader = Reader(dialect, is_standard or dialect.folds_names)
+        self.reader = Reader(dialect, is_standard or dialect.prints_standard_sql)
         self.doubts: list[str] = []
 
     def name(self, name: str) -> str:
@@ -130,7 +130,7 @@ class Printer:
             table = self.table, self.record.fields
             return f"({self._commented(_expression(formula, table, dialect_of(index), self.reader, None))})"
         is_declared = bool(path) and any(one.name == path[0] for one in self.record.fields)
-        if is_declared and path[1:] and self.reader.dialect is not KVQL:
+        if is_declared and path[1:] and self.reader.dialect.prints_standard_sql:
             return f"({' -> '.join([self.name(path[0]), *map(literal, path[1:])])})"
         is_plain = is_declared or (path and path[0].lower() not in (KEY, VALUE)) or bool(index.constraint)
         parts = [self.name(one) for one in path]

@@ -12,7 +12,6 @@ from typing import NamedTuple
 
 from kvql import ast
 from kvql.compiler.operands import column_name
-from kvql.dialects import POSTGRES
 from kvql.names import RESERVED, exact
 from kvql.node import changed, found
 from kvql.values.sql_types import SqlType
@@ -145,7 +144,8 @@ class Queries:
 
         rewritten = self._expressions.rewritten
         group_by = tuple([self._grouped(one, results, in_clause("GROUP BY")) for one in node.group_by])
-        if node.group_all and self._translation.reader is POSTGRES and is_known:
+        lists_groups = node.group_all and is_known and self._translation.reader.prints_standard_sql
+        if lists_groups:
             plain = [at for at, one in enumerate(results, 1) if not self._translation.aggregates(one.item.expression)]
             group_by = tuple(map(ast.Literal, plain))
         windows = [with_operands(one, lambda part: rewritten(part, place)) for one in node.windows]
@@ -155,7 +155,7 @@ class Queries:
             source=source,
             where=self._expressions.condition(node.where, in_clause("WHERE")),
             group_by=group_by,
-            group_all=node.group_all and not (self._translation.reader is POSTGRES and is_known),
+            group_all=node.group_all and not lists_groups,
             having=self._expressions.condition(node.having, in_clause("HAVING")),
             windows=tuple(windows),
             qualify=self._expressions.condition(node.qualify, in_clause("HAVING")),

@@ -7,11 +7,14 @@ Each rewrite answers a row of ``docs/reference/differences.md``. Where no rewrit
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import Any, Final
 
+import msgspec
+
 from kvql import ast
-from kvql.dialects import POSTGRES, Dialect
+from kvql.dialects import Dialect
 from kvql.names import short
 from kvql.node import found
 from kvql.printer import unparse
@@ -44,7 +47,7 @@ _OF_ARGUMENT: Final = ("min", "max", "any_value", "lag", "lead", "first_value", 
 
 
 class Translation:
-    """The part that both directions share. This class itself changes nothing."""
+    """The part that both directions share. This class itself serves a reader with the same rules."""
 
     def __init__(self, source: Dialect, reader: Dialect) -> None:
         self.source = source
@@ -53,6 +56,8 @@ class Translation:
         self.doubts: list[str] = []
 
     def operator(self, node: ast.Expression) -> ast.Expression:
+        if self.reader.prints_standard_sql and isinstance(node, ast.Literal) and isinstance(node.value, bytes):
+            return self.types.cast(ast.Literal(f"\\x{node.value.hex()}"), named("bytea"))  # x'…' are bits there
         return node
 
     def fields(self, column: ast.Column, path: Sequence[str]) -> ast.Expression | None:
@@ -78,7 +83,7 @@ class Translation:
 class _Changing(Translation):
     def operator(self, node: ast.Expression) -> ast.Expression:
         new = self._rewritten(node)
-        return self._checked(node) if new is None else new
+        return self._checked(super().operator(node)) if new is None else new
 
     def _rewritten(self, node: ast.Expression) -> ast.Expression | None:
         """Return the replacement for an operator that is known to differ."""
@@ -95,9 +100,10 @@ class _Changing(Translation):
         meant, read = self.types.result(node, self.source), self.types.result(node, self.reader)
         if meant is None:
             return node
-        if read is None:
-            return self.doubt(node, "fails under these rules")
-        self.types.marked(node, read if self.reader is POSTGRES else meant)
+        if read is None:  # a column of JSON is stricter than a member, which the compiler cannot get here
+            has_member = any(isinstance(one, ast.Call) and one.name == "->" for one in _operands(node))
+            return node if has_member else self.doubt(node, "fails under these rules")
+        self.types.marked(node, read if self.reader.resolves_overloads else meant)
         if meant.stored is read.stored or UNKNOWN in (meant, read) or is_json(meant) or is_json(read):
             return node
         if meant.category == read.category == "N":
@@ -107,7 +113,7 @@ class _Changing(Translation):
     def _aggregate(self, node: ast.Call) -> ast.Expression:
         sql = self.types.of(node.arguments[0]) if node.arguments else UNKNOWN
         if node.name == "sum" and sql.name in ("int2", "int4"):
-            return self.types.cast(node, BIGINT if self.source is POSTGRES else NUMERIC)
+            return self.types.cast(node, BIGINT if self.source.resolves_overloads else NUMERIC)
         if node.name in ("sum", "avg") and sql.category == "N":
             return self.types.marked(node, sql if sql.stored is Type.FLOAT else NUMERIC)
         if node.name == "array_agg":
@@ -140,7 +146,7 @@ class _Changing(Translation):
     def _as_text(self, node: ast.Expression) -> ast.Expression:
         sql = self.types.of(node)
         if sql.name == "date":
-            template = "YYYY-MM-DD" if self.source is POSTGRES else 'YYYY-MM-DD"T00:00:00Z"'
+            template = "YYYY-MM-DD" if self.source.has_exact_types else 'YYYY-MM-DD"T00:00:00Z"'
             return self.types.marked(ast.Call("to_char", (node, ast.Literal(template))), TEXT)
         if sql.element or sql.stored in (Type.TIMESTAMP, Type.INTERVAL, Type.BYTES):
             self.doubt(node, "is spelt differently as text under these rules")
@@ -179,6 +185,8 @@ class ToKvql(_Changing):
                 return self.doubt(node, "has no quotes around a text under these rules")
             case ast.Chain(left, (("-", right),)) if of(left).name == of(right).name == "date":
                 return self.types.cast(ast.Call("extract", (ast.Literal("day"), node)), INTEGER)
+            case ast.Chain(left, (("<<", _),)) if of(left).name in ("int2", "int4"):
+                return self.doubt(self._checked(node), "has 64 bits under these rules")
             case ast.Call("timezone", (_, time)) if of(time).name == "timestamp":
                 return self.doubt(node, "converts in the other direction under these rules")
         return self._with_texts(node)
@@ -189,6 +197,13 @@ class ToPostgres(_Changing):
 
     There, a value inside JSON is a number, a text or NULL. In PostgreSQL it is ``jsonb``, and needs a conversion.
     """
+
+    def __init__(self, source: Dialect, reader: Dialect) -> None:
+        super().__init__(source, reader)
+        self._arrows: list[ast.Expression] = []
+        """The members that were written with ``->``. Beside them, a quoted constant can be JSON."""
+        self._days: dict[ast.Expression, ast.Expression] = {}
+        """For the interval between two dates: the number of its days, which it means beside a number."""
 
     def fields(self, column: ast.Column, path: Sequence[str]) -> ast.Expression:
         node: ast.Expression = column
@@ -220,7 +235,9 @@ class ToPostgres(_Changing):
                 return self.operator(ast.Call("jsonb_build_object", tuple(operands)))
             case ast.Index(array, position) | ast.Chain(array, (("->", position),)):
                 if (element := self._element(array)) is None:
-                    return self._member(array, position)
+                    member = self._member(array, position)
+                    self._arrows += [member] if isinstance(node, ast.Chain) else []
+                    return member
                 return self.types.marked(ast.Index(array, _from_one(array, position)), element)
             case ast.Field(document, name):
                 return self._member(document, ast.Literal(name))
@@ -235,15 +252,15 @@ class ToPostgres(_Changing):
                 moment = ast.Call("timezone", (ast.Literal("UTC"), local))
                 return self._call("timezone", named("timestamp"), zone, moment)
             case ast.Chain(left, (("-", right),)) if of(left).name == of(right).name == "date":
-                return self.operator(ast.Chain(self.types.cast(left, named("timestamp")), node.rest))
+                interval = self.operator(ast.Chain(self.types.cast(left, named("timestamp")), node.rest))
+                self._days[interval] = self.types.marked(node, INTEGER)
+                return interval
             case ast.Chain(left, (("<<" | ">>", _),)) if of(left).name in ("int2", "int4"):
                 return self.operator(ast.Chain(self.types.cast(left, BIGINT), node.rest))
         placed = self._with_places(node)
         return self._with_texts(placed) or self._checked(placed)
 
     def _constant(self, value: Any) -> ast.Expression | None:
-        if isinstance(value, bytes):
-            return self.types.cast(ast.Literal(f"\\x{value.hex()}"), named("bytea"))
         if isinstance(value, Json | datetime | timedelta | float):
             return self.types.cast(ast.Literal(display(value)), self.types.of(ast.Literal(value)))
         return None
@@ -264,46 +281,59 @@ class ToPostgres(_Changing):
                 return self._all_placed(node, TEXT)
             case ast.Cast(operand, name):
                 sql = type_named(name)
-                is_scalar = _arrow_in(operand) and not (is_json(sql) or sql.element)
-                return ast.Cast(self._placed(operand, sql if sql.element else TEXT), name) if is_scalar else node
+                if _arrow_in(operand):
+                    return node if is_json(sql) or sql.element else ast.Cast(self._placed(operand, TEXT), name)
+                return ast.Cast(self._placed(operand, sql), name)
             case ast.Chain(left, ((operator, right),)) if operator in _ARITHMETIC:
                 is_removal = operator == "-" and not _arrow_in(left)
-                return node if is_removal else self._all_placed(node, NUMERIC)
+                return node if is_removal or not any(map(_arrow_in, (left, right))) else self._all_placed(node, NUMERIC)
             case ast.Chain(left, (("->>" | "#>" | "#>>", _),)):
                 return ast.Chain(_raw(left), node.rest)
             case ast.Compare(operator, left, right) if operator in _EQUALITIES and _arrow_in(left):
-                return ast.Compare(operator, left, self._as_json(right))
+                return ast.Compare(operator, left, self._as_json(right, left))
             case ast.In(operand, items, negated, None) if _arrow_in(operand):
-                return ast.In(operand, tuple(map(self._as_json, items)), negated)
+                return ast.In(operand, tuple([self._as_json(one, operand) for one in items]), negated)
             case ast.Quantified(operator, left, ast.Cast(ast.Literal(str(text)), ast.TypeName("jsonb")), every):
                 return ast.Quantified(operator, left, array_of(Json(text)), every) if text[0] == "[" else node
             case ast.Compare() | ast.Between() | ast.In() | ast.Chain(_, (("||" | "@>" | "<@" | "&&", _),)):
                 return self._alike(node)
-            case ast.Case(None, whens, otherwise):
-                tests = tuple([(self.condition(test), result) for test, result in whens])
-                return ast.Case(None, tests, otherwise)
+            case ast.Case():
+                return self._case(node)
             case ast.Call(name) if name in _ALTERNATIVES:
                 return self._alike(node)
             case ast.Call(name, arguments) if "json" not in name and any(map(_arrow_in, arguments)):
                 return self._for_function(node)
         return node
 
+    def _case(self, node: ast.Case) -> ast.Case:
+        tests = [test for test, _ in node.whens]
+        if node.operand is None:
+            tested, tests = None, list(map(self.condition, tests))
+        else:
+            tested, *tests = _operands(self._alike(ast.Row((node.operand, *tests))))
+        results = [result for _, result in node.whens] + ([node.otherwise] if node.otherwise else [])
+        results = _operands(self._alike(ast.Row(tuple(results))))
+        return ast.Case(tested, tuple(zip(tests, results, strict=False)), node.otherwise and results[-1])
+
     def _for_function(self, node: ast.Call) -> ast.Expression:
         if node.name in AGGREGATES or node.name in WINDOW_FUNCTIONS:
             return node
-        for sql in (NUMERIC, TEXT) if node.name not in _SPELLING else (TEXT,):
-            placed = self._all_placed(node, sql)
-            if self.types.result(placed, self.reader) is not None:
-                return placed
-        return node
+        on_numbers, on_texts = self._all_placed(node, NUMERIC), self._all_placed(node, TEXT)
+        if (self.types.result(on_numbers, self.reader) or UNKNOWN).stored in (Type.DECIMAL, Type.FLOAT):
+            return on_numbers
+        return node if self.types.result(on_texts, self.reader) is None else on_texts
 
     def _alike(self, node: ast.Expression) -> ast.Expression:
         """Convert the operands that are JSON to the type of the others."""
         operands = _operands(node)
-        others = [one for one in operands if not is_json(self.types.of(one)) and one != ast.Literal(None)]
-        if not others or not any(_arrow_in(one) or _listed(one) for one in operands):
+        open_ones = [one for one in operands if _arrow_in(one) or _listed(one) or self._is_days(one)]
+        others = [one for one in operands if one not in (*open_ones, ast.Literal(None))]
+        if not others or not open_ones:
             return node
         return self._all_placed(node, TEXT if is_quoted(others[0]) else self.types.of(others[0]))
+
+    def _is_days(self, node: ast.Expression) -> bool:
+        return self.types.of(node).name == "interval" and node in self._days
 
     def _all_placed(self, node: ast.Expression, sql: SqlType) -> ast.Expression:
         return with_operands(node, lambda one: self._placed(one, sql) if isinstance(one, ast.Expression) else one)
@@ -312,6 +342,8 @@ class ToPostgres(_Changing):
         """Return a member of JSON as a value of this type, or NULL if it has another. Other operands stay."""
         if sql.element and (listed := _listed(node)):
             return self.types.cast(array_of(listed), sql)
+        if sql.category == "N" and self._is_days(node):
+            return self._days[node]
         member = _arrow_in(node)
         if member is None or sql is UNKNOWN or is_json(sql) or sql.element:
             return node
@@ -326,7 +358,12 @@ class ToPostgres(_Changing):
         test = ast.Compare("=", ast.Call("jsonb_typeof", (member,)), kind)
         return self.types.marked(ast.Case(None, ((test, value),)), self.types.of(value))
 
-    def _as_json(self, node: ast.Expression) -> ast.Expression:
+    def _as_json(self, node: ast.Expression, member: ast.Expression) -> ast.Expression:
+        """Return an operand that is compared with a member as JSON."""
+        if isinstance(node, ast.Literal) and isinstance(node.value, str) and member in self._arrows:
+            with suppress(msgspec.DecodeError):
+                msgspec.json.decode(node.value)
+                return self.types.cast(node, JSONB)
         if isinstance(node, ast.Literal) and node.value is not None:
             return self.types.cast(ast.Literal(as_json(node.value)), JSONB)
         return node if is_json(self.types.of(node)) or is_quoted(node) else self._call("to_jsonb", JSONB, node)
@@ -335,7 +372,7 @@ class ToPostgres(_Changing):
 def between(source: Dialect, reader: Dialect) -> Translation:
     if source is reader:
         return Translation(source, reader)
-    return ToPostgres(source, reader) if reader is POSTGRES else ToKvql(source, reader)
+    return ToPostgres(source, reader) if reader.prints_standard_sql else ToKvql(source, reader)
 
 
 def type_named(name: ast.TypeName) -> SqlType:
@@ -343,9 +380,15 @@ def type_named(name: ast.TypeName) -> SqlType:
 
 
 def _operands(node: ast.Expression) -> list[ast.Expression]:
-    parts: list[Any] = []
-    with_operands(node, lambda one: parts.append(one) or one)  # type: ignore[func-returns-value]  # only collects
-    return [one for one in parts if isinstance(one, ast.Expression)]
+    operands = []
+
+    def collect(part: object) -> object:
+        if isinstance(part, ast.Expression):
+            operands.append(part)
+        return part
+
+    with_operands(node, collect)
+    return operands
 
 
 def _has_subquery(node: ast.Expression) -> bool:

@@ -1,0 +1,113 @@
+"""Definitions keep their meaning through SHOW CREATE TABLE, ``kvql copy`` and EXPORT, from each dialect to each."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from kvql_shell.main import main
+
+from kvql.client import Client, connect
+from kvql.dialects import KVQL, POSTGRES, Dialect
+from kvql.errors import Error
+from tests.server.sql.definitions import schemas
+from tests.server.sql.definitions.schemas import DIALECTS, answer, behaviour, run
+
+COMMENT = "changed meaning"
+each_dialect = pytest.mark.parametrize("reader", DIALECTS, ids=lambda one: one.name)
+
+
+@pytest.fixture(scope="module")
+def source(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Path, dict[str, str], dict[str, Any]]]:
+    folder = tmp_path_factory.mktemp("definitions") / "source"
+    with connect(folder) as client:
+        views = schemas.create_views(client, seed=1, count=15)
+        answers = {name: answer(client, name) for name in views}
+    assert {text.partition(": ")[2] for text in views.values()} >= set(schemas.VIEWS)
+    yield folder, views, answers
+
+
+def declare(source: Client, target: Client, name: str, reader: Dialect) -> str:
+    """Run the statements of SHOW CREATE TABLE, and return their text."""
+    statements = [text for (text,) in run(source, f'SHOW CREATE TABLE "{name}"', reader)]
+    for text in statements:
+        try:
+            run(target, text, reader)
+        except Error as e:
+            return f"{text} {e.message}"
+    return " ".join(statements)
+
+
+@pytest.mark.long
+@each_dialect
+def test_a_shown_view_gives_the_same_answer(source: Any, reader: Dialect) -> None:
+    folder, views, answers = source
+    with connect(folder) as client, connect(":memory:") as target:
+        for text in schemas.TABLES + schemas.ROWS + schemas.LATER:
+            run(target, text, POSTGRES)
+        texts = {name: declare(client, target, name, reader) for name in views}
+        found = {name: answer(target, name) for name in views}
+    doubted = [views[name] for name, text in texts.items() if COMMENT in text]
+    wrong = [name for name in views if found[name] != answers[name] and COMMENT not in texts[name]]
+    assert [(views[name], texts[name], found[name], answers[name]) for name in wrong] == []
+    assert [text for text in doubted if "AT TIME ZONE" not in text and "<<" not in text] == []
+
+
+@pytest.mark.long
+def test_a_copied_view_gives_the_same_answer(source: Any, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    folder, views, answers = source
+    assert main(["copy", "--all", str(folder), str(tmp_path / "copy"), "--create"]) == 0, capsys.readouterr().err
+    with connect(tmp_path / "copy") as target:
+        assert [views[name] for name in views if answer(target, name) != answers[name]] == []
+
+
+@pytest.mark.parametrize("way", ["kvql", "postgres", "copy", "export"])
+@pytest.mark.parametrize("seed", range(3))
+def test_a_table_accepts_and_computes_the_same(tmp_path: Path, seed: int, way: str) -> None:
+    with connect(tmp_path / "a", files=tmp_path) as client:
+        schemas.create_table(client, "t", random.Random(seed))
+        before = behaviour(client, "t", range(1, 9))
+        client.run("EXPORT t TO 't.kvql'")
+    if way == "copy":
+        assert main(["copy", "--all", str(tmp_path / "a"), str(tmp_path / "b"), "--create"]) == 0
+    with connect(tmp_path / "a") as client, connect(tmp_path / "b", files=tmp_path) as target:
+        if way == "export":
+            target.run("IMPORT FROM 't.kvql' INTO t")
+        elif way != "copy":
+            assert COMMENT not in declare(client, target, "t", KVQL if way == "kvql" else POSTGRES)
+            assert behaviour(target, "t", range(1, 9)) == before
+        assert behaviour(target, "t", range(9, 30)) == behaviour(client, "t", range(9, 30))
+
+
+def test_the_texts_follow_the_rules_of_the_reader() -> None:
+    with connect(":memory:") as client:
+        run(client, "CREATE TABLE Race (id int, laps int[])")
+        run(client, "CREATE VIEW own AS SELECT *, laps[0] AS lap FROM Race ORDER BY id")
+        run(client, 'CREATE VIEW other AS SELECT laps[1] FROM "Race" ORDER BY id DESC', POSTGRES)
+        assert run(client, "SHOW CREATE VIEW own", POSTGRES) == [
+            ('CREATE VIEW own (id, laps, lap) AS SELECT id, laps, laps[1] AS lap FROM "Race" ORDER BY id NULLS FIRST;',)
+        ]
+        assert run(client, "SHOW CREATE VIEW other") == [
+            ("CREATE VIEW other (laps) AS SELECT laps[0] FROM Race ORDER BY id DESC NULLS FIRST;",)
+        ]
+
+
+def test_an_expression_without_a_translation_is_reported() -> None:
+    with connect(":memory:") as client:
+        run(client, "CREATE TABLE t (at timestamp, CHECK (at::text LIKE '% 00:00:00'))", POSTGRES)
+        result = client.run("SHOW CREATE TABLE t")
+        assert "/* changed meaning: at is spelt differently as text" in next(iter(result.rows))[0]
+        assert [one.message[:26] for one in result.notices] == ["the meaning may change: at"]
+        assert COMMENT not in run(client, "SHOW CREATE TABLE t", POSTGRES)[0][0]
+
+
+def test_a_primary_key_does_not_begin_to_count() -> None:
+    with connect(":memory:") as client, connect(":memory:") as target:
+        run(client, "CREATE TABLE t (id integer PRIMARY KEY, n int)", POSTGRES)
+        declare(client, target, "t", KVQL)
+        with pytest.raises(Error) as failure:
+            target.run("INSERT INTO t (n) VALUES (1)")
+        assert failure.value.sqlstate == "23502"
