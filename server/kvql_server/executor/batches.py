@@ -22,7 +22,7 @@ from kvql_server.request import idempotency
 from kvql_server.request.context import Call, Changed
 from kvql_server.request.errors import engine_error
 from kvql_server.request.idempotency import BatchStep, Key, Overtaken
-from kvql_server.sql.expressions.generated import placed
+from kvql_server.sql.expressions.execution import placed
 
 if TYPE_CHECKING:
     from kvql_server.executor.executor import Executor

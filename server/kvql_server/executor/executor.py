@@ -30,6 +30,7 @@ from kvql_server.model import rules
 from kvql_server.request.context import Call, Lane, Pages, Statement, Work
 from kvql_server.request.errors import engine_error, memory_error
 from kvql_server.request.sessions import Sessions
+from kvql_server.sql.costing import uses_only
 from kvql_server.sql.history import retention
 from kvql_server.statements.watching.running_watches import Watches
 from kvql_server.system.cached import cached
@@ -257,7 +258,7 @@ class Executor:
                 e.hint = f"{e.hint}; to handle this, name its columns after ON CONFLICT"
             if not call.places:
                 raise e from None
-            from kvql_server.sql.expressions.generated import placed
+            from kvql_server.sql.expressions.execution import placed
 
             raise placed(e, call.places) from None
         except MemoryError as e:
@@ -540,9 +541,8 @@ def _only_reads_pairs(request: pb.Request) -> bool:
     if request.mode or not request.HasField("select"):
         return not request.mode and request.HasField("list") and request.list.what == pb.ListCommand.DATA
     clauses = {field.name for field, _ in request.select.ListFields()}
-    are_columns = all(
-        [step.op for step in item.expression.steps] == [pb.OP_COLUMN] for item in request.select.projections
-    )
+    listed = [item.expression for item in request.select.projections]
+    are_columns = all(uses_only(one, (pb.OP_COLUMN,)) for one in listed)
     return are_columns and not request.queries and clauses <= {"namespace", "from_session", "projections", "where"}
 
 

@@ -12,7 +12,6 @@ The module ``conditions`` translates comparisons and logic, and ``values`` all o
 once. These functions call those in ``runtime`` and ``library``.
 """
 
-from kvql_server.sql.costing import costs
 from kvql_server.sql.expressions.builder import Builder
 from kvql_server.sql.expressions.conditions import condition_of, like_path
 from kvql_server.sql.expressions.generated import change_function, notices, page_function, test_function
@@ -27,7 +26,6 @@ __all__ = [
     "change_function",
     "compiled_like",
     "condition_of",
-    "costs",
     "like_path",
     "notices",
     "page_function",

@@ -2,7 +2,7 @@
 
 The generated code contains no text of a request: names are looked up in fixed tables, constants are bound to variables,
 and the rest comes from templates. So expressions of the same form have the same code, which Python compiles only once
-(see ``generated``).
+(see ``execution``).
 
 In the generated code, ``k`` is the key of a pair, and ``e`` is its entry (its value and metadata). Some statements read
 two entries of a pair, such as OLD and NEW. They are ``e`` and ``o``; ``Scope.qualifiers`` says which is which. A deeply
@@ -27,8 +27,11 @@ from kvql.values import NESTING_MAX, Type, from_micros, type_of
 from kvql.values.sql_types import SQL_TYPES, SqlType, named, spelling
 from kvql_server.catalog.records import Field
 from kvql_server.request.context import Call
+from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import conditions, own_order, quantifiers, runtime, traps, values
 from kvql_server.sql.expressions.constants import Constants, Known
+from kvql_server.sql.expressions.decoding import nodes_of
+from kvql_server.sql.expressions.execution import execute
 from kvql_server.sql.expressions.fields import MISSING, Decoder, FieldPath, present
 from kvql_server.sql.expressions.items import (
     AS_WRITTEN,
@@ -42,7 +45,7 @@ from kvql_server.sql.expressions.items import (
     malformed,
 )
 from kvql_server.sql.expressions.library import functions, glue, operators
-from kvql_server.sql.expressions.library.aggregates import AGGREGATES
+from kvql_server.sql.expressions.library.aggregates import AGGREGATES, WINDOW_FUNCTIONS
 from kvql_server.sql.expressions.library.environment import OWN, Rules, rules_of
 from kvql_server.sql.expressions.library.operand_types import (
     ANY_TYPE,
@@ -57,8 +60,7 @@ from kvql_server.sql.expressions.library.operand_types import (
 from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.scope import ARRAY, Columns, Found, Scope, source_of
-from kvql_server.sql.expressions.steps import QUERIES, WINDOW_FUNCTIONS
-from kvql_server.sql.expressions.trees import Node, Reference, Slot, blamed, mark_negated, nodes_of, of_slot, reduced
+from kvql_server.sql.expressions.trees import QUERIES, Node, Reference, Slot, blamed, mark_negated, of_slot, reduced
 from kvql_server.sql.expressions.weights import COMPARISONS, is_heavy, long
 
 Handler = Callable[["Builder", pb.Step, list[Item]], Item]
@@ -344,7 +346,7 @@ class Builder:
         return self._whole(self._tree(expression, base))
 
     def _tree(self, expression: pb.Expression, base: int | None) -> Node:
-        self._steps_left -= len(expression.steps)
+        self._steps_left -= count_steps(expression)
         if self._steps_left < 0:
             raise errors.error(errors.TOO_COMPLEX, "the expression is too long", hint="split the statement")
         nodes = nodes_of(expression, base)
@@ -519,8 +521,6 @@ class Builder:
     def run(self, source: str, name: str) -> Any:
         """Execute generated Python code that defines a function called ``name``, and return this function. The code can
         call all functions that were generated before."""
-        from kvql_server.sql.expressions.generated import execute
-
         kept = self.steps <= _KEPT_STEPS
         while self._defined < len(self.functions):
             execute(self.functions[self._defined], self.variables, kept=kept)

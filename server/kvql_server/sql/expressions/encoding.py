@@ -82,6 +82,15 @@ def with_names(expression: pb.Expression, ops: Container[int], new: Callable[[No
     return out
 
 
+def with_constants(expression: pb.Expression, values: Sequence[Any]) -> pb.Expression:
+    """Return a copy whose constants have these values, from left to right."""
+    out = pb.Expression(steps=expression.steps, names=expression.names)
+    for at, node in enumerate(nodes_with(out, (pb.OP_CONSTANT,))):
+        node.step.argument = at
+    encode_values(values, out.constants)
+    return out
+
+
 def renumber_subqueries(command: pb.SelectCommand, new: Callable[[int], int]) -> None:
     """Change the indexes by which the expressions of a query refer to other queries."""
     for expression in expressions_of(command):

@@ -3,16 +3,11 @@ pairs at once."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from functools import lru_cache
-from itertools import islice
-from types import CodeType
+from collections.abc import Callable, Iterable
 from typing import Any, Final, TypeAlias
 
-from kvql.errors import Error
 from kvql.names import ABSENT_FIELD, RESERVED, nearest, short
 from kvql.result import Notice
-from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.texts import shorten
 from kvql_server.engines.base import Page
@@ -26,56 +21,6 @@ Rows: TypeAlias = list[Row]
 PageFunction: TypeAlias = Callable[[Page], list[Any]]
 """A function that takes a page (a list of pairs), and returns a result row for each pair that satisfies the condition
 of the query."""
-
-
-_KEPT_CHARACTERS: Final = 8_192
-"""The maximum length, in characters, of generated Python code that is kept in a cache after it was compiled. The cache
-holds up to 1,024 pieces of code."""
-SOURCES: Final = "sources"
-"""The name of a variable in the generated Python code. It holds the text of this code, so that after an error the
-failed part of the expression can be found."""
-
-
-def _compiled(source: str) -> CodeType:
-    return compile(source, f"<generated {hash(source):x}>", "exec")
-
-
-_compiled_once = lru_cache(maxsize=1024)(_compiled)
-
-
-def placed(error: Error, places: Mapping[str, int]) -> Error:
-    """Add to an error the position of the operator or operand that caused it while a row was computed, if this position
-    can be found."""
-    if not error.item and error.span is None and places:
-        error.item = _raised_by(error, places)
-        error.part = pb.PART_STEP if error.item else 0
-    return error
-
-
-def _raised_by(error: Error, places: Mapping[str, int]) -> int:
-    """Return the position of the operator or operand that caused an error, counted from 1 over the whole statement, or
-    0 if it is unknown. Python's traceback shows which part of the generated code has failed."""
-    found = 0
-    trace = error.__traceback__
-    while trace is not None:
-        code = trace.tb_frame.f_code
-        source = trace.tb_frame.f_globals.get(SOURCES, {}).get(code.co_filename)
-        if source is not None:
-            line, _, start, end = next(islice(code.co_positions(), trace.tb_lasti // 2, None))
-            if line is not None:
-                text = source.split("\n")[line - 1].encode()[start:end].decode(errors="replace")
-                found = places.get(text, found)
-        trace = trace.tb_next
-    return found
-
-
-def execute(source: str, variables: dict[str, Any], *, kept: bool = True) -> dict[str, Any]:
-    """Execute generated Python code with these variables, and return them together with those that the code has set.
-    ``kept`` says whether the compiled code may be kept in a cache."""
-    code = _compiled_once(source) if kept and len(source) <= _KEPT_CHARACTERS else _compiled(source)
-    variables.setdefault(SOURCES, {})[code.co_filename] = source
-    exec(code, variables)  # noqa: S102 - the code comes from fixed templates, not from the request
-    return variables
 
 
 def cells(builder: Builder, items: Iterable[Item]) -> str:
@@ -132,7 +77,8 @@ def notices(builder: Builder) -> list[Notice]:
     if builder.searched and builder.skipped.types.keys() - {Type.TEXT}:
         out[-1] = out[-1]._replace(hint=f"to search every type as text, write {builder.searched}")
     declared = {(field.name,) for field in builder.scope.fields}
-    missing = [p for p in dict.fromkeys(builder.paths.values()) if p.asked and not p.found and p.steps not in declared]
+    asked = [path for path in dict.fromkeys(builder.paths.values()) if path.asked]
+    missing = [path for path in asked if not path.found and path.steps not in declared]
     out += [absent(path, builder.scope) for path in missing[:_ABSENT_TOLD_MAX]]
     if len(missing) > _ABSENT_TOLD_MAX:
         out.append(Notice(f"{len(missing) - _ABSENT_TOLD_MAX:,} more fields exist in no row"))

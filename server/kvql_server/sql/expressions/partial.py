@@ -21,8 +21,10 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import to_interval_micros
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field
+from kvql_server.sql.costing import count_steps, uses
 from kvql_server.sql.expressions.builder import Builder
-from kvql_server.sql.expressions.items import AS_WRITTEN, NEGATED, names_of
+from kvql_server.sql.expressions.decoding import nodes_of, tree_of
+from kvql_server.sql.expressions.items import AS_WRITTEN, NEGATED
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.arrays import texts_in
 from kvql_server.sql.expressions.library.casts import TRUTHS
@@ -30,7 +32,7 @@ from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.ordering import group_key
 from kvql_server.sql.expressions.restrictions import MIRRORED, Condition, Restriction
 from kvql_server.sql.expressions.scope import Scope
-from kvql_server.sql.expressions.trees import Node, nodes_of, reduced
+from kvql_server.sql.expressions.trees import Node, reduced
 
 STEPS_MAX: Final = 100
 _ALLOWED: Final = frozenset({
@@ -50,9 +52,13 @@ usually equal."""
 def encoded(where: pb.Expression, scope: Scope, steps_max: int, places: dict[str, int]) -> str:
     """Check the condition of a CREATE INDEX, and return it as the catalog stores it. Raise 0A000 for an operator that
     is not allowed."""
-    for item, step in enumerate(where.steps, 1):
-        name = names_of(where.names, step.argument, step.arity or 1) if step.op == pb.OP_COLUMN else []
-        found = scope.find(name) if name else None
+    if count_steps(where) > STEPS_MAX:
+        message = f"the condition of an index has at most {STEPS_MAX} operators and operands"
+        raise errors.error(errors.TOO_COMPLEX, message)
+    nodes = nodes_of(where, 0, with_values=False)
+    for node in nodes:
+        step = node.step
+        found = scope.find(node.parts) if step.op == pb.OP_COLUMN else None
         is_allowed = step.op in (_IN_TABLES if scope.fields else _ALLOWED)
         is_allowed &= step.op != pb.OP_ANY or step.argument in _ALLOWED
         if not is_allowed or (found and (found.column not in ("key", "value") or found.clock)):
@@ -60,21 +66,18 @@ def encoded(where: pb.Expression, scope: Scope, steps_max: int, places: dict[str
                 errors.NOT_SUPPORTED,
                 "the condition of an index can only compare the key, the value and its fields",
                 hint="combine comparisons with AND, OR and NOT",
-                item=item,
+                item=node.at,
                 part=pb.PART_STEP,
             )
-    if len(where.steps) > STEPS_MAX:
-        message = f"the condition of an index has at most {STEPS_MAX} operators and operands"
-        raise errors.error(errors.TOO_COMPLEX, message)
     builder = Builder(scope, 0, steps_max, places)
     builder.clause = "WHERE"
     if builder.program(where, 0).is_constant:
         raise errors.error(errors.INVALID, "the condition of an index must refer to a column")
-    for step in where.steps:
-        if step.op != pb.OP_JSON_ARRAY:
-            step.flags &= ~AS_WRITTEN  # equal conditions must have equal bytes
+    for node in nodes:
+        if node.op != pb.OP_JSON_ARRAY:
+            node.step.flags &= ~AS_WRITTEN  # equal conditions must have equal bytes
     if any(map(texts_in, where.constants.texts)):
-        where.steps[-1].flags |= AS_WRITTEN  # see ``holds``
+        nodes[-1].step.flags |= AS_WRITTEN  # see ``holds``
     return b64encode(where.SerializeToString(deterministic=True)).decode()
 
 
@@ -156,10 +159,10 @@ def holds(condition: str, scope: Scope, known: frozenset[Term], rules: Rules = O
     )
     if any(text.lower() in TRUTHS or any(map(str.isdigit, text)) for text in texts):
         return False  # the query may read this text in its zone, or as the type that it has seen, unlike the index
-    if reads_array_text(condition) and not decoded(condition).steps[-1].flags & AS_WRITTEN:
+    if reads_array_text(condition) and not tree_of(decoded(condition)).step.flags & AS_WRITTEN:
         return False  # release 0.2 has declared it, and MongoDB still has the entries of its meaning then
     names = {name.casefold() for name in decoded(condition).names}
-    is_ordering = any(step.op in _ORDERINGS for step in decoded(condition).steps)
+    is_ordering = uses(decoded(condition), _ORDERINGS)
     if is_ordering and any(one.name.casefold() in names and has_other_order(one) for one in scope.fields):
         return False  # earlier releases compared such values as texts, and MongoDB still has their entries
     return terms(decoded(condition), replace(scope, has_clocks=False)) <= known

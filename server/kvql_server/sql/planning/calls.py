@@ -25,10 +25,9 @@ from kvql_server.sql.expressions.items import (
     malformed,
 )
 from kvql_server.sql.expressions.library import casts, origins
-from kvql_server.sql.expressions.library.aggregates import AGGREGATES, SORTED, result_type
+from kvql_server.sql.expressions.library.aggregates import AGGREGATES, SORTED, WINDOW_FUNCTIONS, result_type
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, OperandType, exactly, of_type
 from kvql_server.sql.expressions.library.types import of as record_of
-from kvql_server.sql.expressions.steps import WINDOW_FUNCTIONS
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, WINDOW, Node, Slot, blamed, walk
 from kvql_server.sql.operators import windows
 from kvql_server.sql.operators.aggregation import Aggregate, Call

@@ -9,7 +9,7 @@ from typing import Any
 from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
-from kvql.values.sql_types import named
+from kvql.values.sql_types import SqlType, named
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.items import DISTINCT, FILTER
 from kvql_server.sql.expressions.library import json_scalars
@@ -71,6 +71,14 @@ class Flow:
                 self.context.made_of |= {self.known[identity]: [node] for identity, node in new.items()}
         return [one.plain or self.known[node.identity] for node, one in zip(nodes, lowered, strict=True)]
 
+    def cast(self, slots: Sequence[Slot], types: Sequence[SqlType | None]) -> list[Slot]:
+        """Return the values of each slot as its type in ``types``. With None, a slot stays as it is."""
+        nodes = self.context.nodes
+        both = zip(map(nodes.of_slot, slots), types, strict=True)
+        return self.slots(
+            [node if sql is None else nodes.operator(pb.OP_CAST, [node], sql.title) for node, sql in both]
+        )
+
     def filter(self, conditions: Sequence[Node], name: str = "filter") -> None:
         """Keep the rows for which all conditions are TRUE. Those with subqueries are checked last, one by one."""
         if self.context.dialect.infers_literal_types:
@@ -120,9 +128,9 @@ class Flow:
             from kvql_server.sql.expressions.postgres.rows import row_function
 
             if call.name == "generate_series" and any(Type.INTEGER in slot.type.stored for slot in arguments):
-                from kvql_server.sql.planning.literals import in_rows
+                from kvql_server.sql.planning.literals import casts_in_rows
 
-                arguments = in_rows(self, arguments, 1)
+                arguments = self.cast(arguments, casts_in_rows(self.context, arguments, 1))
             elif call.name.startswith("json") and arguments[0] in self.context.quoted:
                 nodes = self.context.nodes
                 arguments[:1] = self.slots([nodes.operator(pb.OP_CAST, [nodes.of_slot(arguments[0])], "jsonb")])

@@ -5,14 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kvql import errors
-from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import SqlType
 from kvql_server.sql.expressions.library.operand_types import common
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Context
 from kvql_server.sql.operators.rows import Side
-from kvql_server.sql.planning.flow import Flow
 
 
 def _wanted(context: Context, column: Sequence[Slot]) -> list[SqlType | None]:
@@ -22,21 +20,15 @@ def _wanted(context: Context, column: Sequence[Slot]) -> list[SqlType | None]:
     return [sql if is_quoted and sql is not None and sql.category != "S" else None for is_quoted in quoted]
 
 
-def _cast(flow: Flow, slots: Sequence[Slot], types: Sequence[SqlType | None]) -> list[Slot]:
-    nodes = flow.context.nodes
-    both = zip(map(nodes.of_slot, slots), types, strict=True)
-    return flow.slots([node if sql is None else nodes.operator(pb.OP_CAST, [node], sql.title) for node, sql in both])
+def casts_in_rows(context: Context, cells: Sequence[Slot], width: int) -> list[SqlType | None]:
+    """Return the cast that each cell of VALUES needs, if any. The cells are given row by row."""
+    columns = [_wanted(context, cells[at::width]) for at in range(width)]
+    return [sql for row in zip(*columns, strict=True) for sql in row]
 
 
-def in_rows(flow: Flow, cells: Sequence[Slot], width: int) -> list[Slot]:
-    """Convert the cells of VALUES, which are given row by row."""
-    columns = [_wanted(flow.context, cells[at::width]) for at in range(width)]
-    return _cast(flow, cells, [sql for row in zip(*columns, strict=True) for sql in row])
-
-
-def in_sides(context: Context, sides: Sequence[Side], *, is_recursive: bool) -> list[Side]:
-    """Convert the columns of both queries of a set operation. In a recursion, the first one decides."""
-    columns, out = [], list[Side]()
+def casts_in_sides(context: Context, sides: Sequence[Side], *, is_recursive: bool) -> list[Sequence[SqlType | None]]:
+    """Return the casts for the columns of both queries of a set operation. In a recursion, the first one decides."""
+    columns = []
     for at, (first, second) in enumerate(zip(sides[0][1], sides[1][1], strict=True), 1):
         columns.append(_wanted(context, [first, second]))
         if (
@@ -51,7 +43,4 @@ def in_sides(context: Context, sides: Sequence[Side], *, is_recursive: bool) -> 
                 message = f"recursive query column {at} has type {sql.title} in non-recursive term, but not overall"
                 raise errors.error(errors.TYPE_MISMATCH, message, hint="cast the column of the first query")
             columns[-1] = [None, sql]
-    for (last, slots), types in zip(sides, zip(*columns, strict=True), strict=True):
-        converted = _cast(flow := Flow(last), slots, types)
-        out.append((flow.last, converted))
-    return out
+    return list(zip(*columns, strict=True))

@@ -11,13 +11,14 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values.sql_types import SqlType
 from kvql_server.request.context import Call
 from kvql_server.sql.costing import steps_of
 from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.items import malformed
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, MEMBER_TYPE, OperandType
 from kvql_server.sql.operators.base import Context
-from kvql_server.sql.operators.rows import Append, Distinct, Subtract
+from kvql_server.sql.operators.rows import Append, Distinct, Side, Subtract
 from kvql_server.sql.operators.sources import Given, Named, Recursion, Shared
 from kvql_server.sql.operators.subqueries import Subquery
 from kvql_server.sql.planning import selects
@@ -216,11 +217,12 @@ class Planner:
         if len(first.slots) != len(second.slots):
             word = pb.Source.Kind.Name(source.kind)
             raise errors.error(errors.SYNTAX, f"each {word} query must have the same number of columns")
-        sides = [(first.last, first.slots), (second.last, second.slots)]
+        sides: list[Side] = [(first.last, first.slots), (second.last, second.slots)]
         if self.context.dialect.unifies_columns:
-            from kvql_server.sql.planning.literals import in_sides
+            from kvql_server.sql.planning.literals import casts_in_sides
 
-            sides = in_sides(self.context, sides, is_recursive=last is not None)
+            casts = casts_in_sides(self.context, sides, is_recursive=last is not None)
+            sides = [_with_casts(side, types) for side, types in zip(sides, casts, strict=True)]
         if last is not None:
             recursion = Recursion(sides, last, is_distinct=not source.option)
             return first._replace(last=recursion, slots=recursion.added)
@@ -235,3 +237,9 @@ class Planner:
         else:
             made = Subtract(self.context, sides, keeps_matches=source.kind == pb.Source.INTERSECT, counts=source.option)
         return first._replace(last=made if source.option else Distinct(made, made.added), slots=made.added)
+
+
+def _with_casts(side: Side, types: Sequence[SqlType | None]) -> Side:
+    flow = Flow(side[0])
+    slots = flow.cast(side[1], types)
+    return flow.last, slots

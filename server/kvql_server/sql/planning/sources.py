@@ -269,9 +269,9 @@ class From:
         def producers(flow: Flow) -> list[Producer]:
             cells = flow.slots(nodes)
             if self._context.dialect.unifies_columns:
-                from kvql_server.sql.planning.literals import in_rows
+                from kvql_server.sql.planning.literals import casts_in_rows
 
-                cells = in_rows(flow, cells, width)
+                cells = flow.cast(cells, casts_in_rows(self._context, cells, width))
             return [Producer(rows, cells, [self._context.like(*cells[at::width]) for at in range(width)], nodes[0])]
 
         unit, slots = self._expanding(producers, nodes, values=len(nodes) // width)

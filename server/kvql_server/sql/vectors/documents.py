@@ -22,7 +22,7 @@ from kvql_server.engines.columns.growing import Array, Growing
 from kvql_server.engines.columns.pieces import NO_PIECE, inside, items_in
 from kvql_server.request.context import PIECE_ROWS, Work
 from kvql_server.sql.expressions import runtime
-from kvql_server.sql.expressions.generated import execute
+from kvql_server.sql.expressions.execution import execute
 from kvql_server.sql.expressions.library import arrays
 from kvql_server.sql.expressions.scope import COLUMNS
 from kvql_server.sql.vectors import decoding

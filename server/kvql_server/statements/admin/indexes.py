@@ -22,6 +22,7 @@ from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.request.errors import about
 from kvql_server.sql.expressions import Scope, partial
+from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.index_terms import definition
 from kvql_server.statements.admin.tables import formulas
 from kvql_server.statements.admin.tables.schema import NAME_LENGTH_MAX, Schema, check_name, named, taken
@@ -160,8 +161,8 @@ def new_name(namespace: str, record: Namespace, paths: tuple[tuple[str, ...], ..
 def _word(path: tuple[str, ...]) -> str:
     if not formula_in(path):
         return path[-1] if path else VALUE
-    last = (expression := partial.decoded(path[1])).steps[-1]
-    name = expression.names[last.argument].lower() if last.op == pb.OP_CALL else ""
+    root = tree_of(partial.decoded(path[1]))
+    name = root.name if root.op == pb.OP_CALL else ""
     return name if name.isidentifier() else "expr"
 
 

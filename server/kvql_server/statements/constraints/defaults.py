@@ -14,9 +14,11 @@ from kvql import errors
 from kvql.dialects import dialect_of
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import Field
+from kvql_server.sql.costing import count_steps, uses
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.constants import Constants
+from kvql_server.sql.expressions.decoding import lone
 from kvql_server.sql.expressions.library.environment import Rules, stored_rules
 from kvql_server.sql.expressions.partial import decoded
 
@@ -28,14 +30,14 @@ _BYTES_MAX: Final = 10_000
 
 def is_word(expression: pb.Expression) -> bool:
     """Return whether an expression is only the word DEFAULT, which clients send as the name of a column."""
-    names, steps = expression.names, expression.steps
-    return len(steps) == len(names) == 1 and steps[0].op == pb.OP_COLUMN and names[0].lower() == "default"
+    column = lone(expression, (pb.OP_COLUMN,))
+    return column is not None and [part.lower() for part in column.parts] == ["default"]
 
 
 def encoded(expression: pb.Expression, now: int, field: Field, zone: str) -> str:
     """Check a default that is declared at the time ``now`` in a ``zone``, and return it as the catalog stores it. For
     DEFAULT NULL, this is an empty text."""
-    if len(expression.steps) <= _STEPS_MAX and expression.ByteSize() <= _BYTES_MAX:
+    if count_steps(expression) <= _STEPS_MAX and expression.ByteSize() <= _BYTES_MAX:
         builder = _builder(now, field, zone)
         builder.program(expression)
         if builder.rules.dialect.infers_literal_types:
@@ -70,7 +72,7 @@ def value_of(field: Field, now: int, zone: str) -> Any:
 
 @lru_cache(maxsize=1024)
 def _may_read_time(default: str) -> bool:
-    return any(step.op in (pb.OP_CALL, pb.OP_COLUMN) for step in decoded(default).steps)
+    return uses(decoded(default), (pb.OP_CALL, pb.OP_COLUMN))
 
 
 @lru_cache(maxsize=1024)

@@ -16,13 +16,14 @@ from kvql_server.engines.index_entries import Definition, entries_of, is_null
 from kvql_server.engines.index_entries import Search as IndexSearch
 from kvql_server.request.context import step
 from kvql_server.request.memory import weight
+from kvql_server.sql.costing import count_steps, steps_of
 from kvql_server.sql.expressions import Builder, Scope
+from kvql_server.sql.expressions.decoding import nodes_with
 from kvql_server.sql.expressions.index_terms import definition
 from kvql_server.sql.expressions.library.assigning import assigned, storer
 from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.sql.expressions.library.glue import Glued
 from kvql_server.sql.expressions.partial import decoded
-from kvql_server.sql.expressions.steps import steps_of
 from kvql_server.sql.planning.sources import Plan
 from kvql_server.sql.reading.row_keys import key_of
 from kvql_server.statements.constraints import defaults
@@ -233,8 +234,9 @@ class Statements(ByKeys):
         return True
 
     def _default(self, field: Field, zone: str) -> str:
-        steps = (default := decoded(field.default)).steps
-        need(steps and not any(one.arity for one in steps if one.op == pb.OP_CONSTANT))  # it would name a parameter
+        default = decoded(field.default)
+        constants = nodes_with(default, (pb.OP_CONSTANT,))
+        need(count_steps(default) and not any(one.step.arity for one in constants))  # it would name a parameter
         return defaults.translated(default, self._transaction.time, field, zone, self._code.translate())[1]
 
     def _rival(self, namespace: str, conflicts: Conflicts) -> None:
@@ -313,5 +315,5 @@ def _spares_keys(assignments: Assignments, record: Namespace) -> bool:
 def _all_found(builder: Builder) -> str:
     """Return the code that tests whether some pair has had each field that the expressions name."""
     declared = {(field.name,) for field in builder.scope.fields}
-    found = [f"{one.name}.found" for one in builder.paths.values() if one.steps not in declared]
+    found = [f"{path.name}.found" for path in builder.paths.values() if path.steps not in declared]
     return f"({' and '.join(['True', *found])})"

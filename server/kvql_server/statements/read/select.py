@@ -13,8 +13,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.context import Call, Pages
 from kvql_server.request.memory import weight
 from kvql_server.sql import expressions
-from kvql_server.sql.expressions.generated import placed
-from kvql_server.sql.expressions.steps import steps_of
+from kvql_server.sql.costing import steps_of, total_steps
+from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Context, Operator
 from kvql_server.sql.operators.tables import Table
@@ -38,7 +38,7 @@ async def select(
     if writes := call.request.HasField("writing_select"):
         command = call.request.writing_select
     later = [one.expression for one in insert.on_conflict.assignments] + [one.expression for one in insert.returning]
-    steps = range(steps_of(command) + sum([len(one.steps) for one in (*later, insert.on_conflict.where)]))
+    steps = range(steps_of(command) + total_steps((*later, insert.on_conflict.where)))
     with ExitStack() as closing:
         planner, plan = await planned.planned(transaction, call, command, steps, closing, planned.of_select)
         context, pages, tables = planner.context, planned.rows_of(plan), planned.tables_of(planner)

@@ -28,7 +28,7 @@ from kvql_server.engines.base import Page, Snapshot
 from kvql_server.model.key_ranges import Reach
 from kvql_server.request.context import Call, Pages
 from kvql_server.request.errors import engine_error
-from kvql_server.sql.expressions.generated import placed
+from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.history.commits import Commits
 from kvql_server.sql.reading import pairs
 from kvql_server.statements.watching import events

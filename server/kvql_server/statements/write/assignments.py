@@ -18,7 +18,8 @@ from kvql_server.model import rules
 from kvql_server.request.context import Call
 from kvql_server.request.errors import about
 from kvql_server.request.time_slices import aside
-from kvql_server.sql.expressions import Builder, Item, Scope, costs
+from kvql_server.sql.costing import costs, count_steps
+from kvql_server.sql.expressions import Builder, Item, Scope
 from kvql_server.sql.expressions.fields import kvql, plain, shown, with_member
 from kvql_server.sql.expressions.generated import cells
 from kvql_server.sql.expressions.library.assigning import assigned
@@ -86,7 +87,7 @@ class Assignments:
                 ]
                 items[-1] = Item(cells(builder, [items[-1], *steps]))
             self.programs.append(Program(assignment.expression, base, ANY))
-            base += len(assignment.expression.steps)
+            base += count_steps(assignment.expression)
             self.targets[-1].step = base
         self._check_once(base)
         self._sets_declared = all(one.field is not None and not one.rest for one in self.targets)

@@ -25,13 +25,13 @@ from kvql_server.request.context import PIECE_ROWS, Call, Pages, pages_of
 from kvql_server.request.memory import Memory
 from kvql_server.request.time_slices import aside
 from kvql_server.sql import expressions
+from kvql_server.sql.costing import costs, count_steps, steps_of
 from kvql_server.sql.expressions import Builder, Item, Scope
+from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.expressions.fields import plain
-from kvql_server.sql.expressions.generated import placed
 from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.scope import nearest_column
-from kvql_server.sql.expressions.steps import steps_of
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.reading.explain import Stage
 from kvql_server.sql.reading.row_keys import key_of, keys_of
@@ -295,7 +295,7 @@ class Values:
         for at, value in enumerate(values if self._call.request.insert.values.expressions else ()):
             await self._work.turn()
             if type(value) is pb.Expression:
-                values[at] = await aside(self._work, expressions.costs([value]), partial(self._computed, value, at))
+                values[at] = await aside(self._work, costs([value]), partial(self._computed, value, at))
         rows = list(zip(*[iter(values)] * len(self._convert.named), strict=True))
         self._rows = await self._convert.rows(self._transaction, self._call, rows, 1)
         return True
@@ -321,7 +321,7 @@ class Values:
             return defaults.DEFAULT
         field = self._convert.fields[at % len(self._convert.fields)]
         builder, code = translated(self._call, self._now, value, self.base, field)
-        self.base += len(value.steps)
+        self.base += count_steps(value)
         computed = builder.compiled(code)(None, None)
         self.notices += [notice for notice in expressions.notices(builder) if notice not in self.notices]
         return computed

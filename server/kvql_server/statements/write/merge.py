@@ -9,13 +9,12 @@ from copy import copy
 from typing import Any, Final, NamedTuple
 
 from kvql import errors
-from kvql.codec import decode_values, encode_values
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Field, Namespace
 from kvql_server.request.context import PIECE_ROWS, Call
-from kvql_server.sql.expressions import Builder, Scope
+from kvql_server.sql.expressions import Builder, Scope, encoding
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.reading.explain import Stage, explained, with_totals
 from kvql_server.statements.constraints import defaults
@@ -27,29 +26,7 @@ from kvql_server.statements.write.insert_rows import Converter, row_caster
 from kvql_server.statements.write.sequences import fill, whole
 from kvql_server.transaction import Transaction
 
-_NAMING: Final = (pb.OP_COLUMN, pb.OP_STAR_OF, pb.OP_FIELD, pb.OP_CALL, pb.OP_CAST, pb.OP_JSON_ARRAY)
 _CLAUSES_MAX: Final = 32
-
-
-def _constant(value: Any) -> pb.Expression:
-    made = pb.Expression(steps=[pb.Step(op=pb.OP_CONSTANT)])
-    encode_values([value], made.constants)
-    return made
-
-
-def _applied(op: Any, operands: Sequence[pb.Expression]) -> pb.Expression:
-    made, constants = pb.Expression(), list[Any]()
-    for operand in operands:
-        for step in operand.steps:
-            made.steps.append(step)
-            made.steps[-1].argument += (
-                len(constants) if step.op == pb.OP_CONSTANT else len(made.names) * (step.op in _NAMING)
-            )
-        made.names.extend(operand.names)
-        constants += decode_values(operand.constants, intervals=True)
-    made.steps.add(op=op, arity=len(operands))
-    encode_values(constants, made.constants)
-    return made
 
 
 async def merge(transaction: Transaction, call: Call) -> Result:
@@ -101,13 +78,13 @@ class _Merge:
         earlier = [one for one in command.clauses[:at] if one.matched == clause.matched]
         if not all(one.HasField("condition") for one in earlier):
             raise errors.error(errors.SYNTAX, "unreachable WHEN clause specified after unconditional WHEN clause")
-        tests = [_applied(pb.OP_DISTINCT, [one.condition, _constant(True)]) for one in earlier]
+        tests = [encoding.applied(pb.OP_DISTINCT, [one.condition, encoding.constant(True)]) for one in earlier]
         tests += [clause.condition] * clause.HasField("condition")
         inner.places, request = {}, pb.Request()
         request.CopyFrom(self._call.statement)
         request.mode = pb.MODE_RUN if request.mode == pb.MODE_DRY_RUN else request.mode
         inner.request = inner.statement = request
-        query, key = request.select, _constant(1)
+        query, key = request.select, encoding.constant(1)
         query.sources.extend(command.sources)
         target = pb.Source(kind=pb.Source.NAMESPACE, name=self._namespace, alias=command.alias)
         # The target's columns must not be visible for INSERT. But documents would take every name in a subquery.
@@ -115,14 +92,13 @@ class _Merge:
             kind = pb.Source.INNER if clause.matched else pb.Source.LEFT
             query.sources.extend([target, pb.Source(kind=kind, expressions=[command.condition])])
             names = [command.alias or self._namespace, "key", "key"]
-            key = pb.Expression(steps=[pb.Step(op=pb.OP_COLUMN, arity=len(names))], names=names)
-            tests[:0] = [] if clause.matched else [_applied(pb.OP_IS_NULL, [key])]
+            key = encoding.column(names)
+            tests[:0] = [] if clause.matched else [encoding.applied(pb.OP_IS_NULL, [key])]
         else:
-            exists = pb.Step(op=pb.OP_EXISTS, argument=len(request.queries))
-            tests.insert(0, pb.Expression(steps=[exists, pb.Step(op=pb.OP_NOT)]))
+            tests.insert(0, encoding.applied(pb.OP_NOT, [encoding.exists(len(request.queries))]))
             request.queries.add(sources=[target], where=command.condition, projections=[pb.Projection(expression=key)])
         if tests:
-            query.where.CopyFrom(tests[0] if len(tests) == 1 else _applied(pb.OP_AND, tests))
+            query.where.CopyFrom(tests[0] if len(tests) == 1 else encoding.applied(pb.OP_AND, tests))
         values = [key, *clause.values, *[one.expression for one in clause.assignments]]
         skipped = list(map(self._is_default, values))
         for number, value in enumerate(values):
@@ -172,7 +148,7 @@ class _Merge:
         transaction, call, given = self._transaction, self._call, pb.MergeClause(assignments=clause.assignments)
         for one in given.assignments:
             if not self._is_default(one.expression):
-                one.expression.CopyFrom(_constant(None))
+                one.expression.CopyFrom(encoding.constant(None))
         scope = Scope(self._command.alias or self._namespace, self._record.fields)
         admission = Admission(transaction, call, self._namespace, self._record)
         builder = Builder.of(call, scope, transaction.time, places=False)

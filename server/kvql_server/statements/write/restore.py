@@ -30,6 +30,7 @@ from kvql_server.engines.base import Entry, Page
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call, Work
 from kvql_server.sql import expressions
+from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.access_path import FULL, Path, point
@@ -86,7 +87,7 @@ async def restore(transaction: Transaction, call: Call, some: batches.Batches | 
         await many(call, len(command.keys), check_keys, transaction, namespace, record, command.keys)
     restoring = _Restoring(transaction, call, namespace, record, some)
     if command.HasField("where"):
-        await time_slices.aside(call.work, len(command.where.steps), restoring.compile)
+        await time_slices.aside(call.work, count_steps(command.where), restoring.compile)
     if record.fields:
         restoring.added = await added_columns.revisions(transaction, namespace)
     before = await restoring.earlier()
@@ -158,7 +159,7 @@ class _Restoring:
         transaction, call, some, command = self.transaction, self.call, self.batches, self.call.request.restore
         if some is not None and some.earlier is not None:
             return some.earlier.reader
-        steps, moment = len(command.where.steps), () if some is None else some.fixed[:2]
+        steps, moment = count_steps(command.where), () if some is None else some.fixed[:2]
         before = await as_of.as_of(transaction, call, self.namespace, self.record, command.as_of, steps, moment)
         if some is not None:
             some.earlier = batches.Earlier(call, self.namespace, self.record, before, some.rest(self.path))

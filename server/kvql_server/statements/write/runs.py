@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from operator import attrgetter
 from typing import Any, Final
 
 from kvql import errors
@@ -22,6 +21,7 @@ from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Namespace
 from kvql_server.model import rules
 from kvql_server.request.context import Call
+from kvql_server.sql.costing import count_steps, uses
 from kvql_server.statements.keys import AT_ONCE_MAX, PUTS_AT_ONCE_MAX, UPDATE_HINT, exists, many, missing
 from kvql_server.statements.write.admission import Admission
 from kvql_server.transaction import Transaction
@@ -33,7 +33,6 @@ in milliseconds."""
 PUT, UPDATE, UPSERT = pb.WRITE_MODE_PUT, pb.WRITE_MODE_UPDATE, pb.WRITE_MODE_UPSERT
 COUNTED_AS: Final[dict[int, str]] = {PUT: "inserted", UPDATE: "updated", UPSERT: "upserted"}
 """For each mode, the field of ``TableChanges`` that counts its pairs."""
-_OP: Final = attrgetter("op")
 
 
 @dataclass(slots=True)
@@ -143,7 +142,7 @@ def is_run(command: pb.WriteCommand) -> bool:
 
 
 def names_columns(expression: pb.Expression) -> bool:
-    return pb.OP_COLUMN in map(_OP, expression.steps)
+    return uses(expression, (pb.OP_COLUMN,))
 
 
 def reads_old(command: pb.WriteCommand) -> bool:
@@ -226,13 +225,15 @@ async def compute(call: Call, run: Run, now: int) -> None:
                     if e.sqlstate == errors.UNKNOWN_COLUMN:
                         e.hint = _no_pair(value)
                     run.fail(index, e, at - start, steps)
-            steps += len(value.steps)
+            steps += count_steps(value)
 
 
 def _no_pair(expression: pb.Expression) -> str:
     """Return a hint for a PUT whose value contains a column name. PUT creates pairs, so there is no old pair to read
     the column from."""
-    name = next(expression.names[step.argument] for step in expression.steps if step.op == pb.OP_COLUMN)
+    from kvql_server.sql.expressions.decoding import nodes_with
+
+    name = next(nodes_with(expression, (pb.OP_COLUMN,))).parts[0]
     if name.lower() == "value":
         return "PUT has no old value; to count, write UPSERT visits (coalesce(value, 0) + 1)"
     return f"text needs single quotes: {literal(short(exact(name)))}"

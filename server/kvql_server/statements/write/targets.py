@@ -13,10 +13,12 @@ from kvql.names import short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NESTING_MAX, type_of
 from kvql_server.catalog.records import Field
+from kvql_server.sql.costing import count_steps
+from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions import text as sql
+from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.items import malformed
 from kvql_server.sql.expressions.scope import Scope, is_meant
-from kvql_server.sql.expressions.trees import nodes_of
 
 TTL: Final = "key.ttl"
 EXPIRES_AT: Final = "key.expires_at"
@@ -85,9 +87,9 @@ def _read(assignment: pb.Assignment) -> tuple[Sequence[str], list[Step]]:
     if not assignment.HasField("target"):
         return assignment.path, []
     target = assignment.target
-    if len(target.steps) > _STEPS_MAX or len(target.constants.types) > _STEPS_MAX:
+    if count_steps(target) > _STEPS_MAX or len(target.constants.types) > _STEPS_MAX:
         raise errors.error(errors.TOO_COMPLEX, f"JSON is nested at most {NESTING_MAX} levels deep")
-    node, inside = nodes_of(target, 0)[-1], list[Step]()
+    node, inside = tree_of(target, 0), list[Step]()
     while node.op in (pb.OP_FIELD, pb.OP_INDEX):
         base, index = node.children[0], node.children[-1]
         if node.op == pb.OP_FIELD:
@@ -95,8 +97,7 @@ def _read(assignment: pb.Assignment) -> tuple[Sequence[str], list[Step]]:
         elif index.op == pb.OP_CONSTANT:
             inside.append(position(index.value))
         else:
-            steps = target.steps[base.at : index.at]
-            inside.append(pb.Expression(steps=steps, names=target.names, constants=target.constants))
+            inside.append(encoding.part_of(target, index))
         node = base
     if node.op != pb.OP_COLUMN:
         raise malformed("it does not name a column")

@@ -70,6 +70,13 @@ def make(name: str, distinct: bool) -> Accumulator:
     return accumulators.Distinct(name, made, aggregate.arguments == 2) if distinct else made
 
 
+WINDOW_FUNCTIONS: Final = {
+    "row_number": (0, 0), "rank": (0, 0), "dense_rank": (0, 0), "percent_rank": (0, 0), "cume_dist": (0, 0),
+    "ntile": (1, 1), "lag": (1, 3), "lead": (1, 3), "first_value": (1, 1), "last_value": (1, 1), "nth_value": (2, 2),
+}  # fmt: skip
+"""The smallest and the largest number of arguments of each function that needs OVER."""
+
+
 def result_type(name: str, argument_type: Type | None, second_type: Type | None = None) -> Type | None:
     """Return the type of an aggregate's result, or None if it depends on the values. Pass the type of the second
     argument, too: a percentile of an array of fractions is an array."""

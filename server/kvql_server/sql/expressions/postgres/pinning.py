@@ -6,18 +6,17 @@ PostgreSQL reads a literal once, when it is declared. So ``'2025-01-10 09:00'`` 
 
 from __future__ import annotations
 
-from typing import Any
-
-from kvql.codec import encode_values
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
 from kvql_server.catalog.records import Field
+from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.builder import Builder
+from kvql_server.sql.expressions.decoding import nodes_of
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.postgres import conversions
-from kvql_server.sql.expressions.trees import Node, nodes_of
+from kvql_server.sql.expressions.trees import Node
 
 
 def pinned(builder: Builder, expression: pb.Expression, field: Field | None = None) -> pb.Expression:
@@ -26,13 +25,8 @@ def pinned(builder: Builder, expression: pb.Expression, field: Field | None = No
     result = builder.translate(nodes[-1], items=items)
     if field is not None:
         builder.for_field(result, field)
-    out, constants = pb.Expression(steps=expression.steps, names=expression.names), list[Any]()
-    for node, step in zip(nodes, out.steps, strict=True):
-        if step.op == pb.OP_CONSTANT:
-            step.argument = len(constants)
-            constants.append(_fixed_text(builder, items[node]) or node.value)
-    encode_values(constants, out.constants)
-    return out
+    literals = [node for node in nodes if node.op == pb.OP_CONSTANT]
+    return encoding.with_constants(expression, [_fixed_text(builder, items[one]) or one.value for one in literals])
 
 
 def _fixed_text(builder: Builder, literal: Item) -> str | None:

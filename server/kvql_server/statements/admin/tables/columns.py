@@ -16,7 +16,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import added_columns
 from kvql_server.catalog.records import Field, Index, Namespace, formula_in
 from kvql_server.engines.base import Entry
-from kvql_server.sql.expressions import Scope, costs
+from kvql_server.sql.costing import costs
+from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions.library.assigning import assigned
 from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.sql.expressions.partial import decoded

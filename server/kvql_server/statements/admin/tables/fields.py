@@ -14,7 +14,8 @@ from kvql.values import Type, sql_types
 from kvql_server.catalog.records import Field
 from kvql_server.request.errors import about
 from kvql_server.request.time_slices import aside
-from kvql_server.sql.expressions import Scope, costs
+from kvql_server.sql.costing import costs
+from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions.library import casts
 from kvql_server.statements.admin.tables import formulas, sequences
 from kvql_server.statements.admin.tables.schema import NAME_LENGTH_MAX, Schema, field_of

@@ -13,13 +13,15 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.records import Field
 from kvql_server.request.time_slices import aside
-from kvql_server.sql.expressions import Builder, Scope, costs
+from kvql_server.sql.costing import costs, count_steps
+from kvql_server.sql.expressions import Builder, Scope, encoding
 from kvql_server.sql.expressions import text as sql
-from kvql_server.sql.expressions.items import names_of
+from kvql_server.sql.expressions.decoding import nodes_of, nodes_with
 from kvql_server.sql.expressions.library.assigning import assigned
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.functions import VOLATILE
 from kvql_server.sql.expressions.partial import decoded
+from kvql_server.sql.expressions.trees import QUERIES
 from kvql_server.statements.admin.tables.schema import Schema
 
 STEPS_MAX: Final = 1_000
@@ -30,7 +32,6 @@ _QUICK: Final = frozenset({
     "round", "floor", "ceil", "coalesce", "nullif", "least", "greatest", "date", "date_trunc", "date_part", "extract",
     "abs", "->", "->>", "#>", "#>>",
 })  # fmt: skip
-_SUBQUERIES: Final = (pb.OP_SUBQUERY, pb.OP_ROWS, pb.OP_EXISTS, pb.OP_ARRAY_OF)
 _CHANGING: Final = VOLATILE | {
     "now", "clock_timestamp", "statement_timestamp", "transaction_timestamp", "nextval", "currval", "setval", "lastval",
 }  # fmt: skip
@@ -47,15 +48,14 @@ async def stored(
 ) -> str:
     """Check an expression, and return it as the catalog stores it. Its result must depend only on the row. It is
     assigned to a ``field``, or it is a condition, or neither."""
-    if len(expression.steps) > STEPS_MAX or expression.ByteSize() > _BYTES_MAX:
+    if count_steps(expression) > STEPS_MAX or expression.ByteSize() > _BYTES_MAX:
         message = f"a {what} has at most {STEPS_MAX:,} operators and operands, and {_BYTES_MAX:,} bytes"
         raise errors.error(errors.TOO_COMPLEX, message)
-    for step in expression.steps:
-        used = "subquery" if step.op in _SUBQUERIES else ""
-        if step.op == pb.OP_CALL:
-            name = names_of(expression.names, step.argument, 1)[0].lower()
-            used = f"{name}()" if name in _CHANGING or (name, step.arity) == ("age", 1) else ""
-        elif step.op == pb.OP_COLUMN and not (found := scope.find(_parts(expression, step))).path:
+    for node in nodes_of(expression, with_values=False):
+        used = "subquery" if node.op in QUERIES else ""
+        if node.op == pb.OP_CALL:
+            used = f"{node.name}()" if node.name in _CHANGING or (node.name, node.step.arity) == ("age", 1) else ""
+        elif node.op == pb.OP_COLUMN and not (found := scope.find(node.parts)).path:
             used = found.column
         if used:
             hint = "the result must depend only on the columns of the row"
@@ -79,28 +79,27 @@ async def for_index(schema: Schema, scope: Scope, expression: pb.Expression) -> 
         raise errors.error(
             errors.NOT_SUPPORTED, "an index on an expression needs a table", hint="index the field itself"
         )
-    if len(expression.steps) > _INDEX_STEPS_MAX:
+    if count_steps(expression) > _INDEX_STEPS_MAX:
         message = f"an index expression has at most {_INDEX_STEPS_MAX} operators and operands"
         raise errors.error(errors.TOO_COMPLEX, message, hint=hint)
     formula = await stored(schema, scope, expression, "index expression")
-    for step in expression.steps:
-        name = expression.names[step.argument].lower() if step.op == pb.OP_CALL else ""
-        if step.op in (pb.OP_MATCH, pb.OP_LIKE, pb.OP_ANY) or (name and name not in _QUICK):
+    for node in nodes_with(expression, (pb.OP_CALL, pb.OP_MATCH, pb.OP_LIKE, pb.OP_ANY)):
+        name = node.name
+        if name not in _QUICK:
             raise errors.error(errors.NOT_SUPPORTED, f"cannot use {name or 'a search'} in index expression", hint=hint)
     return formula
 
 
 def columns_in(formula: str, scope: Scope) -> tuple[str, ...]:
     """Return the columns that a stored expression reads."""
-    expression = decoded(formula)
-    paths = [scope.find(_parts(expression, step)).path for step in expression.steps if step.op == pb.OP_COLUMN]
+    paths = [scope.find(node.parts).path for node in nodes_with(decoded(formula), (pb.OP_COLUMN,))]
     return tuple(dict.fromkeys([path[0] for path in paths if path]))
 
 
 def renamed(formula: str, scope: Scope, old: str, new: str) -> str:
     """Return a stored expression with another name for a column, and without the name of the table."""
 
-    def parts(written: list[str]) -> Sequence[str]:
+    def parts(written: Sequence[str]) -> Sequence[str]:
         path = scope.find(written).path
         if not path or not scope.declares(path[0]):
             return written
@@ -124,18 +123,8 @@ async def transform(schema: Schema, scope: Scope, using: pb.Expression, field: F
     return lambda key, entry: assigned(field, compute(key, entry), builder.rules)
 
 
-def _parts(expression: pb.Expression, step: pb.Step) -> list[str]:
-    return names_of(expression.names, step.argument, step.arity or 1)
-
-
-def _with_columns(expression: pb.Expression, new: Callable[[list[str]], Sequence[str]]) -> pb.Expression:
-    out = pb.Expression()
-    out.CopyFrom(expression)
-    for step in out.steps:
-        if step.op == pb.OP_COLUMN and (parts := new(_parts(out, step))) != _parts(out, step):
-            step.argument, step.arity = len(out.names), len(parts)  # a function may share the old name
-            out.names.extend(parts)
-    return out
+def _with_columns(expression: pb.Expression, new: Callable[[Sequence[str]], Sequence[str]]) -> pb.Expression:
+    return encoding.with_names(expression, (pb.OP_COLUMN,), lambda node: new(node.parts))
 
 
 def encoded(expression: pb.Expression) -> str:
@@ -143,9 +132,8 @@ def encoded(expression: pb.Expression) -> str:
 
 
 def with_cast(expression: pb.Expression, name: str) -> pb.Expression:
-    steps = [*expression.steps, pb.Step(op=pb.OP_CAST, arity=1, argument=len(expression.names))]
-    return pb.Expression(steps=steps, names=[*expression.names, name], constants=expression.constants)
+    return encoding.applied(pb.OP_CAST, [expression], name)
 
 
 def of_column(field: Field) -> pb.Expression:
-    return pb.Expression(steps=[pb.Step(op=pb.OP_COLUMN, arity=1)], names=[part(field.name)])
+    return encoding.column([part(field.name)])

@@ -17,10 +17,11 @@ from kvql.names import exact
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import CHECK, FOREIGN_KEY, ON_NULL, Field, Namespace
-from kvql_server.sql.expressions import Scope, costs
+from kvql_server.sql.costing import costs
+from kvql_server.sql.expressions import Scope
+from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.library.assigning import is_assignable
 from kvql_server.sql.expressions.partial import decoded
-from kvql_server.sql.expressions.trees import nodes_of
 from kvql_server.statements.admin.tables import columns, constraints, fields, formulas, rows, sequences, views
 from kvql_server.statements.admin.tables.schema import INVALID_DEFINITION, Schema, field_of
 
@@ -121,7 +122,7 @@ def _assignable(expression: pb.Expression, target: SqlType, dialect: Dialect) ->
 def _with_converted_default(schema: Schema, old: Field, new: Field) -> Field:
     """Return a column with its new type, and a default that is assigned to this type."""
     default, dialect, source, target = decoded(old.default), dialect_of(old), named(old.type), named(new.type)
-    is_quoted = len(default.steps) == 1 and type(nodes_of(default)[0].value) is str
+    is_quoted = type(tree_of(default).value) is str
     if is_quoted and dialect.infers_literal_types and source.name != target.name and source.category != "S":
         default = formulas.with_cast(default, source.cast_name)  # the old type has given the literal its meaning
     for expression in (default, _assignable(default, target, dialect)):
