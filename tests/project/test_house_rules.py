@@ -207,3 +207,40 @@ def test_a_hidden_circle_is_found(tmp_path: Path) -> None:
     (package / "__init__.py").write_text("def run():\n    from example import part\n")
     (package / "part.py").write_text("from example import run\n")
     assert set(circle_in(tmp_path, package)) == {"example", "example.part"}
+
+
+SERVER = ROOT / "server" / "kvql_server"
+_MAY_READ_STEPS = ("sql/costing.py", "sql/expressions/decoding.py", "sql/expressions/encoding.py")
+_WITHOUT_EXPRESSIONS = ("engines/", "tools/", "frontends/redis/")
+_OTHER_STEPS = {"self", "builder", "code", "alias", "path", "field", "node", "both"}
+"""The names of objects whose ``steps`` are something else: a count, the path to a field, or a part of a syntax tree."""
+
+
+def uses_of_flat_steps(path: Path) -> list[str]:
+    """Return the lines that read or write the list of steps in a ``pb.Expression``."""
+    text = path.read_text("utf-8")
+    nodes = list(ast.walk(ast.parse(text))) if re.search(r"\.steps\b|\bsteps=", text) else []
+    calls = [node for node in nodes if isinstance(node, ast.Call)]
+    methods = {call.func for call in calls}
+    read = [node for node in nodes if isinstance(node, ast.Attribute) and node.attr == "steps" and node not in methods]
+    made = [call for call in calls if any(keyword.arg == "steps" for keyword in call.keywords)]
+    found: list[ast.expr] = [
+        *[node for node in read if ast.unparse(node.value).rpartition(".")[2].lstrip("_") not in _OTHER_STEPS],
+        *[call for call in made if ast.unparse(call.func) == "pb.Expression"],
+    ]
+    return [f"{path}:{node.lineno}: {ast.unparse(node)}" for node in found]
+
+
+def test_only_decoding_encoding_and_costing_use_the_flat_steps() -> None:
+    assert all(uses_of_flat_steps(SERVER / name) for name in _MAY_READ_STEPS)
+    exempt = (*_MAY_READ_STEPS, *_WITHOUT_EXPRESSIONS)
+    others = [path for path in SERVER.rglob("*.py") if not path.relative_to(SERVER).as_posix().startswith(exempt)]
+    assert [position for path in others for position in uses_of_flat_steps(path)] == []
+
+
+def test_a_use_of_the_flat_steps_is_found(tmp_path: Path) -> None:
+    path = tmp_path / "example.py"
+    wrong = ["a = len(command.where.steps)", "b = [one.steps[-1] for one in all]", "c = pb.Expression(steps=[step])"]
+    right = ["d = self._builder.steps", "e = path.steps[0]", "f = rewrite(steps=3)", "g = repeated.steps(values)"]
+    path.write_text("\n".join([*wrong, *right]) + "\n")
+    assert len(uses_of_flat_steps(path)) == len(wrong)

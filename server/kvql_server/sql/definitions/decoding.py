@@ -15,7 +15,7 @@ from kvql.values import Json
 from kvql_server.sql.expressions.items import AS_WRITTEN, EVERY, HAS_ELSE, HAS_ESCAPE, HAS_OPERAND, INSENSITIVE, NEGATED
 from kvql_server.sql.expressions.library.arrays import is_array, items_of
 from kvql_server.sql.expressions.partial import decoded
-from kvql_server.sql.expressions.trees import Node, nodes_of, reduced
+from kvql_server.sql.expressions.trees import Node, reduced
 
 _COMPARISONS: Final[dict[int, str]] = {
     pb.OP_EQ: "=", pb.OP_NE: "<>", pb.OP_LT: "<", pb.OP_LE: "<=", pb.OP_GT: ">", pb.OP_GE: ">=",
@@ -28,7 +28,7 @@ _CHAINS: Final[dict[int, str]] = {
 
 def tree_of(stored: str) -> ast.Expression:
     """Return the syntax tree of a default, a CHECK, a generated column, or a part of an index."""
-    return reduced(nodes_of(decoded(stored))[-1], _tree)
+    return reduced(tree_of(decoded(stored)), _tree)
 
 
 def chained(left: ast.Expression, operator: str, right: ast.Expression) -> ast.Chain:

@@ -34,8 +34,7 @@ from kvql_server.sql.definitions.typed import (
     is_quoted,
     with_operands,
 )
-from kvql_server.sql.expressions.library.aggregates import AGGREGATES
-from kvql_server.sql.expressions.steps import WINDOW_FUNCTIONS
+from kvql_server.sql.expressions.library.aggregates import AGGREGATES, WINDOW_FUNCTIONS
 
 _ARITHMETIC: Final = ("+", "-", "*", "/", "%", "^")
 _EQUALITIES: Final = ("=", "<>", "IS DISTINCT FROM", "IS NOT DISTINCT FROM")

@@ -17,6 +17,7 @@ from kvql.node import changed, replaced
 from kvql.values import type_of
 from kvql.values.sql_types import OF_STORED, SqlType, named
 from kvql_server.catalog.records import Field
+from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.library.environment import Rules
 
@@ -91,7 +92,7 @@ class Types:
             alone = with_operands(node, lambda operand: column(operand, keeps_quoted=False))
         try:
             expression = compile_expression(alone, Parameters())
-            builder = Builder(Scope("", fields), 0, len(expression.steps), rules=Rules(dialect))
+            builder = Builder(Scope("", fields), 0, count_steps(expression), rules=Rules(dialect))
             return builder.program(expression).type.sql or UNKNOWN
         except Error:
             return None

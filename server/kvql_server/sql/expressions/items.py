@@ -153,11 +153,3 @@ def negated(step: pb.Step, item: Item) -> Item:
 
 def malformed(why: str) -> Error:
     return errors.error(errors.INVALID, f"malformed expression: {why}")
-
-
-def names_of(names: Sequence[str], at: int, count: int) -> list[str]:
-    """Return some of the names that a client has sent with an expression: ``count`` names, starting at index ``at``.
-    Raise error 22023 if there are fewer."""
-    if count < 1 or at + count > len(names):
-        raise malformed("a name is missing")
-    return list(names[at : at + count])

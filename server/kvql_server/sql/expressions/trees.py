@@ -12,14 +12,12 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
-from kvql.codec import decode_values
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
-from kvql_server.sql.expressions.items import EVERY, HAS_ELSE, HAS_OPERAND, NEGATED, OR_FIELD, Item, malformed, names_of
+from kvql_server.sql.expressions.items import EVERY, HAS_ELSE, HAS_OPERAND, NEGATED, Item
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, OperandType
 from kvql_server.sql.expressions.scope import ARRAY, Columns, Found, source_of
-from kvql_server.sql.expressions.steps import operands
 from kvql_server.sql.expressions.subquery_results import single
 
 if TYPE_CHECKING:
@@ -124,40 +122,6 @@ class Node:
         """For CASE: the indexes of the children after THEN and ELSE."""
         flags, count = self.step.flags, len(self.children)
         return [*range(bool(flags & HAS_OPERAND) + 1, count, 2), *[count - 1] * bool(flags & HAS_ELSE)]
-
-
-def nodes_of(expression: pb.Expression, base: int | None = None, *, with_values: bool = True) -> list[Node]:
-    """Return a node for each step of an expression. Each comes after its children, so the last one is the root. Raise
-    22023 if the expression is malformed.
-
-    ``base`` is the number of steps before the expression in the statement, or None if errors have no positions."""
-    constants, names = decode_values(expression.constants, intervals=True) if with_values else (), expression.names
-    nodes: list[Node] = []
-    stack: list[Node] = []
-    for at, step in enumerate(expression.steps, 1):
-        op, first = step.op, len(stack) - operands(step)
-        node = Node(step, stack[first:], 0 if base is None else base + at)
-        try:
-            if first < 0:
-                raise malformed("an operand is missing")
-            if op == pb.OP_CONSTANT and with_values:
-                if step.argument >= len(constants):
-                    raise malformed("a constant is missing")
-                node.value = constants[step.argument]
-            elif op == pb.OP_COLUMN:
-                node.parts = names_of(names, step.argument, step.arity or 1)
-            elif op in NAMED:
-                [name] = names_of(names, step.argument, 1)
-                node.name = name.lower() if op == pb.OP_CALL else name
-            elif op == pb.OP_STAR_OF or (op == pb.OP_JSON_ARRAY and step.flags & OR_FIELD and step.arity == 1):
-                node.parts = names_of(names, step.argument, 1)
-        except Error as e:
-            raise blamed(e, node) from None
-        stack[first:] = [node]
-        nodes.append(node)
-    if len(stack) != 1:
-        raise malformed("it does not leave one value")
-    return nodes
 
 
 def mark_negated(nodes: Sequence[Node]) -> bool:
