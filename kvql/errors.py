@@ -7,7 +7,7 @@ without a full stop, and quote the input; hints say what to do. Never show the t
 from __future__ import annotations
 
 import unicodedata
-from typing import Final
+from typing import Final, TypedDict, Unpack
 
 from kvql.span import Position, Span, position
 
@@ -44,6 +44,8 @@ INVALID: Final = "22023"
 INVALID_REGEX: Final = "2201B"
 BAD_CAST: Final = "22P02"
 OVERFLOW: Final = "22003"
+TIME_OVERFLOW: Final = "22008"
+INVALID_ESCAPE: Final = "22025"
 DIVISION_BY_ZERO: Final = "22012"
 NO_TRANSACTION: Final = "25P01"
 TRANSACTION_ABORTED: Final = "25P02"
@@ -77,6 +79,24 @@ INTERNAL: Final = "XX000"
 
 _SHOWN_MAX: Final = 160
 """How many characters of a line with a mistake an error message shows, if the width of the terminal is unknown."""
+
+
+class Facts(TypedDict, total=False):
+    """The facts of an error that code must not read from its wording. They are not sent over gRPC."""
+
+    specific_sqlstate: str
+    """The SQLSTATE on the PostgreSQL port, if PostgreSQL has a more specific one than KVQL."""
+    table: str
+    column: str
+    constraint: str
+    detail: str
+    """The offending values, if the hint has them. Drivers of PostgreSQL look for them in a field of their own."""
+    routine: str
+    """The name of the function in PostgreSQL's source by which drivers recognise the error."""
+    script_only: str
+    """The statement or clause that only scripts and the shell support, such as ``IMPORT``."""
+    is_large_commit: bool
+    """Whether a commit was refused for its size, so that smaller ones can succeed."""
 
 
 class Warning(Exception):
@@ -124,6 +144,12 @@ class Error(Exception):
         self.skipped = False
         self.unsent = False
         self.rolled_back = False
+        self.facts: Facts = {}
+
+    def about(self, **facts: Unpack[Facts]) -> Error:
+        """Add facts to the error, and return it."""
+        self.facts = self.facts | facts
+        return self
 
     def at(self, span: Span | None, source: str | None = None) -> Error:
         """Add the position of the mistake (``span``) and the whole text (``source``) to the error. Return the error.
@@ -248,6 +274,11 @@ def error(
     return cls(
         message, sqlstate=sqlstate, hint=hint, span=span, source=source, statement=statement, item=item, part=part
     )
+
+
+def time_overflow(message: str, span: Span | None = None) -> Error:
+    """Create the error for a time or an interval that is out of range (22003, and 22008 for PostgreSQL's clients)."""
+    return error(OVERFLOW, message, span=span).about(specific_sqlstate=TIME_OVERFLOW)
 
 
 def join_lines(*texts: str) -> str:

@@ -113,7 +113,8 @@ def compile_sources(source: From, bound: Parameters, into: Any) -> None:
             if part.file.rows is None:
                 message = "FROM with a file is not supported outside of scripts and the shell"
                 hint = unquoted(part.file) or WITH_FILES
-                raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=part.file.path.span)
+                error = errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=part.file.path.span)
+                raise error.about(script_only="FROM")
             for param in found(part.file, ast.Param):
                 bound.get(param)  # it counts as used
             if part.file.rows not in nested.inputs:

@@ -197,7 +197,7 @@ def _scripted(statement: ast.Statement) -> Error:
     """Return error 0A000 for a statement that only the shell carries out."""
     what, hint = _SCRIPTED[type(statement)]
     message = f"{what} is not supported outside of scripts and the shell"
-    return errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=statement.span)
+    return errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=statement.span).about(script_only=what)
 
 
 # ── writes ────────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -46,7 +46,7 @@ class SplitInterval(timedelta):
 
 
 def out_of_range() -> errors.Error:
-    return errors.error(errors.OVERFLOW, "interval out of range")
+    return errors.time_overflow("interval out of range")
 
 
 def divided(number: int, size: int) -> tuple[int, int]:

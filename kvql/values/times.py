@@ -46,7 +46,7 @@ def utc(value: datetime) -> datetime:
     try:
         return value.replace(tzinfo=UTC) if value.tzinfo is None else value.astimezone(UTC)
     except OverflowError:
-        raise errors.error(errors.OVERFLOW, "timestamp out of range") from None
+        raise errors.time_overflow("timestamp out of range") from None
 
 
 def plain_utc(value: date) -> datetime:
@@ -70,7 +70,7 @@ def to_micros(value: datetime) -> int:
     """Return a timestamp as the number of microseconds since the start of 1970 in UTC. Raise error 22003 for an
     infinity."""
     if value.tzinfo is not UTC and is_infinite(value):
-        raise errors.error(errors.OVERFLOW, f"timestamp out of range: {infinity_text(value)}")
+        raise errors.time_overflow(f"timestamp out of range: {infinity_text(value)}")
     return (value - EPOCH) // MICROSECOND
 
 
@@ -82,7 +82,7 @@ def from_micros(micros: int) -> datetime:
     try:
         return EPOCH + timedelta(microseconds=micros)
     except OverflowError:
-        raise errors.error(errors.OVERFLOW, "timestamp out of range") from None
+        raise errors.time_overflow("timestamp out of range") from None
 
 
 def days_in_month(year: int, month: int) -> int:
@@ -101,7 +101,7 @@ def shifted(time: datetime, interval: timedelta) -> datetime:
         day = min(time.day, days_in_month(year, month + 1))
         return time.replace(year, month + 1, day) + timedelta(microseconds=micros)
     except (OverflowError, ValueError):
-        raise errors.error(errors.OVERFLOW, "timestamp out of range") from None
+        raise errors.time_overflow("timestamp out of range") from None
 
 
 def difference(late: datetime, early: datetime) -> timedelta:

@@ -63,7 +63,7 @@ def in_zone(zone: str, time: datetime) -> datetime:
     try:
         return time if is_infinite(time) else time.astimezone(zone_named(zone))
     except OverflowError:
-        raise errors.error(errors.OVERFLOW, "timestamp out of range") from None
+        raise errors.time_overflow("timestamp out of range") from None
 
 
 def on_clocks_of(zone: str, time: datetime) -> datetime:

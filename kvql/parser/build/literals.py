@@ -172,7 +172,7 @@ def duration(token: str, *, span: Span) -> Literal:
             raise OverflowError
         return _literal(timedelta(milliseconds=int(number) * _UNITS[unit]), span)
     except OverflowError:
-        raise errors.error(errors.OVERFLOW, "interval out of range", span=span) from None
+        raise errors.time_overflow("interval out of range", span=span) from None
 
 
 def timestamp(string: str, *, span: Span) -> Literal:

@@ -20,7 +20,6 @@ from kvql_server.engines.management import ManagedEngine
 T = TypeVar("T")
 PROVISIONAL: Final = 1 << 62
 """Inside ``as_group``, the commits get the revisions ``PROVISIONAL + 1``, ``PROVISIONAL + 2`` and so on."""
-_TOO_LARGE: Final = "a commit in MongoDB has at most"
 
 Send: TypeAlias = Callable[[str, bytes], Awaitable[bytes]]
 """Sends a message to ``answer`` of the server with a URL, and returns the answer. Raises OSError if none comes."""
@@ -110,16 +109,16 @@ class PeerEngine(ManagedEngine, Protocol):
 
 
 def too_large(bytes_max: int) -> errors.Error:
-    message = f"{_TOO_LARGE} {bytes_max:,} bytes, with the values that it replaces"
+    message = f"a commit in MongoDB has at most {bytes_max:,} bytes, with the values that it replaces"
     hint = (
         "nothing was written; change fewer pairs at a time: UPDATE … SET, DELETE FROM and RESTORE FROM accept BATCHES"
     )
-    return errors.error(errors.LIMIT, message, hint=hint)
+    return errors.error(errors.LIMIT, message, hint=hint).about(is_large_commit=True)
 
 
 def is_too_large(error: errors.Error) -> bool:
     """Return whether a commit was refused for its size, so that smaller ones can succeed."""
-    return error.sqlstate == errors.LIMIT and error.message.startswith(_TOO_LARGE)
+    return error.facts.get("is_large_commit", False)
 
 
 def of(engine: Engine) -> PeerEngine | None:

@@ -22,7 +22,7 @@ def duplicate_error(duplicate: Duplicate, reach: Reach | None) -> Error:
         errors.KEY_EXISTS,
         f'duplicate key value violates unique constraint "{index.title}"',
         hint=None if hidden else f"a pair with {index.shown(duplicate.value)} already exists",
-    )
+    ).about(constraint=index.title)
 
 
 def conflict_error(conflict: Conflict, transaction: Transaction) -> Error:

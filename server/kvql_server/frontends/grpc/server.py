@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, TypeAlias
 
 import grpc
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
@@ -15,8 +15,8 @@ from kvql_server.system.settings import Settings
 
 _NAME: Final = "kvql.v1.Kvql"
 
-Server = grpc.aio.Server
-Health = health.aio.HealthServicer
+Server: TypeAlias = grpc.aio.Server
+Health: TypeAlias = health.aio.HealthServicer
 
 
 def grpc_server(settings: Settings, service: Service, host: str, port: int) -> tuple[Server, Health]:

@@ -133,8 +133,7 @@ class Site:
             except Exception as e:  # noqa: BLE001 - the exception is logged, and the client gets the id of the log entry
                 error = public(e, request.scope["path"])
                 error.statement = completed
-                if error.sqlstate == errors.NOT_SUPPORTED:
-                    error.hint = _INSTEAD.get(error.message.partition(" ")[0], error.hint)
+                error.hint = _INSTEAD.get(error.facts.get("script_only", ""), error.hint)
                 await answer.fail(error)
             else:
                 await answer.end()

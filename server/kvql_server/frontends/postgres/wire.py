@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import struct
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
@@ -12,7 +11,6 @@ from kvql.errors import Error
 from kvql.result import Notice
 from kvql_server.sql.describing import Column
 from kvql_server.sql.expressions.library.types.base import decoded
-from kvql_server.sql.expressions.postgres.codes import code_of
 
 VIOLATION: Final = "08P01"
 TOO_LARGE: Final = "54000"
@@ -29,8 +27,6 @@ INT16, UINT16, INT32 = struct.Struct("!h"), struct.Struct("!H"), struct.Struct("
 _HEAD: Final = struct.Struct("!Bi")
 _KINDS: Final = frozenset("BCDEFHPQSXcdfp")
 _CODES: Final = {errors.NO_SUCH_NAMESPACE: errors.UNKNOWN_TABLE, errors.DUPLICATE_NAMESPACE: errors.DUPLICATE_INDEX}
-_CHANGED: Final = "cached plan must not change result type"
-_NAMED: Final = {"n": "constraint", "t": "(?:table|relation)", "c": "(?:column|field)"}
 
 
 def violation(message: str) -> Error:
@@ -39,7 +35,9 @@ def violation(message: str) -> Error:
 
 def changed_type(why: str) -> Error:
     """Return the error after which drivers prepare a statement again."""
-    return errors.error(errors.NOT_SUPPORTED, _CHANGED, hint=f"{why}; prepare the statement again, or add a cast")
+    hint = f"{why}; prepare the statement again, or add a cast"
+    error = errors.error(errors.NOT_SUPPORTED, "cached plan must not change result type", hint=hint)
+    return error.about(routine="RevalidateCachedQuery")
 
 
 class Messages:
@@ -240,18 +238,20 @@ def copy_begins(kind: bytes, width: int, is_binary: bool) -> bytes:
 
 
 def failure(error: Error, severity: str = "ERROR") -> bytes:
-    fields = {"C": _CODES.get(error.sqlstate) or code_of(error), "M": error.message, "H": error.hint}
-    fields["W"] = "\n".join(getattr(error, "__notes__", ()))
-    if error.sqlstate.startswith("23"):
-        if error.hint and ")=(" in error.hint:  # drivers look for the offending value in the detail
-            detail, other, advice = error.hint.partition("; to handle this")
-            fields["D"], fields["H"] = f"{detail[0].upper()}{detail[1:]}.", other[2:] + advice
-        for letter, word in _NAMED.items():
-            if found := re.search(rf'\b{word} (?:"([^"]+)"|(\w+))', error.message[:400].partition(": ")[0]):
-                fields[letter] = found[1] or found[2]
-    elif error.message == _CHANGED:
-        fields["R"] = "RevalidateCachedQuery"
-    elif error.span is not None:
+    facts = error.facts
+    detail = facts.get("detail")
+    fields = {
+        "C": facts.get("specific_sqlstate") or _CODES.get(error.sqlstate, error.sqlstate),
+        "M": error.message,
+        "D": detail and f"{detail[0].upper()}{detail[1:]}.",
+        "H": None if error.hint == detail else error.hint,
+        "W": "\n".join(getattr(error, "__notes__", ())),
+        "t": facts.get("table"),
+        "c": facts.get("column"),
+        "n": facts.get("constraint"),
+        "R": facts.get("routine"),
+    }
+    if error.span is not None and not (error.sqlstate.startswith("23") or "routine" in facts):
         fields["P"] = str(error.span.start + 1)
     return _report(b"E", severity, fields)
 

@@ -176,4 +176,4 @@ async def _duplicated(transaction: Transaction, namespace: str, built: BuiltInde
         errors.KEY_EXISTS,
         f'could not create unique index "{title}"',
         hint=next((f"several pairs have {shown(entry.value)}" for entry in entries if entry is not None), None),
-    )
+    ).about(table=namespace, constraint=title)

@@ -202,7 +202,7 @@ class _Checker:
             await self._turn()
             if await transaction.get(table.name, new) is not None:
                 shown = values_of([row], table.key.columns)[0] if self._shows(table, old, new) else None
-                raise violations.duplicate(table.key.name, table.key.columns, shown)
+                raise violations.duplicate(table.name, table.key.name, table.key.columns, shown)
             transaction.move_to(table.name, new, value, put.expires_at, effect)
             written[new] = new, value, before, row
 
@@ -239,7 +239,7 @@ class _Checker:
                 if self._shows(child, name):
                     raise
                 message = e.message if e.sqlstate.startswith("23") else f'foreign key "{key.name}" cannot change a row'
-                raise errors.error(e.sqlstate, message) from None
+                raise errors.error(e.sqlstate, message).about(**e.facts).about(detail="") from None
 
     async def _assign(self, child: Table, key: Constraint, name: str, action: str, values: Values) -> None:
         transaction, fields = self._transaction, child.record.fields
@@ -282,7 +282,7 @@ class _Checker:
                 if len(holders) > 1 and not self._defers(table, table.constraints.get(index.name), (key, value.text)):
                     is_shown = self._shows(table, *holders)
                     values = values_of([row], columns)[0] if is_shown and is_plain else None
-                    error = violations.duplicate(index.name, columns, values)
+                    error = violations.duplicate(table.name, index.name, columns, values)
                     if is_shown and not is_plain:
                         error.hint = f"a pair with {known.shown(value)} already exists"
                     raise error

@@ -64,7 +64,7 @@ def value_of(field: Field, now: int, zone: str) -> Any:
     in microseconds since 1970."""
     if field.sequence:
         hint = f"give it a value, or use INSERT, which takes one from sequence {field.sequence}"
-        raise errors.error(errors.NOT_NULL, f"column {field.name} needs a value", hint=hint)
+        raise errors.error(errors.NOT_NULL, f"column {field.name} needs a value", hint=hint).about(column=field.name)
     if not field.default:
         return None
     return _function(field, now if _may_read_time(field.default) else 0, zone)(None, None)

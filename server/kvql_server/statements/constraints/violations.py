@@ -24,22 +24,26 @@ def _key(columns: Sequence[str], values: Values, rest: str) -> str | None:
     return None if values is None else f"key {_shown(columns, values)} {rest}"
 
 
-def duplicate(name: str, columns: Sequence[str], values: Values) -> Error:
+def _broken(sqlstate: str, message: str, table: str, constraint: str, detail: str | None) -> Error:
+    return errors.error(sqlstate, message, hint=detail).about(table=table, constraint=constraint, detail=detail or "")
+
+
+def duplicate(table: str, name: str, columns: Sequence[str], values: Values) -> Error:
     message = f'duplicate key value violates unique constraint "{name}"'
-    return errors.error(errors.KEY_EXISTS, message, hint=_key(columns, values, "already exists"))
+    return _broken(errors.KEY_EXISTS, message, table, name, _key(columns, values, "already exists"))
 
 
 def failed_check(table: str, check: Constraint, values: Values) -> Error:
     message = f'new row for relation "{table}" violates check constraint "{check.name}"'
     hint = f"failing row contains {_shown(check.columns, values)}" if values else None
-    return errors.error(errors.CHECK_VIOLATION, message, hint=hint)
+    return _broken(errors.CHECK_VIOLATION, message, table, check.name, hint)
 
 
 def no_parent(table: str, key: Constraint, values: Values) -> Error:
     message = f'insert or update on table "{table}" violates foreign key constraint "{key.name}"'
     is_mixed = values is not None and None in values
     rest = "is partly NULL, which MATCH FULL forbids" if is_mixed else f'is not present in table "{key.parent}"'
-    return errors.error(errors.FOREIGN_KEY_VIOLATION, message, hint=_key(key.columns, values, rest))
+    return _broken(errors.FOREIGN_KEY_VIOLATION, message, table, key.name, _key(key.columns, values, rest))
 
 
 def referenced(table: str, key: Constraint, values: Values) -> Error:
@@ -47,12 +51,13 @@ def referenced(table: str, key: Constraint, values: Values) -> Error:
         f'update or delete on table "{key.parent}" violates foreign key constraint "{key.name}" on table "{table}"'
     )
     hint = _key(key.parent_columns, values, f'is still referenced from table "{table}"')
-    return errors.error(errors.FOREIGN_KEY_VIOLATION, message, hint=hint)
+    return _broken(errors.FOREIGN_KEY_VIOLATION, message, table, key.name, hint)
 
 
 def wrong_key(table: str, key: str, right: str) -> Error:
     message = f'key {short(key)} does not match the primary key of its row in table "{table}"'
-    return errors.error(errors.CHECK_VIOLATION, message, hint=f"use the key {right}, or INSERT and UPDATE … SET")
+    hint = f"use the key {right}, or INSERT and UPDATE … SET"
+    return errors.error(errors.CHECK_VIOLATION, message, hint=hint).about(table=table)
 
 
 def only_default(column: str, *, is_identity: bool) -> Error:

@@ -69,6 +69,7 @@ class Conflicts:
             raise errors.error(errors.NOT_SUPPORTED, "INSERT takes only one of OR IGNORE, OR REPLACE and ON CONFLICT")
         self.ignores = (has_clause and not command.on_conflict.assignments) or command.resolution == "IGNORE"
         self.replaces = command.resolution == "REPLACE"
+        self._table = namespace
         self.record = record
         self.updates: Assignments | None = None
         conflict = command.on_conflict
@@ -105,7 +106,7 @@ class Conflicts:
             return exists(key, number, _REPLACE)
         from kvql_server.statements.constraints.violations import duplicate
 
-        return duplicate(primary.name, primary.columns, list(map(value.load().get, primary.columns)))
+        return duplicate(self._table, primary.name, primary.columns, list(map(value.load().get, primary.columns)))
 
     async def rivals(self, transaction: Transaction, call: Call, namespace: str, key: str, value: Any) -> list[str]:
         """Return the keys of the pairs that have the same values as a row in one of the ``indexes``."""

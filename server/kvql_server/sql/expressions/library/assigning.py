@@ -86,7 +86,8 @@ def assigned(field: Field, value: Any, rules: Rules = OWN) -> Any:
     in pandas, except under PostgreSQL's rules."""
     if value is None or (type(value) is float and value != value and rules.dialect.nan_is_null):
         if field.not_null:
-            raise errors.error(errors.NOT_NULL, f"null value in column {field.name} violates not-null constraint")
+            message = f"null value in column {field.name} violates not-null constraint"
+            raise errors.error(errors.NOT_NULL, message).about(column=field.name)
         return None
     return storer(field.name, field.type, field.arguments, rules)(value)
 

@@ -28,9 +28,10 @@ class Like:
 
     def __init__(self, pattern: str, escape: str = ESCAPE, *, insensitive: bool = False) -> None:
         if len(escape) > 1:
-            raise errors.error(
+            error = errors.error(
                 errors.INVALID, "invalid escape string", hint="the escape string must be empty or one character"
             )
+            raise error.about(specific_sqlstate=errors.INVALID_ESCAPE)
         pieces = split(pattern.lower() if insensitive else pattern, escape)
         self._insensitive = insensitive
         self._first, self._last = pieces[0], pieces[-1]
@@ -76,7 +77,8 @@ def split(pattern: str, escape: str) -> list[_Piece]:
         if character == escape:
             escaped = next(characters, None)
             if escaped is None:
-                raise errors.error(errors.INVALID, "LIKE pattern must not end with escape character")
+                error = errors.error(errors.INVALID, "LIKE pattern must not end with escape character")
+                raise error.about(specific_sqlstate=errors.INVALID_ESCAPE)
             piece.append(escaped)
         elif character == "%":
             pieces.append(tuple(piece))

@@ -78,17 +78,17 @@ def random_fraction() -> float:
 @define("width_bucket", Type.INTEGER, NUMBER, NUMBER, NUMBER, INTEGER)
 def width_bucket(number: Any, low: Any, high: Any, count: int) -> int:
     if count <= 0:
-        raise _invalid("count must be greater than zero")
+        raise _invalid("count must be greater than zero", "2201G")
     if not all(type(n) is not float or math.isfinite(n) for n in (number, low, high)):
         raise _invalid("operand, lower bound, and upper bound must be finite")
     at, start, end = (Fraction(str(n)) for n in (number, low, high))
     if start == end:
-        raise _invalid("lower bound cannot equal upper bound")
+        raise _invalid("lower bound cannot equal upper bound", "2201G")
     return _integer(max(0, min(count + 1, math.floor((at - start) / (end - start) * count) + 1)))
 
 
-def _invalid(message: str) -> Error:
-    return errors.error(errors.INVALID, message)
+def _invalid(message: str, specific_sqlstate: str = errors.INVALID) -> Error:
+    return errors.error(errors.INVALID, message).about(specific_sqlstate=specific_sqlstate)
 
 
 # ── rounding ──────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -175,7 +175,7 @@ def _log_exponent(number: Decimal) -> int:
 
 def _loggable(number: Any) -> Any:
     if number <= 0:
-        raise _invalid(f"cannot take logarithm of {'a negative number' if number else 'zero'}")
+        raise _invalid(f"cannot take logarithm of {'a negative number' if number else 'zero'}", "2201E")
     return number
 
 
@@ -183,7 +183,7 @@ def _loggable(number: Any) -> Any:
 @define("sqrt", Type.FLOAT, _NOT_DECIMAL)
 def sqrt(number: Any) -> Any:
     if number < 0:
-        raise _invalid("cannot take square root of a negative number")
+        raise _invalid("cannot take square root of a negative number", "2201F")
     if type(number) is float:
         return math.sqrt(number)
     weight = number.adjusted() // 4 if number else 0
@@ -223,9 +223,9 @@ def power(base: Any, exponent: Any) -> Any:
     is_float = type(base) is float
     is_whole = (not math.isfinite(exponent) or exponent.is_integer()) if is_float else exponent == int(exponent)
     if base == 0 and exponent < 0:
-        raise _invalid("zero raised to a negative power is undefined")
+        raise _invalid("zero raised to a negative power is undefined", "2201F")
     if base < 0 and not is_whole:
-        raise _invalid("a negative number raised to a non-integer power yields a complex result")
+        raise _invalid("a negative number raised to a non-integer power yields a complex result", "2201F")
     if is_float:
         return _of_floats(math.pow)(base, exponent)
     if not base or not exponent:

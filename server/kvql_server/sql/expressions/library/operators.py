@@ -513,7 +513,7 @@ def _scaled(interval: timedelta, factor: Any) -> timedelta:
     try:
         exact = Fraction(factor)
     except (ValueError, OverflowError):
-        raise errors.error(errors.OVERFLOW, "interval out of range") from None
+        raise errors.time_overflow("interval out of range") from None
     return scaled_interval(micros * exact, months * exact)
 
 

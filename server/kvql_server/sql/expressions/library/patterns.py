@@ -40,7 +40,8 @@ def for_re2(pattern: str, *, all_scripts: bool = False) -> str:
 def of_similar(pattern: str, escape: str) -> str:
     """Return the regular expression for a pattern of SIMILAR TO."""
     if len(escape) > 1:
-        raise errors.error(errors.INVALID, "invalid escape string", hint="it must be empty or one character")
+        error = errors.error(errors.INVALID, "invalid escape string", hint="it must be empty or one character")
+        raise error.about(specific_sqlstate=errors.INVALID_ESCAPE)
     signs = {"%": ".*", "_": ".", "(": "(?:", ".": r"\.", "^": r"\^", "$": r"\$", "\\": r"\\"}
 
     def translated(part: re.Match[str]) -> str:

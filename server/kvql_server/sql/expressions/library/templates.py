@@ -178,7 +178,8 @@ def read_time(text: str, template: str) -> datetime:
     try:
         return _day_of(found) + _clock_of(found)
     except (ValueError, OverflowError):
-        raise errors.error(errors.BAD_CAST, f"date/time field value out of range: {shorten(text)}") from None
+        error = errors.error(errors.BAD_CAST, f"date/time field value out of range: {shorten(text)}")
+        raise error.about(specific_sqlstate=errors.TIME_OVERFLOW) from None
 
 
 define("to_date", Type.TIMESTAMP, TEXT, TEXT)(lambda text, template: date_trunc("day", read_time(text, template)))

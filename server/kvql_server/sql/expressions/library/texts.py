@@ -86,7 +86,8 @@ def substr(text: Any, start: int, count: int | None = None) -> Any:
     if count is None:
         return text[max(start - 1, 0) :]
     if count < 0:
-        raise errors.error(errors.INVALID, "negative substring length not allowed")
+        error = errors.error(errors.INVALID, "negative substring length not allowed")
+        raise error.about(specific_sqlstate="22011")
     return text[max(start - 1, 0) : max(start - 1 + count, 0)]
 
 

@@ -25,7 +25,7 @@ _SPELLINGS: Final = {"centuries": "century", "millennia": "millennium", "min": "
 
 
 def _out_of_range() -> Error:
-    return errors.error(errors.OVERFLOW, "timestamp out of range")
+    return errors.time_overflow("timestamp out of range")
 
 
 def _unit(units: Mapping[str, T], name: str, kind: str = "timestamp") -> T:
@@ -240,7 +240,8 @@ def make_time(
         clock = datetime(year, month, day, hour, minute, tzinfo=UTC) + timedelta(microseconds=_micros(seconds))
     except (ValueError, OverflowError):
         shown = f"{year}-{month:02}-{day:02} {hour:02}:{minute:02}:{seconds:02g}"
-        raise errors.error(errors.INVALID, f"date/time field value out of range: {shown}") from None
+        error = errors.error(errors.INVALID, f"date/time field value out of range: {shown}")
+        raise error.about(specific_sqlstate=errors.TIME_OVERFLOW) from None
     from kvql.values.zones import moment_of
 
     return moment_of(zone, clock)

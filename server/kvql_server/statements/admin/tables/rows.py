@@ -45,7 +45,8 @@ async def expire(schema: Schema, table: str) -> bool:
 
 def has_nulls(table: str, column: str) -> Error:
     message = f"column {column} of namespace {table} contains null values"
-    return errors.error(errors.NOT_NULL, message, hint="add a DEFAULT for the existing pairs, or leave out NOT NULL")
+    hint = "add a DEFAULT for the existing pairs, or leave out NOT NULL"
+    return errors.error(errors.NOT_NULL, message, hint=hint).about(table=table, column=column)
 
 
 async def require(schema: Schema, table: str, column: str) -> None:
@@ -94,7 +95,8 @@ async def rewrite(
     for key, value, expires_at, effect in moved:
         await schema.call.work.turn()
         if await transaction.get(table, key) is not None:
-            raise errors.error(errors.KEY_EXISTS, f"several rows of table {table} would have the primary key {key}")
+            message = f"several rows of table {table} would have the primary key {key}"
+            raise errors.error(errors.KEY_EXISTS, message).about(table=table)
         transaction.move_to(table, key, value, expires_at, effect)
     return has_changed or bool(moved)
 
