@@ -33,7 +33,7 @@ def user_of(name: ast.Name) -> str:
 def pair_value(node: ast.Expression, bound: Parameters, *, timed: bool = False) -> Any:
     """Return the new value of a pair: a constant, or an expression (``pb.Expression``) that the server will compute.
 
-    If ``timed`` is set, a duration such as ``60s`` is allowed, because the value may be for the column ``key.ttl``.
+    If ``timed`` is set, a duration such as ``60s`` is allowed, because the value may be for ``key.ttl`` or a column.
     """
     value: Any
     if type(node) is ast.Literal:

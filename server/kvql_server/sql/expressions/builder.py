@@ -253,7 +253,8 @@ class Builder:
             from kvql_server.sql.expressions.postgres import assignments
 
             return assignments.for_field(self, item, field)
-        source = item.type.declared if item.type.origin is Origin.JSONB else None  # a column can have a JSON scalar
+        # columns can have values that KVQL's rules would not store: JSON scalars, and NaN
+        source = item.type.declared if item.type.origin in (Origin.JSONB, Origin.FLOAT_COLUMN) else None
         if source is None or (adapt := adapter(source, field, self.rules)) is None:
             return item
         self.settle(item)

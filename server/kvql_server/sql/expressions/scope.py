@@ -20,7 +20,7 @@ from kvql.names import CLOCKS, RESERVED, listed, nearest, short
 from kvql.values import Type
 from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field
-from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, VALUE_TYPE, OperandType, of_type
+from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, VALUE_TYPE, OperandType, Origin, of_type
 
 T = TypeVar("T")
 ARRAY: Final = "array"
@@ -84,7 +84,8 @@ def is_meant(parts: Sequence[str], path: Sequence[str]) -> bool:
 
 def type_of_field(declared: Field) -> OperandType:
     """Return the type of a declared field, which includes its type of SQL."""
-    return of_type(named(declared.type, declared.arguments))
+    found = of_type(named(declared.type, declared.arguments))
+    return found.with_origin(Origin.FLOAT_COLUMN).with_sql(found.declared) if found.only is Type.FLOAT else found
 
 
 class Found(NamedTuple):

@@ -12,7 +12,6 @@ from kvql_server.catalog.records import Namespace
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import denied
 from kvql_server.request.context import Call
-from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.statements.key_rule import rule_of, words_only
 from kvql_server.transaction import Transaction
 
@@ -39,7 +38,11 @@ class Admission:
         self.rule, self.words = rule_of(transaction, namespace, record), words_only(call, record)
         self.reach = transaction.reach(namespace)
         self._is_constrained = record.constrained
-        self._zone = rules_of(call.statement).zone
+        self._zone = ""
+        if record.fields:  # the expressions take long to import, and plain pairs do not need them
+            from kvql_server.sql.expressions.library.environment import rules_of
+
+            self._zone = rules_of(call.statement).zone
         if record.constrained:
             from kvql_server.statements.constraints.rules import completer
 

@@ -53,7 +53,7 @@ def adapter(source: SqlType, field: Field, rules: Rules) -> Conversion | None:
             return types.of(source, rules).text  # it puts the members into the order of jsonb
         return _as_json
     if not rules.dialect.casts_on_assignment:
-        return None
+        return _with_nan_spelt if source.stored is target.stored is Type.FLOAT else None
     if is_assignable(source, target):
         return types.of(target, rules).adapter(types.of(source, rules))
     if not _may_fit(source, target, rules):
@@ -67,6 +67,10 @@ def _may_fit(source: SqlType, target: SqlType, rules: Rules) -> bool:
     if source.element is not None and target.element is not None:
         return _may_fit(source.element, target.element, rules) or target.element.name in _JSON
     return source.name in _JSON or (not casts.is_spelt(source) and source.stored in _taken(target, rules))
+
+
+def _with_nan_spelt(value: float) -> float | str:
+    return "NaN" if math.isnan(value) else value
 
 
 def _as_json(value: Any) -> Json:

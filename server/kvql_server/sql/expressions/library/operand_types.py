@@ -49,6 +49,8 @@ class Origin(IntEnum):
     """A ``timestamp without time zone``."""
     DATE = auto()
     """A ``date``."""
+    FLOAT_COLUMN = auto()
+    """A field that is declared as a float. Its NaN is a stored value, and does not stand for NULL."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,7 +169,7 @@ def united(each: Iterable[OperandType]) -> OperandType:
     """Return the type of a value that is one of several, or NULL. It has the first origin among them."""
     distinct = [*dict.fromkeys(each)]
     stored = frozenset[Type]().union(*[one.stored for one in distinct])
-    first = next((one for one in distinct if one.origin is not Origin.PLAIN), None)
+    first = next((one for one in distinct if one.origin not in (Origin.PLAIN, Origin.FLOAT_COLUMN)), None)
     if first is not None:
         origin = Origin.MEMBER if first.is_member or first.is_as_json else first.origin
     elif Type.INTEGER in stored and any(one.stored and one.stored <= FRACTIONS for one in distinct):

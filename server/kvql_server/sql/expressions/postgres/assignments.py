@@ -14,7 +14,7 @@ from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library import assigning, casts, types
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.postgres import conversions
-from kvql_server.sql.expressions.postgres.conversions import BOOL, JSONS, MOMENT, UNKNOWN, computed
+from kvql_server.sql.expressions.postgres.conversions import JSONS, MOMENT, UNKNOWN, computed
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
@@ -30,8 +30,8 @@ def for_field(builder: Builder, item: Item, field: Field) -> Item:
         # a cast would cut a text that is too long, and only the column may read JSON
         is_left = (target.element or target).category == "S" or target.name in JSONS or target is UNKNOWN
         return item if is_left else conversions.cast(builder, item, target)
-    if target.category == "S" and source is not BOOL:
-        return conversions.shown(builder, item)
+    if target.category == "S":
+        return conversions.as_text(builder, item)
     if target.name not in JSONS:
         item = conversions.as_plain(builder, item)
     if source.category == "S" and target.category == "D":  # a query has made a literal a text

@@ -126,7 +126,7 @@ def cast(builder: Builder, item: Item, sql: SqlType) -> Item:
         )
         item = item if is_number else _called(builder, f"{sql.name}in", item)
     elif sql.category == "S":
-        item = item if own is BOOL else shown(builder, item)
+        item = as_text(builder, item)
     elif sql.name in JSONS and own.name in JSONS:
         builder.is_special = True
         return marked(replace(item, is_given=False, parts=[]), sql)
@@ -174,6 +174,14 @@ def relative(zone: str, word: str, now: int) -> datetime:
 
 def _called(builder: Builder, name: str, item: Item) -> Item:
     return builder.folded(values.call(builder, name, [item]), [item])
+
+
+def as_text(builder: Builder, item: Item) -> Item:
+    """Return an operand that is cast or assigned to a text."""
+    sql = sql_of(item)
+    if (convert := record_of(sql, builder.rules).cast_to_text) is not None:
+        return computed(builder, convert, TEXT, item)
+    return item if sql is BOOL else shown(builder, item)
 
 
 def shown(builder: Builder, item: Item) -> Item:

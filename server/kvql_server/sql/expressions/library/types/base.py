@@ -97,6 +97,11 @@ class DataType:
         """Return the step that a value of this source needs before ``cast``, because its Python type is not enough."""
         return None
 
+    @property
+    def cast_to_text(self) -> Conversion | None:
+        """The function for PostgreSQL's cast to a text, if its result differs from that of ``text``."""
+        return None
+
     def cast_from(self, source: SqlType) -> Conversion:
         """Return the function that casts values of a type of SQL, in the zone of the session. It keeps NULL."""
         cast = self.expression_cast

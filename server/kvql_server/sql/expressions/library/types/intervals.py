@@ -19,7 +19,6 @@ _FORM: Final = struct.Struct("!qii")
 class Interval(DataType):
     stored = Type.INTERVAL
     category = "T"
-    casts_parameters = False
 
     def parse(self, text: str) -> timedelta:
         if self.rules.dialect.folds_intervals:

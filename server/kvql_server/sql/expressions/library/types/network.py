@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from kvql_server.sql.expressions.library.types.base import Ordered, define
+from kvql_server.sql.expressions.library.types.base import Conversion, Ordered, define
 
 
 @define("inet", oid=869, array_oid=1041)
@@ -15,6 +15,10 @@ class Inet(Ordered):
     def spell(self, text: str) -> str:
         address = _interface(text)
         return str(address.ip if address.network.prefixlen == address.max_prefixlen else address)
+
+    @property
+    def cast_to_text(self) -> Conversion:
+        return lambda value: str(_interface(value))  # it always has the length of the mask
 
     def sort_key(self, value: str) -> str:
         """Sort by family, network, length of the mask, and whole address (``network_cmp`` in PostgreSQL)."""

@@ -286,6 +286,7 @@ class Float4(Float):
     width = 6
     bits = 24
     digits = 6
+    casts_parameters = True
 
     def cast(self, value: Any) -> Any:
         number = super().cast(value)

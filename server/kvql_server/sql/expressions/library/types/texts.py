@@ -24,7 +24,7 @@ class Text(DataType):
         return value[: max(self.sql.arguments[0], 0)]
 
     def adapter(self, source: DataType) -> Conversion | None:
-        return None if source.stored in _DISPLAYED else source.text
+        return source.cast_to_text or (None if source.stored in _DISPLAYED else source.text)
 
     def format_all(self, values: Sequence[str]) -> str | None:
         return "\0".join(values)
@@ -63,6 +63,8 @@ class Varchar(Text):
 @define("bpchar", oid=1042, array_oid=1014, spellings="character,char,nchar,native character")
 class Padded(Varchar):
     """Under PostgreSQL's rules, spaces at the end have no meaning. They are not stored, and clients get them back."""
+
+    casts_parameters = True
 
     plain = None
 
