@@ -1,18 +1,20 @@
-"""Write values as text, for results and statements, and read values without quotes (``docs/reference``)."""
+"""Write values as text, for results and statements, and read bare words and loose times (``docs/reference``)."""
 
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from datetime import datetime, timedelta
 from decimal import Decimal
 from json.encoder import encode_basestring
 from typing import Any, Final
 
+from kvql.errors import Error
 from kvql.values.intervals import SplitInterval, interval_text, stored_text
 from kvql.values.json_text import Json
 from kvql.values.limits import DECIMAL_DIGITS_MAX, INTEGER_MAX, INTEGER_MIN
 from kvql.values.texts import quote
-from kvql.values.times import timestamp_text
+from kvql.values.times import timestamp_or_infinity, timestamp_text, utc
 from kvql.values.types import Value
 
 
@@ -130,3 +132,16 @@ def bare_values(words: list[str]) -> list[bool | int | Decimal | str]:
     if _INTEGERS.fullmatch(",".join(words)):
         return list(map(int, words))
     return list(map(bare_value, words))
+
+
+def spelt_timestamp(text: str) -> datetime:
+    """Read a time also in other spellings than ISO 8601, unless day and month could be in either order."""
+    try:
+        return timestamp_or_infinity(text)
+    except Error:
+        from kvql.values.spellings import read_time
+
+        if not re.match(r"\s*\d\d?[-/. ]+\d", text):
+            with suppress(ValueError):
+                return utc(read_time(text))
+        raise

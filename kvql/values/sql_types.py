@@ -15,7 +15,7 @@ from kvql._gen.types import TYPES
 from kvql.values.types import Type
 
 Modifier: TypeAlias = Literal["", "length", "precision", "digits"]
-"""What the arguments of a type mean: nothing, characters, the digits of a second, or a precision and a scale."""
+"""The meaning of a type's arguments: none, characters, the digits of a second, or a precision and a scale."""
 Row: TypeAlias = tuple[str, int, int, int, str, int, str, Modifier, str]
 """The name, the OIDs of the type, its arrays and its items, the stored type, size, category, modifier and spellings."""
 

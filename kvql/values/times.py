@@ -7,7 +7,6 @@ timestamp, or reads its fields, must first ask ``is_infinite``.
 
 from __future__ import annotations
 
-import re
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from typing import Final
@@ -163,16 +162,3 @@ def parse_past(text: str, now: datetime) -> datetime:
             hint="write it as '2026-01-02T03:04:05Z', 'yesterday' or '5 minutes ago'",
         ) from None
     return from_micros(to_micros(now) - to_interval_micros(since))
-
-
-def spelt_timestamp(text: str) -> datetime:
-    """Read a time also in other spellings than ISO 8601, unless day and month could be in either order."""
-    try:
-        return timestamp_or_infinity(text)
-    except Error:
-        from kvql.values.spellings import read_time
-
-        if not re.match(r"\s*\d\d?[-/. ]+\d", text):
-            with suppress(ValueError):
-                return utc(read_time(text))
-        raise

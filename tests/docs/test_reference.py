@@ -13,6 +13,7 @@ from kvql._gen import help as manual
 from kvql._gen.topics import TOPICS
 from kvql.names import KEY, METADATA, VALUE
 from kvql.values import Type
+from kvql.values.sql_types import TYPE_NAMES
 from tools import golden_coverage, make_reference
 from tools.reference import examples, pages, statements, syntax
 from tools.reference.nodes import boxes
@@ -89,12 +90,10 @@ def test_every_example_of_a_function_gives_a_value() -> None:
 
 
 def test_every_type_is_told() -> None:
-    from kvql_server.sql.expressions.library.casts import ALIASES
-
     told = statements.read_toml("types.toml")["type"]
     assert sorted(t["name"] for t in told) == sorted(Type.__members__)
     names = {name: t["name"] for t in told for name in t["aliases"]}
-    single = {name: kind for name, kind in ALIASES.items() if name[0] != "_" and "[" not in name and name != "any"}
+    single = {name: kind for name, kind in TYPE_NAMES.items() if name[0] != "_" and "[" not in name and name != "any"}
     assert names == {name: kind.name for name, kind in single.items() if name != kind.name.lower()}
 
 

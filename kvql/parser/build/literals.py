@@ -18,7 +18,7 @@ from kvql.span import Span
 from kvql.values import INTEGER_MAX, INTEGER_MIN, Json, bare_value, check_decimal, limits, parse_interval
 from kvql.values.intervals import spelt_interval
 from kvql.values.json_text import item_text
-from kvql.values.times import spelt_timestamp
+from kvql.values.literals import spelt_timestamp
 
 _literal: Final = maker(Literal)
 _name: Final = maker(Name)

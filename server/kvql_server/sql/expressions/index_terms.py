@@ -65,7 +65,7 @@ _NEGATED: Final = {code: 0x21 + 0x7E - code for code in range(0x21, 0x7F)}
 def definition(index: Index, fields: tuple[Field, ...]) -> Definition:
     """Return what the engine must know of an index. ``fields`` are the declared fields of the namespace."""
     dialect = dialect_of(index)
-    converted = {(field.name,): field.type for field in fields if casts.ALIASES[field.type] in CONVERTED}
+    converted = {(field.name,): field.type for field in fields if named(field.type).stored in CONVERTED}
     sortable = {(field.name,): convert for field in fields if (convert := sortable_terms(field))}
     formulas = {at: formula for at, formula in enumerate(map(formula_in, index.paths)) if formula}
     functions = {at: computed(formula, fields, dialect) for at, formula in formulas.items()}

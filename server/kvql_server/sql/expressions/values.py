@@ -233,7 +233,7 @@ def _type_after_cast(operand: Item, result: Item, sql: SqlType) -> OperandType:
 def declared(builder: Builder, item: Item, field: Field) -> Item:
     """Return the Python code that reads a declared field and converts it to the declared type. This is needed because
     JSON stores times and bytes as text, and some decimals as integers."""
-    target = casts.ALIASES[field.type]
+    target = named(field.type).stored
     own = type_of_field(field)
     if own.is_json:
         read = builder.bind(record_of(named(field.type), builder.rules).from_item)

@@ -178,12 +178,12 @@ class Joiner:
         context, sides = self._context, condition.children
         if condition.op != pb.OP_EQ or condition.contains & SUBQUERY or not all(one.slots for one in sides):
             return condition
-        names = {sql.name for one in sides if (sql := context.builder.translate(one).type.sql)}
-        if "timestamptz" not in names or names.isdisjoint(("date", "timestamp")):
+        left, right = [context.builder.translate(one).type.sql for one in sides]
+        rules = context.builder.rules
+        if not (left and right and (casts.needs_zone(left, right, rules) or casts.needs_zone(right, left, rules))):
             return condition
-        return context.nodes.operator(
-            pb.OP_EQ, [context.nodes.operator(pb.OP_CAST, [one], "timestamptz") for one in sides]
-        )
+        moments = "timestamptz[]" if left.element else "timestamptz"
+        return context.nodes.operator(pb.OP_EQ, [context.nodes.operator(pb.OP_CAST, [one], moments) for one in sides])
 
     def _pushed_down(self, units: Sequence[Unit], conditions: Sequence[Node]) -> list[Node]:
         """Give each source the conditions on it alone, and return the others."""

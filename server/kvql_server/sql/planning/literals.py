@@ -1,4 +1,4 @@
-"""Under PostgreSQL's rules, give a quoted constant the type of the other values in its column."""
+"""Under PostgreSQL's rules, give quoted constants and local times the type of the other values in their column."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from kvql import errors
 from kvql.values import Type
 from kvql.values.sql_types import SqlType
+from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.operand_types import common
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Context
@@ -15,9 +16,17 @@ from kvql_server.sql.operators.rows import Side
 
 def _wanted(context: Context, column: Sequence[Slot]) -> list[SqlType | None]:
     """Return for each slot of a column the type to which it must be cast, if any."""
-    quoted = [slot in context.quoted for slot in column]
-    sql = common([slot.type for slot in column if slot not in context.quoted]) if any(quoted) else None
-    return [sql if is_quoted and sql is not None and sql.category != "S" else None for is_quoted in quoted]
+    rules = context.builder.rules
+    typed = [slot for slot in column if slot not in context.quoted]
+    sql = common([slot.type for slot in typed]) if rules.zone or len(typed) < len(column) else None
+    if sql is None or sql.category == "S":
+        return [None] * len(column)
+
+    def needs_cast(slot: Slot) -> bool:
+        own = slot.type.sql
+        return slot in context.quoted or (own is not None and casts.needs_zone(own, sql, rules))
+
+    return [sql if needs_cast(slot) else None for slot in column]
 
 
 def casts_in_rows(context: Context, cells: Sequence[Slot], width: int) -> list[SqlType | None]:

@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import Final
 
 from kvql.values import Type
-from kvql.values.sql_types import OF_STORED, TYPE_NAMES, SqlType, named
+from kvql.values.sql_types import OF_STORED, SqlType, named
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.types.base import Conversion, Spelt
 from kvql_server.sql.expressions.library.types.booleans import TRUTHS
 from kvql_server.sql.expressions.library.types.jsons import json_value
+from kvql_server.sql.expressions.library.types.times import Dated, Moment
 
-__all__ = ["ALIASES", "TRUTHS", "between", "caster", "expression_caster", "is_spelt", "json_value", "reader"]
-
-ALIASES: Final = TYPE_NAMES
+__all__ = ["TRUTHS", "between", "caster", "expression_caster", "is_spelt", "json_value", "needs_zone", "reader"]
 
 
 @lru_cache(maxsize=512)
@@ -34,6 +32,14 @@ def expression_caster(name: str, arguments: tuple[int, ...], rules: Rules = OWN)
 def between(source: SqlType | None, target: SqlType, rules: Rules) -> Conversion:
     """Return the function that casts values of one type to another, as PostgreSQL does in the zone of the session."""
     return types.of(target, rules).cast_from(source or OF_STORED[Type.NULL])
+
+
+def needs_zone(source: SqlType, wanted: SqlType, rules: Rules) -> bool:
+    """Return whether dates or local times must be cast where moments are wanted. Both types may be arrays."""
+    if not rules.zone or types.class_of(wanted.element or wanted) is not Moment:
+        return False
+    record = types.class_of(source.element or source)
+    return issubclass(record, Dated) and not record.is_moment
 
 
 def reader(target: Type) -> Conversion:

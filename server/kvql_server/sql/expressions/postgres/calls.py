@@ -201,6 +201,8 @@ def _of_arrays(builder: Builder, name: str, operands: list[Item], plain: Plain) 
     sql = next((one.sized(()) for one in found if one is not UNKNOWN), UNKNOWN)
     if sql.element is None:
         return plain(operands)
+    wide = operand_types.common([of_type(one) for one in found if one is not UNKNOWN]) or sql
+    sql = wide if casts.needs_zone(sql, wide, builder.rules) else sql
     items = [placed(builder, item, sql if place == "A" else sql.element) for place, item in places]
     items = [jsons.as_item(builder, item) for item in items]
     rest = operands[len(items) :]
@@ -209,7 +211,6 @@ def _of_arrays(builder: Builder, name: str, operands: list[Item], plain: Plain) 
     result = plain([*items, *rest])
     if name == "array_position":
         return _position(builder, name, operands, lambda _: result)
-    wide = operand_types.common([of_type(one) for one in found if one is not UNKNOWN]) or sql
     return (
         marked(result, (wide.element or wide).array.sized(()))
         if result.types == {Type.JSON} and name != "array_positions"

@@ -105,11 +105,12 @@ def placed(builder: Builder, item: Item, sql: SqlType) -> Item:
     own = sql_of(item)
     if sql is UNKNOWN or own.name == sql.name or (sql.category in "SZ" and sql.name != "bpchar"):
         return item
+    if casts.needs_zone(own, sql, builder.rules):
+        return cast(builder, item, MOMENT.array if own.element else MOMENT)
     is_float = sql.stored is Type.FLOAT and own.stored is Type.DECIMAL
-    is_moment = sql.name == "timestamptz" and own.stored is Type.TIMESTAMP and builder.rules.zone
     is_list = item.is_given and own.element_oid and sql.element_oid and own.name == "_text"
     sql = FLOAT8 if is_float else sql
-    return cast(builder, item, sql.sized(())) if is_quoted(item) or is_float or is_moment or is_list else item
+    return cast(builder, item, sql.sized(())) if is_quoted(item) or is_float or is_list else item
 
 
 def cast(builder: Builder, item: Item, sql: SqlType) -> Item:

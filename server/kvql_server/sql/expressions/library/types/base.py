@@ -267,7 +267,7 @@ _Class = TypeVar("_Class", bound=type[DataType])
 CLASSES: Final[dict[str, type[DataType]]] = {}
 """The classes by the names of their types. All arrays share the class under the name ``[]``."""
 ROWS: Final[dict[str, sql_types.Row]] = {}
-"""What the client needs to know of each type."""
+"""The facts about each type that the client needs."""
 
 
 def define(

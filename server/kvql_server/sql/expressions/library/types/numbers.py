@@ -99,6 +99,8 @@ class Integer(Packed):
 
 class Signed(Integer):
     plain = int
+    safe_digits: ClassVar[int]
+    """Each number with so many digits is within the limits."""
 
     def format_all(self, values: Sequence[int]) -> str:
         self._check_all(values)
@@ -114,7 +116,7 @@ class Signed(Integer):
             self._within_limits(max(values))
 
     def parse_parameter(self, data: bytes) -> Any:
-        if len(data) <= 2 * min(self.sql.size, 4) and data.isdigit():  # two digits always fit into a byte
+        if len(data) <= self.safe_digits and data.isdigit():
             return int(data)
         return super().parse_parameter(data)
 
@@ -126,6 +128,7 @@ class Signed(Integer):
 class Int2(Signed):
     form = struct.Struct("!h")
     width = 1
+    safe_digits = 4
     limits = range(-(2**15), 2**15)
 
 
@@ -133,6 +136,7 @@ class Int2(Signed):
 class Int4(Signed):
     form = struct.Struct("!i")
     width = 2
+    safe_digits = 9
     limits = range(-(2**31), 2**31)
 
 
@@ -140,6 +144,7 @@ class Int4(Signed):
 class Int8(Signed):
     form = struct.Struct("!q")
     width = 3
+    safe_digits = 18
 
 
 # ── decimals ──────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -17,15 +17,9 @@ from typing import Any, ClassVar, Final
 from kvql import errors
 from kvql.errors import Error
 from kvql.values import Type, from_micros, quote, to_micros, utc
-from kvql.values.times import (
-    INFINITIES,
-    INFINITY,
-    MINUS_INFINITY,
-    clock_text,
-    infinity_text,
-    is_infinite,
-    spelt_timestamp,
-)
+from kvql.values.literals import spelt_timestamp
+from kvql.values.sql_types import Modifier
+from kvql.values.times import INFINITIES, INFINITY, MINUS_INFINITY, clock_text, infinity_text, is_infinite
 from kvql_server.sql.expressions.library.types.base import INT32, Conversion, DataType, Spelt, define, invalid, refused
 
 _EPOCH: Final = datetime(2000, 1, 1, tzinfo=UTC)
@@ -41,7 +35,7 @@ class Temporal(DataType):
     """A type of the category of times."""
 
     category = "D"
-    takes = "precision"
+    takes: ClassVar[Modifier] = "precision"
     is_moment: ClassVar[bool] = False
 
     def adapter(self, source: DataType) -> Conversion | None:
