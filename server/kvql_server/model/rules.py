@@ -17,6 +17,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import DECIMAL_DIGITS_MAX, KEY_BYTES_MAX, NAMESPACE_LENGTH_MAX, VALUE_BYTES_MAX, Json, encoded_size
+from kvql.values.json_text import JSON_NULL
 from kvql.values.texts import shorten
 from kvql.values.times import is_infinite
 
@@ -237,8 +238,10 @@ def values_are_valid(values: Sequence[Any], words_only: bool) -> bool:
         kinds = set(map(type, values))
         if kinds <= {int, bool, float, type(None)}:
             return True
-        if kinds == {Json} and max([len(value.text) for value in values]) * 4 <= VALUE_BYTES_MAX:
-            return True
+        if kinds == {Json}:
+            texts = [value.text for value in values]
+            if max(map(len, texts)) * 4 <= VALUE_BYTES_MAX and JSON_NULL.text not in texts:
+                return True
         if kinds == {str}:
             joined = "".join(values)
             if len(joined) * 4 <= VALUE_BYTES_MAX or len(max(values, key=len)) * 4 <= VALUE_BYTES_MAX:
@@ -252,6 +255,8 @@ def value_error(value: Any, words_only: bool, item: int) -> Error | None:
     kind = type(value)
     if kind is int or kind is bool or kind is float or value is None:
         return None
+    if kind is Json and value.text == JSON_NULL.text:
+        return errors.error(errors.INVALID, "the value of a pair cannot be JSON's null", hint="store NULL")
     if words_only and kind is str and _SPACE.search(value) is not None:
         return _invalid(
             f"invalid value {shorten(value)}: text in this namespace holds no white space",

@@ -51,7 +51,14 @@ def comparable(builder: Builder, items: Sequence[Item]) -> Sequence[Item]:
     """Return the operands of ``<`` or BETWEEN in the form in which they must be compared."""
     record = _among(builder, items)
     convert = None if record is None else record.sortable
-    return items if convert is None else [applied(builder, convert, item) for item in items]
+    if convert is None:
+        return items
+    needed_rows = builder.needs_rows
+    forms = [applied(builder, convert, item) for item in items]
+    if any(item.type.is_json for item in items):
+        # the kernels compare only two scalars of one kind, and these have the same order in their own form
+        builder.needs_rows = needed_rows
+    return forms
 
 
 def choosing(builder: Builder, choose: Callable[..., Any], items: Sequence[Item]) -> Callable[..., Any]:

@@ -28,7 +28,7 @@ from kvql_server.sql.expressions.scope import type_of_field
 from kvql_server.sql.expressions.trees import VOLATILE, Node, Reference
 from kvql_server.sql.vectors.by_rows import ByRows, Make, Spent, operands, scratch
 from kvql_server.sql.vectors.dictionary import exact
-from kvql_server.sql.vectors.kernels import Kernel, choice, numbers
+from kvql_server.sql.vectors.kernels import Kernel, choice, jsons, numbers
 from kvql_server.sql.vectors.kernels.searches import SEARCHES
 from kvql_server.sql.vectors.terms import (
     Along,
@@ -87,9 +87,12 @@ class Program:
             return Fixed(item.known.peek())
         if node.reference is not None:
             return self._named(node.reference, item)
+        below = partial(self.term, depth=depth + 1)
+        if op == pb.OP_CALL and node.value is not None:  # see ``Nodes.converted``
+            given = [(below(children[0]), self._items[children[0]])]
+            return self._call(node.name, None, given, partial(_applied, node), jsons.OF_CONVERSIONS.get(node.value))
         if depth > DEPTH_MAX or item.needs_rows:
             return Opaque()
-        below = partial(self.term, depth=depth + 1)
         if item.is_special:
             return self._special(node, below)
         node = self._converted(node)
@@ -310,6 +313,8 @@ class Program:
             kernel = choice.of_operator(step, name, constants, len(items), self._work)
         if kernel is not None and constants is not None:
             kernel = _doubting(kernel, step, name, items, constants)
+        if kernel is not None and step.op == pb.OP_CAST and self._keeps_null(items[0]):
+            kernel = jsons.of_numbers(kernel)
         shown = f"::{name}" if step.op == pb.OP_CAST else name or _NAMES.get(step.op) or pb.Op.Name(step.op)[3:]
         reads_clock = name == "age" and len(items) == 1
         what = None if reads_clock else (step.op, step.flags, step.arity, step.argument * (step.op == pb.OP_ANY), name)

@@ -90,6 +90,18 @@ def sortable(value: Any) -> Json | None:
     return Json.dump([_EMPTY, 0] if content == [] else _flat(content))
 
 
+def rank(value: Any) -> int | None:
+    """Return the first of two keys that have the order of ``sortable``. With them, scalars stay as they are."""
+    if type(value) is not Json:
+        return None if value is None else _RANKS.get(type(value), _STRING)
+    return _EMPTY if value.text == "[]" else {"n": _NULL, "[": _ARRAY, "{": _OBJECT}[value.text[0]]
+
+
+def within_rank(value: Any) -> Any:
+    """Return the second key."""
+    return sortable(value) if type(value) is Json else value
+
+
 def _flat(content: Any) -> list[Any]:
     """Return a rank and a scalar, or a rank and a count before the parts of an array or object."""
     if type(content) is list:
@@ -107,10 +119,10 @@ def restored(form: Json | None) -> Any:
     parts = iter(json_python(form))
 
     def read() -> Any:
-        rank = next(parts)
+        kind = next(parts)
         payload = next(parts)
-        if rank == _OBJECT:
+        if kind == _OBJECT:
             return {next(parts): read() for _ in range(payload)}
-        return [read() for _ in range(payload)] if rank in (_EMPTY, _ARRAY) else payload
+        return [read() for _ in range(payload)] if kind in (_EMPTY, _ARRAY) else payload
 
     return member(kvql(read()))

@@ -21,7 +21,9 @@ from kvql_server.sql.costing import costs
 from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.library.assigning import is_assignable
+from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.partial import decoded
+from kvql_server.sql.expressions.scope import type_of_field
 from kvql_server.statements.admin.tables import columns, constraints, fields, formulas, rows, sequences, views
 from kvql_server.statements.admin.tables.schema import INVALID_DEFINITION, Schema, field_of
 
@@ -92,6 +94,9 @@ async def _computed(
         new = replace(new, identity="", sequence="")
     elif old.identity and old.identity != ON_NULL:
         await sequences.alter(schema, old.sequence, pb.SequenceOptions(type=new.type))
+    if not action.HasField("using") and type_of_field(old).is_json and type_of_field(new).is_json:
+        # under KVQL's rules, an expression would turn JSON's null into NULL
+        return columns.Computed(new, lambda _, entry: json_python(entry.value).get(old.name), 1)
     using = _assignable(using, target, schema.dialect)
     member = await formulas.transform(schema, Scope(table, record.fields), using, new)
     return columns.Computed(new, member, costs([using]))
