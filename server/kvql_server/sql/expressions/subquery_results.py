@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
 
@@ -46,7 +46,7 @@ def array_items(value: Any, skipped: Skipped, row: object) -> list[Any] | None:
 class Members:
     """The different rows of a subquery after IN, ANY or ALL."""
 
-    __slots__ = ("_ends", "_incomplete", "_keys", "_notice", "_times", "values")
+    __slots__ = ("_converted", "_ends", "_incomplete", "_keys", "_notice", "_times", "values")
 
     def __init__(self) -> None:
         self.values: list[Any] = []
@@ -58,6 +58,7 @@ class Members:
         """The rows with a NULL."""
         self._times: set[datetime] | None = None
         self._notice: Notice | None = None
+        self._converted: dict[Hashable, Members] = {}
 
     def add(self, value: Any) -> None:
         key = group_key(value)
@@ -94,6 +95,20 @@ class Members:
             self.values.append(row)
             if None in key:
                 self._incomplete.append(row)
+
+    def converted(self, conversions: tuple[Callable[[Any], Any] | None, ...]) -> Members:
+        """Return these rows after a conversion of each column that has one."""
+        if conversions not in self._converted:
+            made = self._converted[conversions] = Members()
+            has_rows = len(conversions) > 1
+            for one in self.values:
+                pairs = zip(conversions, one if has_rows else [one], strict=True)
+                row = [value if convert is None else convert(value) for convert, value in pairs]
+                if has_rows:
+                    made.add_row(row)
+                else:
+                    made.add(row[0])
+        return self._converted[conversions]
 
     @property
     def extremes(self) -> list[Any]:

@@ -15,7 +15,7 @@ from kvql.values.sql_types import SQL_TYPES, VECTORS, SqlType, named, spelling
 from kvql.values.times import difference
 from kvql_server.sql.expressions import conditions, values
 from kvql_server.sql.expressions.items import AS_WRITTEN, HAS_ELSE, HAS_OPERAND, OR_FIELD, Item
-from kvql_server.sql.expressions.library import arrays, documents, interval_parts, operand_types, operators
+from kvql_server.sql.expressions.library import arrays, casts, documents, interval_parts, operand_types, operators
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, of_type
 from kvql_server.sql.expressions.library.types import of as record_of
 from kvql_server.sql.expressions.postgres import calls, jsons
@@ -123,9 +123,26 @@ def _comparison(builder: Builder, step: pb.Step, operands: list[Item], plain: Pl
     return plain(_compared(builder, operands, _COMPARISONS[step.op]))
 
 
+def _with_moments(builder: Builder, subquery: Item, left: list[Item]) -> Item:
+    """Convert the columns of local times in the rows of a subquery that are compared with moments."""
+    conversions = []
+    columns = []
+    for column, other in zip(subquery.rows, left, strict=True):
+        own = sql_of(column)
+        wanted = MOMENT.array if own.element else MOMENT
+        is_converted = casts.needs_zone(own, sql_of(other), builder.rules)
+        conversions.append(casts.between(own, wanted, builder.rules) if is_converted else None)
+        columns.append(marked(column, wanted) if is_converted else column)
+    if not any(conversions):
+        return subquery
+    builder.needs_rows = True
+    return replace(subquery, code=f"{subquery.code}.converted({builder.bind(tuple(conversions))})", rows=columns)
+
+
 def _quantified(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
     *left, among = operands
     if len(among.rows) == len(left):
+        among = _with_moments(builder, among, left)
         return plain([*[_compared(builder, [*both])[0] for both in zip(left, among.rows, strict=True)], among])
     if len(left) != 1 or among.rows:
         return plain(operands)
