@@ -102,6 +102,8 @@ class _Export:
         name = statement.namespace or ast.Name(host.session.namespace)
         if name.text and host.session.foreign is None and statement.query is None:
             self._definition = Definition.of_namespace(host.session, name, source)
+        fields = self._definition.fields.items()
+        self._intervals = [column for column, kind in fields if kind.split(" ")[0].lower() == "interval"]
 
     def write(self, path: str, destination: Destination) -> None:
         chosen = self._options
@@ -193,8 +195,10 @@ class _Export:
         return [(key, json_columns.respelt(row, columns, spell), end) for key, row, end in page] if columns else page
 
     def _respelt_cells(self, names: list[str], cells: tuple[Any, ...]) -> tuple[Any, ...]:
-        """Spell the JSON columns of a result's row. Its last cell is the stored row, which tells null from NULL."""
+        """Spell the JSON and interval columns of a result's row. Its last cell is the stored row, which tells null from
+        NULL, and has the months and days of an interval."""
         pieces = json_columns.scalars(cells[-1], self._definition.json_columns, self._spelling)
+        pieces |= json_columns.scalars(cells[-1], self._intervals, str)
         texts = {name: json.loads(piece) for name, piece in pieces.items() if piece[0] == '"'}
         return tuple(map(texts.get, names, cells))
 
@@ -213,12 +217,12 @@ class _Export:
         columns: list[ast.Expression] = [ast.Column((KEY,)), ast.Star(VALUE)]
         if definition.view or definition.hides_pair:
             columns = [ast.Star()]
-        if has_json := bool(definition.json_columns) and not definition.view:
+        if is_respelt := bool(definition.json_columns or self._intervals) and not definition.view:
             columns.append(definition.pair[1])
         with self._result(own or self._select(*columns), self._source if own else None, tells_expiry=False) as result:
             names = [column.name for column in result.columns or ()]
             rows: Iterator[tuple[Any, ...]] = chain.from_iterable(self._pages(result.rows))
-            if has_json:
+            if is_respelt:
                 names.pop()
                 rows = map(partial(self._respelt_cells, names), rows)
             self.notices += results.write(path, self._form, self._options, names, rows)
