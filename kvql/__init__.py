@@ -20,6 +20,8 @@ if TYPE_CHECKING:
     from kvql.parser import parse as parse
     from kvql.pool import ConnectionPool as ConnectionPool
     from kvql.printer import unparse as unparse
+    from kvql.values.times import INFINITY as INFINITY
+    from kvql.values.times import MINUS_INFINITY as MINUS_INFINITY
 else:
     apilevel, threadsafety, paramstyle = "2.0", 1, "qmark"  # as in ``kvql.dbapi``, which is slow to import
 
@@ -36,6 +38,7 @@ _HOME: Final = {
         "kvql.parser": "parse",
         "kvql.pool": "ConnectionPool",
         "kvql.printer": "unparse",
+        "kvql.values.times": "INFINITY MINUS_INFINITY",
     }.items()
     for name in names.split()
 }
