@@ -197,7 +197,9 @@ def circle_in(top: Path, package: Path) -> list[str]:
     return []
 
 
-@pytest.mark.parametrize("package", ["serving", "frontends", "executor", "statements/prepared"])
+@pytest.mark.parametrize(
+    "package", ["serving", "frontends", "executor", "statements/prepared", "sql/expressions", "sql/planning"]
+)
 def test_no_circle_of_imports_hides_inside_functions(package: str) -> None:
     assert circle_in(_SERVER.parent, _SERVER / package) == []
 
@@ -209,7 +211,6 @@ def test_a_hidden_circle_is_found(tmp_path: Path) -> None:
     assert set(circle_in(tmp_path, package)) == {"example", "example.part"}
 
 
-SERVER = ROOT / "server" / "kvql_server"
 _MAY_READ_STEPS = ("sql/costing.py", "sql/expressions/decoding.py", "sql/expressions/encoding.py")
 _WITHOUT_EXPRESSIONS = ("engines/", "tools/", "frontends/redis/")
 _OTHER_STEPS = {"self", "builder", "code", "alias", "path", "field", "node", "both"}
@@ -232,9 +233,9 @@ def uses_of_flat_steps(path: Path) -> list[str]:
 
 
 def test_only_decoding_encoding_and_costing_use_the_flat_steps() -> None:
-    assert all(uses_of_flat_steps(SERVER / name) for name in _MAY_READ_STEPS)
+    assert all(uses_of_flat_steps(_SERVER / name) for name in _MAY_READ_STEPS)
     exempt = (*_MAY_READ_STEPS, *_WITHOUT_EXPRESSIONS)
-    others = [path for path in SERVER.rglob("*.py") if not path.relative_to(SERVER).as_posix().startswith(exempt)]
+    others = [path for path in _SERVER.rglob("*.py") if not path.relative_to(_SERVER).as_posix().startswith(exempt)]
     assert [position for path in others for position in uses_of_flat_steps(path)] == []
 
 
