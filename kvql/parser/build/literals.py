@@ -200,9 +200,8 @@ def interval_in(string: str, unit: str, digits: str = "", *, span: Span) -> Lite
     try:
         return any_interval(f"{string[:-1]} {unit.lower()}'", span=span)
     except errors.Error as e:
-        raise errors.error(
-            e.sqlstate, e.message, hint=f"write a number before the unit: '90' {unit}", span=span
-        ) from None
+        hint = f"write a number before the unit: '90' {unit}"
+        raise errors.error(e.sqlstate, e.message, hint=hint, span=span).about(**e.facts) from None
 
 
 def typed_text(name: str, string: str, *, span: Span) -> Cast:

@@ -110,4 +110,4 @@ def _interrupted(error: Error, batches: Batches, command: str) -> Error:
         hint="; ".join(filter(None, hints)) or None,
         item=error.item,
         part=error.part,
-    )
+    ).about(**error.facts)

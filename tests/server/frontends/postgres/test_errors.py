@@ -32,6 +32,12 @@ def test_only_the_port_has_the_specific_code(con, statement, specific, own):
     assert (on_port.value.sqlstate, in_process.value.sqlstate) == (specific, own)
 
 
+def test_a_statement_with_batches_keeps_the_specific_code(con):
+    with pytest.raises(psycopg.Error, match="before that") as raised:
+        con.execute("UPDATE t SET name = ln(3 - id)::text BATCHES OF 1")
+    assert raised.value.sqlstate == "2201E"
+
+
 @pytest.fixture
 def child(con):
     columns = '"a b" int NOT NULL CONSTRAINT "table x" CHECK ("a b" > 0), r int REFERENCES t, u int UNIQUE'
