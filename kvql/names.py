@@ -31,17 +31,6 @@ CLOCKS: Final = frozenset(
     {"current_timestamp", "localtimestamp", "current_date", "current_time", "localtime", *SESSION_NAMES}
 )
 """The names that mean the time of the statement or a fact about the session, unless a pair has a field of that name."""
-ROW_FUNCTIONS: Final = frozenset(
-    {"unnest", "generate_series", "string_to_table", "regexp_matches", "regexp_split_to_table"}
-    | {"generate_subscripts", "jsonb_path_query", "_pg_expandarray", "pg_partition_ancestors"}
-    | {"pg_get_keywords", "pg_options_to_table"}
-    | {
-        f"{kind}_{name}"
-        for kind in ("json", "jsonb")
-        for name in ("array_elements", "array_elements_text", "each", "each_text", "object_keys")
-    }
-)
-"""The functions that return rows."""
 EVENT: Final = "event"
 """The column ``key.event``, which exists only in the history of a namespace. It says how the pair was changed."""
 ABSENT_FIELD: Final = "no row has a field "

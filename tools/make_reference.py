@@ -1,4 +1,4 @@
-"""Generate ``docs/reference/`` from the grammar, the examples and the TOML files.
+"""Generate ``docs/reference/`` from the grammar, the examples, the TOML files and the records of functions.
 
     python tools/make_reference.py            write the pages and diagrams
     python tools/make_reference.py --check    fail if they are out of date
@@ -16,7 +16,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "server"), str(ROOT / "shell")]
 
-from tools.reference import pages, statements, tables, topics  # noqa: E402 - needs the path from above
+from tools.reference import functions, pages, statements, tables, topics  # noqa: E402 - needs the path from above
 
 
 def made() -> dict[Path, str]:
@@ -31,7 +31,8 @@ def made() -> dict[Path, str]:
     }
     for family in families:
         files.update(pages.statements(family))
-    return {statements.FOLDER / name: text for name, text in files.items()} | {topics.OUT: topics.source()}
+    for_clients = {topics.OUT: topics.source(), functions.OUT: functions.source()}
+    return {statements.FOLDER / name: text for name, text in files.items()} | for_clients
 
 
 def drifted(files: dict[Path, str]) -> list[str]:

@@ -10,7 +10,7 @@ from datetime import datetime
 from decimal import Decimal
 from typing import Any, Final, NamedTuple, assert_never
 
-from kvql import ast, errors
+from kvql import ast, errors, functions
 from kvql.codec import encode_values
 from kvql.compiler import rewrites
 from kvql.compiler.parameters import Parameters
@@ -97,7 +97,7 @@ def compile_expression(
                 argument = parameters.nested.add(select)
             if op >= pb.OP_EXISTS or (op == pb.OP_CALL and not named[0][:1].isalpha()):
                 parameters.nested.is_new = True
-            elif op == pb.OP_CALL and named[0] in ("nextval", "setval"):
+            elif op == pb.OP_CALL and functions.writes(named[0]):
                 parameters.nested.writes = True
             steps.append(pb.Step(op=op, arity=arity, argument=argument, flags=flags, clauses=clauses))
         elif isinstance(item, ast.Literal | _Constant):

@@ -7,10 +7,9 @@ import time
 from collections.abc import Awaitable
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
-from kvql import errors
+from kvql import errors, functions
 from kvql.codec import decode_error, decode_rows
 from kvql.errors import Error
-from kvql.names import ROW_FUNCTIONS
 from kvql.result import Result
 from kvql.transport import cancelled, core, repeats
 from kvql.transport.exchange import columns_of, finish, is_one_key
@@ -46,7 +45,9 @@ def may_be_large(request: pb.Request) -> bool:
 
 
 def _calls(projection: pb.Projection) -> bool:
-    return not ROW_FUNCTIONS.isdisjoint(projection.expression.names)
+    names = projection.expression.names
+    calls = [step for step in projection.expression.steps if step.op == pb.OP_CALL and step.argument < len(names)]
+    return any(functions.is_of(names[step.argument], functions.Kind.ROWS) for step in calls)
 
 
 def _names_few_keys(where: pb.Expression) -> bool:

@@ -67,21 +67,13 @@ def test_every_box_of_a_diagram_is_told() -> None:
 
 
 def test_every_function_is_told() -> None:
-    from kvql_server.sql.expressions.library.aggregates import AGGREGATES
-    from kvql_server.sql.expressions.library.functions import FUNCTIONS, NOW
-    from kvql_server.sql.expressions.library.row_functions import ROW_FUNCTIONS
-    from kvql_server.sql.expressions.values import exists
+    from kvql_server.sql.expressions.library import functions
 
-    assert exists("nextval")  # this loads the functions of sequences
-    entries = statements.read_toml("functions.toml")
-    own = {name for name, one in FUNCTIONS.items() if not one.takes_call or name.endswith("val")}  # others: catalog.md
-    scalars, rows = [*filter(str.isidentifier, own), *NOW], [name for name in ROW_FUNCTIONS if "pg_" not in name]
-    for kind, names in (("function", scalars), ("rows", rows), ("aggregate", AGGREGATES)):
-        assert sorted(
-            name for e in entries[kind] for name in (e["name"], *e.get("also", ()), *e.get("similar", ()))
-        ) == sorted(names)
-    signs = {sign for entry in entries["operator"] for sign in entry["signs"].split()}
-    assert own.difference(scalars) <= signs
+    names = {one.name for one in functions.every()}
+    topics = [name for kind, own, *_ in TOPICS if kind in ("function", "aggregate") for name in own]
+    assert sorted(topics) == sorted(filter(str.isidentifier, names))
+    signs = {sign for entry in statements.read_toml("functions.toml")["operator"] for sign in entry["signs"].split()}
+    assert names.difference(topics) <= signs
 
 
 def test_every_example_of_a_function_gives_a_value() -> None:

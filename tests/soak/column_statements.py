@@ -7,9 +7,10 @@ import json
 import random
 from typing import Any
 
-from kvql_server.sql.expressions.library.aggregates import AGGREGATES, SORTED
-from kvql_server.sql.expressions.library.functions import FUNCTIONS, VOLATILE
+from kvql_server.sql.expressions.library import functions
+from kvql_server.sql.expressions.library.functions import Aggregate, Scalar
 
+from kvql.functions import Volatility
 from kvql.values import Json, Type
 
 _ODD = [
@@ -139,6 +140,10 @@ _NESTED = [
 ]  # fmt: skip
 
 
+def _is_pure(function: functions.Function) -> bool:
+    return isinstance(function, Scalar) and function.volatility is Volatility.IMMUTABLE
+
+
 class Statements:
     def __init__(self, choices: random.Random) -> None:
         self._random = choices
@@ -198,11 +203,11 @@ class Statements:
 
     def call(self) -> str:
         """Return a call of the next function. All of them come in turn."""
-        names = sorted(name for name in FUNCTIONS.keys() - VOLATILE if not FUNCTIONS[name].takes_call)
+        names = [one.name for one in functions.every() if _is_pure(one) and one.name != "grouping"]
         self._functions = self._functions or self._random.sample(names, len(names))
         name = self._functions.pop()
-        definition = self._random.choice(FUNCTIONS[name].definitions)
-        parameters = definition.taking(definition.least) or ()
+        signature = self._random.choice([one for one in functions.get(name, Scalar).signatures if one.compute])
+        parameters = [one.accepts for one in signature.taking(signature.least) or ()]
         self._depth += 2
         given = [self[_KINDS[next(iter(one))] if len(one) < 5 else "any"] for one in parameters]
         self._depth -= 2
@@ -214,7 +219,8 @@ class Statements:
 
     def aggregate(self) -> str:
         r = self._random
-        name = r.choice(sorted(AGGREGATES) if r.random() < 0.5 else ["count", "sum", "avg", "min", "max"])
+        names = [one.name for one in functions.every() if isinstance(one, Aggregate)]
+        name = r.choice(names if r.random() < 0.5 else ["count", "sum", "avg", "min", "max"])
         kind = (
             "truth"
             if name in ("bool_and", "bool_or", "every")
@@ -222,7 +228,7 @@ class Statements:
         )
         if name in ("count", "min", "max", "any_value", "mode", "percentile_disc") or name.endswith("_agg"):
             kind = "any"
-        if name in SORTED - {"median"}:
+        if functions.get(name, Aggregate).is_within_group:
             fraction = "" if name == "mode" else r.choice(["0.9", "0", "ARRAY[0.25, 0.5]"])
             text = f"{name}({fraction}) WITHIN GROUP (ORDER BY {self[kind]}{r.choice(['', ' DESC'])})"
         elif name.endswith("_agg"):
@@ -233,7 +239,7 @@ class Statements:
                 else f"{name}({given} ORDER BY {{order}})"
             )
         else:
-            given = ", ".join([self[kind] for _ in range(AGGREGATES[name][1])])
+            given = ", ".join([self[kind] for _ in range(functions.get(name, Aggregate).most or 0)])
             text = f"{name}({r.choice(['', '', '', 'DISTINCT '])}{given})"
         text = "count(*)" if r.random() < 0.1 else text
         return text + (self.filled(" FILTER (WHERE {truth})") if r.random() < 0.15 else "")

@@ -1,5 +1,5 @@
-"""Write the pages of functions, types and errors. Descriptions come from the TOML files, results from running the
-examples."""
+"""Write the pages of functions, types and errors. Descriptions come from the TOML files and the records of
+functions, results from running the examples."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.values import Json, display, from_python, type_of
 from tools.reference import examples
+from tools.reference.functions import entries as of_subject
 from tools.reference.pages import HEAD, anchor, paragraph, section
 from tools.reference.statements import read_toml
 
@@ -30,13 +31,16 @@ def _table(*rows: Iterable[str]) -> str:
 
 
 def _result(connection: Any, select: str) -> str:
-    """Run a query, and format its single value or its error."""
+    """Run a query, and format its single column or its error."""
     try:
-        ((value,),) = connection.execute(select).fetchall()
+        values = [value for (value,) in connection.execute(select)]
     except Error as e:
         if e.sqlstate in (errors.NOT_SUPPORTED, errors.UNKNOWN_FUNCTION):
             return _NOT_YET
         return f"error [{e.sqlstate}](errors.md#{e.sqlstate.lower()})"
+    if len(values) > 1:
+        return ", ".join(_code(display(value)) for value in values)
+    [value] = values
     if isinstance(value, dict | list):
         value = Json.dump(value)
     kind = "INTERVAL" if isinstance(value, timedelta) else type_of(value).name
@@ -71,13 +75,14 @@ def functions() -> str:
         )
         scalars = [
             f"### {subject[0].upper()}{subject[1:]}\n\n{paragraph(text)}\n"
-            + _functions(connection, [e for e in entries["function"] if e["subject"] == subject])
+            + _functions(connection, of_subject(subject))
             for subject, text in entries["subjects"].items()
         ]
-        rows = _functions(connection, entries["rows"], ROWS)
+        rows = _functions(connection, of_subject("rows"), ROWS)
+        windows = _functions(connection, of_subject("windows"), f" FROM {entries['window_rows']}")
         connection.execute(f"USE {entries['namespace']}")
         connection.execute(f"PUT {entries['pairs']}")
-        aggregates = _functions(connection, entries["aggregate"], f" FROM {entries['namespace']}")
+        aggregates = _functions(connection, of_subject("aggregates"), f" FROM {entries['namespace']}")
     return (
         HEAD
         + "# Functions and operators\n\n"
@@ -107,14 +112,24 @@ def functions() -> str:
             ),
             aggregates,
         )
+        + "\n"
+        + section(
+            "windows",
+            "Window functions",
+            paragraph(
+                "They compute a value for each row from the other rows of its partition, which `OVER (…)` describes. "
+                f"An aggregate with `OVER` does the same. The examples read `{entries['window_rows']}`."
+            ),
+            windows,
+        )
     )
 
 
 def description(entry: dict[str, Any]) -> str:
     """Return the text of a function, with its other names."""
-    others = " and ".join(map(_code, entry.get("also", ())))
-    similar = ", ".join(map(_code, entry.get("similar", ())))
-    return f"{entry['text']}{others and f' Also called {others}.'}{similar and f' As in PostgreSQL: {similar}.'}"
+    *first, last = [*map(_code, entry.get("also", ()))] or [""]
+    others = f"{', '.join(first)} and {last}" if first else last
+    return f"{entry['text']} Also called {others}." if others else str(entry["text"])
 
 
 def _functions(connection: Any, entries: list[dict[str, Any]], source: str = "") -> str:

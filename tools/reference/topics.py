@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from kvql import errors
 from tools.reference import examples
+from tools.reference.functions import entries as of_subject
 from tools.reference.statements import ROOT, read_toml
 from tools.reference.tables import ROWS, description, results, sqlstates
 
@@ -31,10 +32,16 @@ def source() -> str:
 def _topics() -> Iterator[Topic]:
     functions, types, codes = read_toml("functions.toml"), read_toml("types.toml"), read_toml("errors.toml")
     with examples.connect() as connection:
-        for entry in functions["function"]:
+        for entry in [one for subject in functions["subjects"] for one in of_subject(subject)]:
             yield from _by_name("function", entry, *_described(connection, entry, entry["signature"]))
-        for entry in functions["rows"]:
+        for entry in of_subject("rows"):
             yield from _by_name("function", entry, *_described(connection, entry, entry["signature"], ROWS))
+        for entry in of_subject("windows"):
+            source = f" FROM {functions['window_rows']}"
+            heading, text, shown = _described(connection, entry, entry["signature"], source)
+            yield from _by_name(
+                "function", entry, heading, text, tuple(one.replace(" →", f"{source} →") for one in shown)
+            )
         for entry in types["type"]:
             names = (entry["name"].lower(), *entry["aliases"])
             entry["text"] = f"{entry['range'][0].upper()}{entry['range'][1:]}. {entry['text']}"
@@ -44,7 +51,7 @@ def _topics() -> Iterator[Topic]:
             yield "operator", tuple(map(str.lower, names)), *_described(connection, entry, entry["signs"])
         connection.execute(f"USE {functions['namespace']}")
         connection.execute(f"PUT {functions['pairs']}")
-        for entry in functions["aggregate"]:
+        for entry in of_subject("aggregates"):
             heading, text, shown = _described(connection, entry, entry["signature"], f" FROM {functions['namespace']}")
             yield from _by_name("aggregate", entry, heading, text, (f"PUT {functions['pairs']}", *shown))
     for entry in types["column"]:
@@ -61,7 +68,7 @@ def _topics() -> Iterator[Topic]:
 
 def _by_name(kind: str, entry: dict[str, Any], heading: str, text: str, shown: tuple[str, ...]) -> Iterator[Topic]:
     """Yield a topic for each name of a function."""
-    yield kind, (entry["name"], *entry.get("similar", ())), heading, text, shown
+    yield kind, (entry["name"],), heading, text, shown
     for name in entry.get("also", ()):
         yield kind, (name,), heading.replace(entry["name"], name), f"Another name for {entry['name']}.", shown
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Final, TextIO
 
-from kvql import ast
+from kvql import ast, functions
 from kvql.commands import COMMANDS
 from kvql.node import found
 from kvql.parser import parse_script
@@ -94,5 +94,5 @@ def _only_reads(statement: ast.Statement | None) -> bool:
         return not statement.analyze or _only_reads(statement.statement)
     if isinstance(statement, ast.Select):
         calls = {node.name.lower() for node in found(statement, ast.Call)}
-        return not writes_in_with(statement) and calls.isdisjoint(("nextval", "setval"))
+        return not writes_in_with(statement) and not any(map(functions.writes, calls))
     return statement is None or isinstance(statement, ast.DryRun) or type(statement).__name__ in _QUERIES

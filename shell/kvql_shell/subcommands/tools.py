@@ -9,12 +9,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-from kvql import ast, errors
 from kvql.errors import Error
 from kvql.files.positions import Positions
-from kvql.manual import functions
-from kvql.names import nearest
-from kvql.node import found
 from kvql.parser import Parsed, read_columns
 from kvql.parser.scripts import Reading
 from kvql.redaction import redact
@@ -24,6 +20,7 @@ from kvql_shell import exits
 from kvql_shell.display.output import Output
 from kvql_shell.scripts import sources
 from kvql_shell.session import Access
+from kvql_shell.subcommands import calls
 
 _ERRORS_MAX: Final = 1000
 
@@ -31,7 +28,7 @@ _ERRORS_MAX: Final = 1000
 
 
 def check(name: str, output: Output) -> int:
-    """Report every syntax error of a file and every function that does not exist. Return the exit code."""
+    """Report every syntax error of a file and every wrong call of a function. Return the exit code."""
     count = 0
     with sources.opener(name) as text:
         positions = Positions(text.chunks)
@@ -41,7 +38,7 @@ def check(name: str, output: Output) -> int:
                     output.info(f"NOTICE: after {count:,} errors, the rest of {text.name} is not checked")
                     break
                 if isinstance(parsed, Parsed):
-                    for mistake in _unknown_functions(parsed) if parsed.error is None else [parsed.error]:
+                    for mistake in calls.mistakes(parsed) if parsed.error is None else [parsed.error]:
                         count += 1
                         output.error(mistake, text.name, positions.at(parsed.span.start))
                 positions.release(parsed.span.start)
@@ -49,34 +46,6 @@ def check(name: str, output: Output) -> int:
             count += 1
             output.error(e, text.name)
     return exits.SYNTAX if count else exits.FINE
-
-
-_OF_CATALOG = (
-    "pg_", "_pg_", "current_", "has_", "to_reg", "regclass", "regtype", "regproc", "regnamespace", "regrole",
-    "version", "set_config", "format_type", "obj_description", "shobj_description", "col_description", "acldefault",
-)  # fmt: skip
-"""The beginnings of the functions about the session and the catalog, which have no help topics."""
-
-
-def _unknown_functions(parsed: Parsed) -> list[Error]:
-    """Return an error for each call of a function that does not exist."""
-    if "(" not in parsed.text:
-        return []
-    known = functions()
-    return [
-        errors.error(
-            errors.UNKNOWN_FUNCTION,
-            f"function {node.name} does not exist",
-            hint=f"did you mean {near}?" if (near := nearest(node.name, [*known])) else None,
-            span=node.span,
-            source=parsed.text,
-        )
-        for node in found(parsed.statement, ast.Call)
-        if node.name.isidentifier()
-        and node.name not in known
-        and node.name not in ("rollup", "cube")
-        and not node.name.lower().startswith(_OF_CATALOG)
-    ]
 
 
 # ── fmt ───────────────────────────────────────────────────────────────────────────────────────────────────────────────

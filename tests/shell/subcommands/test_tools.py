@@ -7,8 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from kvql_server.sql.expressions.library.aggregates import AGGREGATES
-from kvql_server.sql.expressions.library.functions import FUNCTIONS
+from kvql_server.sql.expressions.library import functions
 from kvql_shell.subcommands.tools import reformat
 
 from kvql.errors import Error
@@ -27,9 +26,35 @@ def test_check_reports_every_error(kvql: Kvql, tmp_path: Path) -> None:
     assert (done.returncode, done.stderr) == (0, "")
 
 
+def _shortest_call(function: functions.Function) -> str:
+    clause = " OVER ()" if isinstance(function, functions.WindowFunction) else ""
+    return f"{function.name}({', '.join(['a'] * function.least)}){clause}"
+
+
+def test_check_reports_wrong_calls(kvql: Kvql, tmp_path: Path) -> None:
+    right = [
+        "SELECT lag(n, 2) OVER w, count(*), mode() WITHIN GROUP (ORDER BY n) FROM t WINDOW w AS (ORDER BY n)",
+        "SELECT * FROM unnest([1], [2]), jsonb_to_record({}) AS r (a int) GROUP BY ROLLUP (a, b)",
+        "SELECT make_interval(days => 1), current_timestamp(3), age(a), pg_catalog.set_config('a', 'b', FALSE)",
+    ]
+    wrong = {
+        "SELECT upper(1, 2, 3)": "function upper takes 1 argument, not 3",
+        "SELECT coalesce()": "function coalesce takes at least 1 argument, not 0",
+        "SELECT lag() OVER ()": "function lag takes 1 to 3 arguments, not 0",
+        "SELECT lag(n)": "window function lag requires an OVER clause",
+        "SELECT upper(n) OVER ()": "OVER specified, but upper is not a window function or an aggregate",
+        "SELECT pg_nothing()": "function pg_nothing does not exist",
+    }
+    (tmp_path / "a.kvql").write_text(";\n".join([*right, *wrong]))
+    done = kvql("check", "a.kvql")
+    assert done.returncode == 4
+    assert [line.split(": ", 1)[1] for line in done.stderr.splitlines() if line.startswith("ERROR")] == [
+        *wrong.values()
+    ]
+
+
 def test_check_reports_unknown_functions(kvql: Kvql, tmp_path: Path) -> None:
-    calls = "".join(f"PUT a ({name}(1, 2));\n" for name in [*FUNCTIONS, "now"] if name.isidentifier())
-    calls += "".join(f"SELECT {name}(value);\n" for name in AGGREGATES)
+    calls = "".join(f"SELECT {_shortest_call(one)};\n" for one in functions.every() if one.name.isidentifier())
     (tmp_path / "a.kvql").write_text(calls + "SELECT key\nWHERE upperr(key) = 'A';\n")
     done = kvql("check", "a.kvql")
     assert done.returncode == 4

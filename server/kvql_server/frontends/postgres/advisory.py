@@ -8,14 +8,12 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections import Counter
-from functools import partial
 from itertools import product
 from time import monotonic
 from typing import Final, NamedTuple
 
 from kvql import errors
 from kvql_server.request.context import Call, Work
-from kvql_server.sql.expressions.library.signatures import INTEGER, define
 
 LOCKS_MAX: Final = 1_000
 _LOOK_S: Final = 0.02
@@ -46,6 +44,24 @@ class Locks:
             self._holders.add(self)
             return True
 
+    def carry_out(self, name: str, call: Call, key: tuple[int, ...]) -> bool | str:
+        """Compute the function with this name, such as ``pg_try_advisory_xact_lock_shared``."""
+        if not call.engine.abilities.is_only_server:
+            message = f"{name} is not supported on a store that several servers use at once"
+            raise errors.error(errors.NOT_SUPPORTED, message)
+        lock = _Lock(key, "shared" in name, "xact" in name)
+        if "unlock" in name:
+            was_held = lock in self.held
+            self.release(Counter([lock]))
+            return was_held
+        if len(self.held) + len(self.wanted) >= LOCKS_MAX:
+            raise errors.error(errors.LIMIT, f"a session has at most {LOCKS_MAX:,} advisory locks")
+        if "try" in name:
+            return self.take(lock)
+        if self.wanted or not self.take(lock):
+            self.wanted.append(lock)
+        return ""
+
     async def wait(self, work: Work, limit_s: float) -> None:
         """Take the wanted locks. ``limit_s`` is 0 if only the statement's time limit applies."""
         begun_s = monotonic()
@@ -67,30 +83,3 @@ class Locks:
     def release_all(self, *, of_transaction: bool = False) -> None:
         if self.held:
             self.release(Counter({one: n for one, n in self.held.items() if one.of_transaction == of_transaction}))
-
-
-def _carry_out(name: str, call: Call, *key: int) -> bool | str:
-    locks, lock = getattr(call.lane.group, "locks", None), _Lock(key, "shared" in name, "xact" in name)
-    if not isinstance(locks, Locks) or not call.statement.HasField("select") or call.statement.mode:
-        raise errors.error(errors.NOT_SUPPORTED, f"{name} is supported only in a SELECT on the PostgreSQL port")
-    if not call.engine.abilities.is_only_server:
-        raise errors.error(errors.NOT_SUPPORTED, f"{name} is not supported on a store that several servers use at once")
-    if "unlock" in name:
-        was_held = lock in locks.held
-        locks.release(Counter([lock]))
-        return was_held
-    if len(locks.held) + len(locks.wanted) >= LOCKS_MAX:
-        raise errors.error(errors.LIMIT, f"a session has at most {LOCKS_MAX:,} advisory locks")
-    if "try" in name:
-        return locks.take(lock)
-    if locks.wanted or not locks.take(lock):
-        locks.wanted.append(lock)
-    return ""
-
-
-_RESULTS: Final = {
-    "pg_advisory_lock": "void", "pg_advisory_xact_lock": "void", "pg_advisory_unlock": "boolean",
-    "pg_try_advisory_lock": "boolean", "pg_try_advisory_xact_lock": "boolean",
-}  # fmt: skip
-for (_stem, _result), _end in product(_RESULTS.items(), ("", "_shared")):
-    define(_stem + _end, _result, INTEGER, INTEGER, optional=1, takes_call=True)(partial(_carry_out, _stem + _end))

@@ -17,7 +17,6 @@ from kvql_server.frontends.redis.pairs import Message
 from kvql_server.frontends.shared.text import TextStatement
 from kvql_server.model.key_ranges import denied
 from kvql_server.request.context import Call
-from kvql_server.sql.expressions.library.signatures import TEXT, define, or_null
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
@@ -138,14 +137,3 @@ class Channels:
     def close(self, error: Error | None = None) -> None:
         self._remove(set(self._subscribed))
         self.session.connection.close(error)
-
-
-@define("pg_notify", "void", or_null(TEXT), or_null(TEXT), takes_call=True)
-def pg_notify(call: Call, channel: str | None, payload: str | None) -> str:
-    channels = getattr(call.lane.group, "channels", None)
-    if not isinstance(channels, Channels):
-        raise errors.error(errors.NOT_SUPPORTED, "pg_notify is supported only on the PostgreSQL port")
-    if call.lane.transaction is None and not call.statement.HasField("select"):  # it may be repeated after a conflict
-        raise errors.error(errors.NOT_SUPPORTED, "pg_notify in a statement that writes needs BEGIN and COMMIT")
-    channels.add("NOTIFY", channel or "", payload or "")
-    return ""

@@ -16,7 +16,7 @@ from kvql_server.sql.definitions.decoding import chained
 from kvql_server.sql.definitions.sources import Merged, Reference, Sources
 from kvql_server.sql.definitions.translation import Translation, type_named
 from kvql_server.sql.definitions.typed import JSONB, UNKNOWN, with_operands
-from kvql_server.sql.expressions.library.texts import quote_ident
+from kvql_server.sql.functions.texts import quote_ident
 
 Columns = list[tuple[str, SqlType]]
 """The names and types of the columns of a query."""

@@ -26,7 +26,7 @@ from kvql_server.sql.definitions.decoding import tree_of
 from kvql_server.sql.definitions.expressions import Expressions, Place
 from kvql_server.sql.definitions.queries import Queries, Table
 from kvql_server.sql.definitions.sources import Source, Sources
-from kvql_server.sql.expressions.library.texts import quote_ident
+from kvql_server.sql.functions.texts import quote_ident
 
 
 class Reader(NamedTuple):

@@ -20,7 +20,8 @@ from kvql_server.sql.definitions.expressions import Columns, Expressions, Place
 from kvql_server.sql.definitions.sources import Reference, Source, Sources
 from kvql_server.sql.definitions.translation import type_named
 from kvql_server.sql.definitions.typed import BIGINT, JSONB, TEXT, UNKNOWN, with_operands
-from kvql_server.sql.expressions.library.row_functions import ROW_FUNCTIONS
+from kvql_server.sql.expressions.library import functions
+from kvql_server.sql.expressions.library.functions import RowFunction
 
 
 class Table(NamedTuple):
@@ -298,7 +299,8 @@ class Queries:
     def _function(self, node: ast.TableFunction, place: Place) -> tuple[ast.TableFunction, Source]:
         call = with_operands(node.call, lambda one: self._expressions.rewritten(one, place))
         name = (node.alias or ast.Name(call.name)).text
-        own = ROW_FUNCTIONS[call.name].columns if call.name in ROW_FUNCTIONS else (call.name,)
+        function = functions.find(call.name)
+        own = (*function.columns,) if isinstance(function, RowFunction) and function.columns else (call.name,)
         types = [self._type(one) for one in call.arguments]
         if node.definitions:
             columns = [(one.name.text, type_named(one.type)) for one in node.definitions]

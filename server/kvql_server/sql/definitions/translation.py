@@ -34,7 +34,7 @@ from kvql_server.sql.definitions.typed import (
     is_quoted,
     with_operands,
 )
-from kvql_server.sql.expressions.library.aggregates import AGGREGATES, WINDOW_FUNCTIONS
+from kvql_server.sql.expressions.library import functions
 
 _ARITHMETIC: Final = ("+", "-", "*", "/", "%", "^")
 _EQUALITIES: Final = ("=", "<>", "IS DISTINCT FROM", "IS NOT DISTINCT FROM")
@@ -72,7 +72,7 @@ class Translation:
 
     def aggregates(self, node: ast.Expression) -> bool:
         """Return whether an expression has an aggregate or a window function."""
-        return any(one.name in AGGREGATES or one.over for one in found(node, ast.Call))
+        return any(functions.is_of(one.name, functions.Aggregate) or one.over for one in found(node, ast.Call))
 
     def doubt(self, node: ast.Expression, reason: str) -> ast.Expression:
         self.doubts.append(f"{short(unparse(node))} {reason}")
@@ -94,7 +94,7 @@ class _Changing(Translation):
             return node
         if isinstance(node, ast.Cast):
             return self.types.marked(node, type_named(node.type))
-        if isinstance(node, ast.Call) and (node.name in AGGREGATES or node.name in WINDOW_FUNCTIONS):
+        if isinstance(node, ast.Call) and _reads_many_rows(node):
             return self._aggregate(node)
         meant, read = self.types.result(node, self.source), self.types.result(node, self.reader)
         if meant is None:
@@ -315,7 +315,7 @@ class ToPostgres(_Changing):
         return ast.Case(tested, tuple(zip(tests, results, strict=False)), node.otherwise and results[-1])
 
     def _for_function(self, node: ast.Call) -> ast.Expression:
-        if node.name in AGGREGATES or node.name in WINDOW_FUNCTIONS:
+        if _reads_many_rows(node):
             return node
         on_numbers, on_texts = self._all_placed(node, NUMERIC), self._all_placed(node, TEXT)
         if (self.types.result(on_numbers, self.reader) or UNKNOWN).stored in (Type.DECIMAL, Type.FLOAT):
@@ -433,3 +433,7 @@ def _from_one(array: ast.Expression, position: ast.Expression) -> ast.Expression
         return length if position.value == -1 else chained(length, "-", ast.Literal(-position.value - 1))
     start = ast.Case(None, ((ast.Compare("<", position, ast.Literal(0)), length),), ast.Literal(0))
     return chained(chained(start, "+", position), "+", ast.Literal(1))
+
+
+def _reads_many_rows(call: ast.Call) -> bool:
+    return isinstance(functions.find(call.name), functions.Aggregate | functions.WindowFunction)

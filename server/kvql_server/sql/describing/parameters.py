@@ -10,12 +10,12 @@ from typing import Final, TypeAlias
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
-from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType, named
+from kvql.values.sql_types import SqlType, named
 from kvql_server.sql.describing import Column
-from kvql_server.sql.expressions.items import FILTER, HAS_OPERAND, Item
-from kvql_server.sql.expressions.library import signatures
-from kvql_server.sql.expressions.library.functions import FUNCTIONS
+from kvql_server.sql.expressions.items import FILTER, HAS_OPERAND, WITHIN_GROUP, Item
+from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.operand_types import OperandType, common, of_type
+from kvql_server.sql.expressions.library.signatures import ALTERNATIVE, Parameter
 from kvql_server.sql.expressions.trees import SUBQUERY, Node, Nodes, of_slot, reduced
 from kvql_server.sql.expressions.weights import COMPARISONS
 from kvql_server.sql.operators.base import Context
@@ -27,27 +27,6 @@ MARK: Final = (1 << 61) + secrets.randbits(60)
 
 _ALIKE: Final = COMPARISONS | {pb.OP_DISTINCT, pb.OP_IN, pb.OP_BETWEEN, pb.OP_JSON_ARRAY}
 _ARITHMETIC: Final = frozenset({pb.OP_ADD, pb.OP_SUBTRACT, pb.OP_MULTIPLY, pb.OP_DIVIDE, pb.OP_MODULO})
-_CHOICES: Final = frozenset({"coalesce", "nullif", "greatest", "least", "ifnull"})
-_ALIKE_CALLS: Final = _CHOICES | {"@>", "<@", "&&", "&", "|", "#", "array_cat", "mod", "generate_series"}
-_FIXED: Final = {
-    name: [SQL_TYPES.get(one) for one in types.split()]
-    for names, types in {
-        "-> ->> ?": "jsonb text",
-        "#> #>> #- ?| ?&": "jsonb text[]",
-        "jsonb_set jsonb_insert": "jsonb text[] jsonb bool",
-        "abs ceil ceiling floor sign": "float8",
-        "format_type col_description": "oid int4",
-        "obj_description": "oid name",
-        "ntile": "int4",
-        "nth_value generate_subscripts": "- int4",
-        "round trunc": "numeric int4",
-        "percentile_cont percentile_disc": "float8",
-        "setval": "text int8 bool",
-        "bool_and bool_or every": "bool",
-        "unnest": "text[]",
-    }.items()
-    for name in names.split()
-}
 
 
 class Parameters:
@@ -84,7 +63,7 @@ class Parameters:
                 waiting += [(one, wanted.element) for one in node.children]
             elif node.op == pb.OP_CASE:
                 waiting += [(node.children[at], wanted) for at in node.results]
-            elif node.name in _CHOICES or node.op in _ARITHMETIC or node.op == pb.OP_NEGATE:
+            elif _is_choice(node) or node.op in _ARITHMETIC or node.op == pb.OP_NEGATE:
                 waiting += [(one, wanted) for one in node.children]
 
     def infer(self, context: Context, root: Node) -> SqlType | None:
@@ -159,38 +138,29 @@ def _wanted(node: Node, operands: Operands) -> Operands:
     return [alike] * count if op in _ALIKE or op in _ARITHMETIC else ()
 
 
+def _is_choice(node: Node) -> bool:
+    """Return whether a node is a call whose result is one of its arguments."""
+    function = functions.find(node.name) if node.op == pb.OP_CALL and node.name.isidentifier() else None
+    return function is not None and all(one is ALTERNATIVE for one in function.signatures[0].parameters or [None])
+
+
 def _arguments(call: Node, operands: Operands) -> Operands:
-    name, count, alike = call.name, len(operands), _common(operands)
-    if name in _FIXED:
-        return _FIXED[name]
-    if name == "generate_series" and (alike is None or alike.category != "N"):
-        return [INT4] * count if alike is None else [*[_common(operands[:2]) or named("timestamptz")] * 2, INTERVAL]
-    if name in _ALIKE_CALLS:
-        return [alike] * count
-    if name in ("lag", "lead"):
-        return [None, INT4, *operands[:1]]
-    if name == "=>":
+    if call.name == "=>":
         return [None, named("float8") if call.children[0].value == "secs" else INT4]
-    if (function := FUNCTIONS.get(name)) is None:
-        return [JSONB] if name.startswith("json") and not name.endswith("agg") else ()
-    fitting = [
-        taken
-        for definition in function.definitions
-        if (taken := definition.taking(count)) is not None
-        and all(sql is None or sql.stored in one for sql, one in zip(operands, taken, strict=True))
-    ]
+    function = functions.find(call.name)
+    count = len(operands) + bool(call.step.flags & WITHIN_GROUP)
+    possible = [taken for one in (function.signatures if function else ()) if (taken := one.taking(count))]
+    if not possible:
+        return ()
+    parameters = next((taken for taken in possible if all(map(_fits, operands, taken))), possible[0])
+    alike = _common([sql for sql, parameter in zip(operands, parameters, strict=False) if parameter.is_alike])
     element = next((one.element for one in operands if one and one.element_oid), None)
-    out: list[SqlType | None] = []
-    for at, parameter in enumerate(fitting[0] if fitting else ()):
-        if at in function.json_at:
-            out.append(JSONB)
-        elif parameter.keys() >= signatures.VALUE.keys():
-            out.append(JSONB if not at and name.startswith("json") and "build" not in name else element)
-        elif parameter.get(Type.JSON) is signatures.ARRAY[Type.JSON]:
-            out.append(JSONB if name.startswith("json") else (element or TEXT).array)
-        else:
-            sql = OF_STORED[next(iter(parameter))]
-            if sql == INT8 and "advisory" not in name:
-                sql = named("oid") if not at and name.startswith("pg_") else INT4
-            out.append(INT8 if name == "pg_size_pretty" else sql)
-    return out
+    polymorphic = {"any": None, "anyelement": element, "anyarray": (element or TEXT).array}
+    return [
+        alike if one.is_alike and alike else polymorphic[one.sql] if one.sql in polymorphic else named(one.sql)
+        for one in parameters
+    ]
+
+
+def _fits(sql: SqlType | None, parameter: Parameter) -> bool:
+    return sql is None or sql.stored in parameter.accepts

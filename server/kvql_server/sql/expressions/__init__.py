@@ -6,10 +6,10 @@ them, and ``encoding`` writes steps. Apart from these and ``sql.costing``, no mo
 code, and what is known about its value before any row is read, such as its type. The class ``Scope`` finds out which
 column or field a name means.
 
-The module ``conditions`` translates comparisons and logic, and ``values`` all other operators and functions. The module
-``comparands`` converts the constants of comparisons, and ``fields`` reads fields of JSON values. The module
-``generated`` creates functions from the Python code, which process many pairs at
-once. These functions call those in ``runtime`` and ``library``.
+The module ``conditions`` translates comparisons and logic, ``calls`` functions, and ``values`` all other operators.
+The module ``comparands`` converts the constants of comparisons, and ``fields`` reads fields of JSON values.
+The module ``generated`` creates functions from the Python code, which process many pairs at once.
+These functions call those in ``runtime`` and ``library``.
 """
 
 from kvql_server.sql.expressions.builder import Builder

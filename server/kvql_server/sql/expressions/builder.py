@@ -20,7 +20,8 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.names import ROW_FUNCTIONS, SESSION_NAMES
+from kvql.functions import Kind, Volatility
+from kvql.names import SESSION_NAMES
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NESTING_MAX, Type, from_micros, type_of
@@ -28,7 +29,7 @@ from kvql.values.sql_types import SQL_TYPES, SqlType, named, spelling
 from kvql_server.catalog.records import Field
 from kvql_server.request.context import Call
 from kvql_server.sql.costing import count_steps
-from kvql_server.sql.expressions import conditions, own_order, quantifiers, runtime, traps, values
+from kvql_server.sql.expressions import calls, conditions, own_order, quantifiers, runtime, traps, values
 from kvql_server.sql.expressions.constants import Constants, Known
 from kvql_server.sql.expressions.decoding import nodes_of
 from kvql_server.sql.expressions.execution import execute
@@ -45,7 +46,6 @@ from kvql_server.sql.expressions.items import (
     malformed,
 )
 from kvql_server.sql.expressions.library import functions, glue, operators
-from kvql_server.sql.expressions.library.aggregates import AGGREGATES, WINDOW_FUNCTIONS
 from kvql_server.sql.expressions.library.environment import OWN, Rules, rules_of
 from kvql_server.sql.expressions.library.operand_types import (
     ANY_TYPE,
@@ -427,7 +427,7 @@ class Builder:
             item = own_order.applied(self, node.value, children[0])
         elif op == pb.OP_CALL:
             if has_labels := any(child.label for child in children):
-                children = values.in_order(self, node.name, children)
+                children = calls.in_order(self, node.name, children)
             item = self._by_rules(step, node.name, children, partial(self._call, node.name, step))
             self.needs_rows |= has_labels
         else:
@@ -642,36 +642,33 @@ class Builder:
     # ── calls ─────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _call(self, name: str, step: pb.Step, children: list[Item]) -> Item:
-        if name in AGGREGATES:
+        if name == "=>" and len(children) == 2 and children[0].kind is str:
+            return replace(children[1], label=children[0].value.lower())
+        function = functions.find(name)
+        if function is None:
+            raise calls.unknown(name)
+        if function.kind is Kind.AGGREGATE:
             raise errors.error(
                 errors.GROUPING,
                 f"aggregate functions are not allowed in {self.clause}",
                 hint="use HAVING for conditions on aggregates" if self.clause == "WHERE" else None,
             )
-        if name in ROW_FUNCTIONS:
+        if function.kind is Kind.ROWS:
             hint = f"write it after FROM, or in a subquery: EXISTS (SELECT 1 FROM {name}(…) AS item WHERE …)"
             raise errors.error(
                 errors.NOT_SUPPORTED, f"{name} returns rows and is not allowed in {self.clause}", hint=hint
             )
-        if name in WINDOW_FUNCTIONS:
+        if function.kind is Kind.WINDOW:
             hint = f"write {name}(…) OVER (ORDER BY …) in the list after SELECT"
             raise errors.error(errors.WINDOWING, f"window function {name} requires an OVER clause", hint=hint)
         if any(child.is_star for child in children) or step.flags & (DISTINCT | FILTER):
-            if name != "now" and name not in functions.FUNCTIONS:
-                raise values.unknown(name)
             what = f"{name}(*)" if any(c.is_star for c in children) else "FILTER" if step.flags & FILTER else "DISTINCT"
             raise errors.error(errors.SYNTAX, f"{what} specified, but {name} is not an aggregate function")
-        if name == "=>" and len(children) == 2 and children[0].kind is str:
-            return replace(children[1], label=children[0].value.lower())
-        if name in functions.NOW:
-            if children:
-                raise errors.error(errors.UNKNOWN_FUNCTION, f"function {name} takes 0 arguments, not {len(children)}")
-            return self.known(self.constants.derive(from_micros, self.constants.now))
         arguments = children
         if name == "timezone" and step.flags & AS_WRITTEN and children:
             arguments = [*children[:-1], replace(children[-1], type=children[-1].type.with_origin(Origin.LOCAL))]
-        item = values.call(self, name, arguments)
-        return self.folded(item, children) if children and name not in functions.VOLATILE else item
+        item = calls.call(self, name, arguments)
+        return self.folded(item, children) if children and function.volatility is not Volatility.VOLATILE else item
 
 
 def _names_objects(type_name: str) -> bool:
@@ -711,4 +708,4 @@ _HANDLERS: Final[dict[int, Handler]] = {**conditions.HANDLERS, **values.HANDLERS
 
 
 def _midnight(time: datetime) -> datetime:
-    return functions.date_trunc("day", time)
+    return time.replace(hour=0, minute=0, second=0, microsecond=0)

@@ -17,7 +17,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.decoding import nodes_of
 from kvql_server.sql.expressions.items import NEGATED, PLACE
-from kvql_server.sql.expressions.library.functions import TAKE_NULL
+from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.trees import Node
 
 TRUE, FALSE, NULL = 1, 2, 4
@@ -88,6 +88,6 @@ def _of_operand(node: Node, wanted: int) -> int:
     if op == pb.OP_IS_NULL:
         of_null, of_others = (FALSE, TRUE) if node.step.flags & NEGATED else (TRUE, FALSE)
         return (NULL if wanted & of_null else 0) | (TRUE | FALSE if wanted & of_others else 0)
-    if op in _TAKE_NULL or (op == pb.OP_CALL and node.name in TAKE_NULL):
+    if op in _TAKE_NULL or (op == pb.OP_CALL and (function := functions.find(node.name)) and function.takes_null):
         return ANY
     return _strict(wanted)

@@ -87,22 +87,14 @@ def _is_utc(zone: Any) -> bool:
     return isinstance(zone, str) and zone.upper().removeprefix("ETC/") in ("UTC", "GMT")
 
 
-def of_call(builder: Builder, name: str, operands: Sequence[Item]) -> list[Item]:
-    """Return the arguments of a function, with the checks that it needs."""
-    first, *rest = operands or [builder.constant(None)]
-    if rest and (
-        name.startswith("regexp_") or (name == "substring" and len(rest) == 1 and rest[0].types == {Type.TEXT})
-    ):
-        return [*regex(builder, first, rest[0]), *rest[1:]]
-    if name in ("concat", "concat_ws", "format"):
-        as_text(builder, operands)
-    elif name == "timezone" and (first.known is None or not builder.constants.derive(_is_utc, first.known).value):
-        [time] = rest
+def at_zone(builder: Builder, zone: Item, time: Item) -> list[Item]:
+    """Return the arguments of AT TIME ZONE, with a check for times that PostgreSQL would read as local."""
+    if zone.known is None or not builder.constants.derive(_is_utc, zone.known).value:
         if time.type.origin is Origin.LOCAL:
             note(builder, _ZONE.message, _ZONE.hint or "")
         elif Type.TEXT in time.types and not time.is_constant:
-            return [first, _wrapped(time, f"{builder.bind(_without_zone)}({time.code}, skipped)")]
-    return [*operands]
+            return [zone, _wrapped(time, f"{builder.bind(_without_zone)}({time.code}, skipped)")]
+    return [zone, time]
 
 
 def _beside_blank(value: Any, skipped: Skipped) -> Any:

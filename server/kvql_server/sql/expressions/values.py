@@ -1,23 +1,19 @@
-"""Translate operators and functions that compute a value to Python code: arithmetic, casts, function calls, CASE and
-JSON."""
+"""Translate operators that compute a value to Python code: arithmetic, casts, CASE and JSON."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
 from datetime import datetime
 from functools import lru_cache, partial
-from importlib import import_module
 from itertools import product
 from typing import TYPE_CHECKING, Any, Final
 
-from kvql import errors
-from kvql.names import nearest, short
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Json, Type, from_micros
+from kvql.values import Json, Type
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import Field
-from kvql_server.sql.expressions import branches, comparands, conditions, own_order, traps
+from kvql_server.sql.expressions import branches, comparands, conditions, traps
 from kvql_server.sql.expressions.items import (
     AS_WRITTEN,
     HAS_ELSE,
@@ -29,19 +25,9 @@ from kvql_server.sql.expressions.items import (
     deepest,
     malformed,
 )
-from kvql_server.sql.expressions.library import (
-    aggregates,
-    arrays,
-    casts,
-    documents,
-    functions,
-    operators,
-    origins,
-    row_functions,
-)
+from kvql_server.sql.expressions.library import arrays, casts, operators
 from kvql_server.sql.expressions.library.glue import glue
 from kvql_server.sql.expressions.library.operand_types import (
-    ANY_TYPE,
     AS_JSON_TYPE,
     FIELD_TYPE,
     MEMBER_TYPE,
@@ -49,7 +35,6 @@ from kvql_server.sql.expressions.library.operand_types import (
     Origin,
     exactly,
     of_type,
-    united,
 )
 from kvql_server.sql.expressions.library.readings import ANY, NUMBERS, Types, time_in
 from kvql_server.sql.expressions.library.types import of as record_of
@@ -247,205 +232,6 @@ def declared(builder: Builder, item: Item, field: Field) -> Item:
     convert = builder.bind(casts.caster(field.type, ()))
     path = None if item.location is None or item.location[0] != "e.value" else item.location[1]
     return Item(f"{convert}({item.code})", item.depth + 1, own, raw=item.raw, declared=path)
-
-
-# ── functions ─────────────────────────────────────────────────────────────────────────────────────────────────────
-
-
-def exists(name: str) -> bool:
-    """Return whether the builder knows a call with this name. Load the functions that few statements need."""
-    if name not in functions.FUNCTIONS and name not in functions.NOW:
-        import_module("kvql_server.sql.expressions.library.sequences")
-        import_module("kvql_server.sql.session_functions")
-    return name in functions.FUNCTIONS or name in functions.NOW or name == "=>"
-
-
-def call(builder: Builder, name: str, operands: list[Item]) -> Item:
-    """Translate a function call in an expression to Python code. Raise error 42883 if no such function takes this
-    number of arguments."""
-    function = functions.FUNCTIONS.get(name) if exists(name) else None
-    if function is None:
-        raise unknown(name)
-    if function.takes_call:
-        if builder.call is None:
-            raise errors.error(errors.NOT_SUPPORTED, f"{name} is not supported in {builder.clause}")
-        function, builder.needs_rows, builder.constants.is_reusable = function.bound(builder.call), True, False
-    if name == "pg_sleep":
-        builder.extra += 10**9  # so costly that a thread computes each row
-    if name == "age" and len(operands) == 1:
-        operands = [builder.known(builder.constants.derive(_today, builder.constants.now)), *operands]
-    count = len(operands)
-    if count < function.least or (function.most is not None and count > function.most):
-        if function.most is None:
-            wanted = f"at least {function.least}"
-        else:
-            wanted = f"{function.least}" if function.least == function.most else f"{function.least} to {function.most}"
-        plural = "" if wanted == "1" else "s"
-        raise errors.error(errors.UNKNOWN_FUNCTION, f"function {name} takes {wanted} argument{plural}, not {count}")
-    if name in _ARRAYS_AT and len(operands) == 2 and (code := _with_fitted_array(builder, name, operands)):
-        result = origins.of_call(name, function.types([ANY_TYPE, ANY_TYPE]), [])
-        return Item(code, 1, result)
-    if name == "abs":
-        operands = [comparands.as_days(builder, operands[0])]
-    operands = traps.of_call(builder, name, operands)
-    operands = [comparands.as_json(builder, o) if at in function.json_at else o for at, o in enumerate(operands)]
-    if name == "pg_typeof" and (sql := operands[0].type.sql) is not None:
-        return builder.constant(sql.title)
-    if name == "->":
-        return replace(index(builder, *operands), type=MEMBER_TYPE)
-    if name == "->>":
-        # read the field as ``->`` does, so that a document is decoded once, and a misspelt name gets its notice
-        field = index(builder, *operands)
-        return Item(f"{builder.bind(arrays.text_of)}({field.code})", field.depth + 1, exactly(Type.TEXT))
-    if name == "coalesce":
-        return _coalesce(builder, branches.prepared(builder, operands))
-    if name == "nullif":
-        return _nullif(builder, *operands)
-    if name in ("greatest", "least"):
-        met = branches.checked(builder, comparands.meet_all(builder, operands))
-        compute = builder.bind(own_order.choosing(builder, builder.checked(function.call), met))
-        return branches.one_of(builder, f"{compute}({comparands.arguments(builder, met)})", deepest(met, 3), met)
-    compute = builder.bind(builder.checked(function.call))
-    if name == "json_contains":
-        operands = [operands[0], comparands.item_of(builder, operands[1])]
-    arguments = builder.spread([o.code for o in operands])
-    types = [operand.type for operand in operands]
-    result = origins.of_call(name, function.types(types), types)
-    item = Item(f"{compute}({arguments})", deepest(operands, 3), result)
-    if result.origin is Origin.MEMBER and name != "jsonb_path_query_first":
-        item.raw = f"{builder.bind(documents.member_at)}({builder.bind(function.call)}, {arguments})"
-    elif name in ("json_typeof", "jsonb_typeof") and (
-        operands[0].raw or types[0].origin in (Origin.JSON_ITEM, Origin.JSON_NULL)
-    ):
-        # only these show the difference between JSON's null and an absent value
-        value = builder.name("t")
-        of_value = f"{builder.bind(function.call)}(present({value}))"
-        item.code = f"('null' if ({value} := {operands[0].raw or operands[0].code}) is None else {of_value})"
-    return item
-
-
-def in_order(builder: Builder, name: str, operands: list[Item]) -> list[Item]:
-    """Put the arguments that are written ``name => value`` at their positions, and fill the gaps with defaults."""
-    defaults = functions.PARAMETERS.get(name, {})
-    names, given = [*defaults], dict[int, Item]()
-    for at, item in enumerate(operands):
-        if item.label and item.label not in names:
-            hint = f"its parameters are {', '.join(names)}" if names else "give its arguments without names"
-            raise errors.error(
-                errors.UNKNOWN_FUNCTION, f"function {short(name)} has no parameter {short(item.label)}", hint=hint
-            )
-        if not item.label and at and operands[at - 1].label:
-            raise errors.error(errors.SYNTAX, "positional argument cannot follow named argument")
-        if given.setdefault(names.index(item.label) if item.label else at, item) is not item:
-            raise errors.error(errors.SYNTAX, f"argument {item.label} is given more than once")
-    for at in range(max(given)):
-        if at not in given and defaults[names[at]] is None:
-            raise errors.error(errors.UNKNOWN_FUNCTION, f"function {name} needs its argument {names[at]}")
-    return [
-        replace(given[at], label="") if at in given else builder.constant(defaults[names[at]])
-        for at in range(max(given) + 1)
-    ]
-
-
-_ARRAYS_AT: Final = {
-    **dict.fromkeys(("@>", "<@", "&&", "array_cat"), (1, 0)),
-    **dict.fromkeys(("array_append", "array_position", "array_remove"), (0,)),
-    "array_prepend": (1,),
-}
-"""For functions that compare or join items, the positions of their arrays."""
-
-
-def _with_fitted_array(builder: Builder, name: str, operands: list[Item]) -> str:
-    """Return the code of a call if one argument is a constant array whose items get the type of the other one."""
-    for at in _ARRAYS_AT[name]:
-        other = operands[1 - at]
-        if (fitted := comparands.beside_array(builder, operands[at], other)) is not None:
-            compute, arguments = functions.FUNCTIONS[name].call, f"v, {fitted}" if at else f"{fitted}, v"
-            return builder.function(f" v = {other.code}\n return {builder.bind(compute)}({arguments})")
-    return ""
-
-
-def _today(now: int) -> datetime:
-    return functions.date_trunc("day", from_micros(now))
-
-
-def _nullif(builder: Builder, value: Item, other: Item) -> Item:
-    """Translate ``nullif``. It compares as ``=`` does, but a text that is no value of the type is just not equal."""
-    was_lenient, builder.is_lenient = builder.is_lenient, True
-    both = comparands.meet(builder, (value, other))
-    builder.is_lenient = was_lenient
-    left = builder.name("t")
-    first = "" if both[0].code != value.code else f"({left} := {value.code})"
-    code = f"(None if {conditions.equality(builder, 'equal', both, first)} else {left if first else value.code})"
-    return Item(code, deepest(both, 6), united([value.type]))
-
-
-def _coalesce(builder: Builder, operands: Sequence[Item]) -> Item:
-    """Translate ``coalesce`` to Python code. It returns the first value that is not NULL, and the values after it are
-    not computed."""
-    if len(operands) > PIECE:
-        pieces = [_coalesce(builder, operands[at : at + PIECE]) for at in range(0, len(operands), PIECE)]
-        return _coalesce(builder, pieces)
-    *first, last = operands
-    if len(operands) <= WIDE:
-        code = last.code
-        for operand in reversed(first):
-            left = builder.name("t")
-            code = f"({left} if ({left} := {operand.code}) is not None else {code})"
-        return branches.one_of(builder, code, deepest(operands) + len(operands), operands)
-    lines = [f" if (t := {o.code}) is not None: return t" for o in first]
-    return branches.one_of(builder, builder.function("\n".join([*lines, f" return {last.code}"])), 1, operands)
-
-
-def unknown(name: str) -> errors.Error:
-    if name in row_functions.ROW_FUNCTIONS:
-        hint = f"write it as a source: FROM orders, {name}(…) AS item"
-        return errors.error(errors.UNKNOWN_FUNCTION, f"function {name} returns rows, not a value", hint=hint)
-    shown = name if name.isidentifier() and len(name) <= 64 else "of that name"
-    known = [
-        *filter(str.isidentifier, functions.FUNCTIONS),
-        *aggregates.AGGREGATES,
-        *row_functions.ROW_FUNCTIONS,
-        "now",
-    ]
-    near = _OTHER_NAMES.get(name) or nearest(name, known)
-    advice = _ELSEWHERE.get(name) or (near and f"did you mean {near}?")
-    return errors.error(errors.UNKNOWN_FUNCTION, f"function {shown} does not exist", hint=advice)
-
-
-_OTHER_NAMES: Final = {
-    other: name
-    for name, others in {
-        "coalesce": "ifnull isnull nvl",
-        "length": "len",
-        "string_agg": "group_concat listagg",
-        "date_part": "datepart",
-        "to_char": "strftime date_format",
-        "to_timestamp": "from_unixtime strptime str_to_date",
-        "random": "rand",
-        "strpos": "instr locate charindex",
-        "gen_random_uuid": "uuid",
-        "now": "getdate",
-        "array_agg": "json_group_array",
-        "any_value": "first last",
-        "regexp_substr": "regexp_extract",
-        "string_to_array": "split",
-    }.items()
-    for other in others.split()
-}
-"""The names that functions have in other SQL systems, each with its name in KVQL."""
-_ELSEWHERE: Final = {
-    **{unit: f"write extract({unit} FROM …)" for unit in ("year", "month", "week", "day", "hour", "minute", "second")},
-    **dict.fromkeys(
-        ("contains", "array_contains", "list_contains"),
-        "json_contains(tags, 'new') is true if the array tags has this item",
-    ),
-    **dict.fromkeys(("if", "iif"), "write CASE WHEN … THEN … ELSE … END"),
-    **dict.fromkeys(("json_extract", "json_value"), "write the path of the field, such as value.address.city"),
-    **dict.fromkeys(("datediff", "date_diff"), "subtract the times: extract(day FROM a - b)"),
-    **dict.fromkeys(("dateadd", "date_add"), "add an interval: t + INTERVAL '1 month'"),
-}
-"""Hints for functions that other SQL systems have."""
 
 
 # ── CASE ──────────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -12,7 +12,8 @@ from kvql.errors import Error
 from kvql_server.engines.peers import Summary
 from kvql_server.request.context import PIECE_ROWS
 from kvql_server.request.memory import Memory, Overflow
-from kvql_server.sql.expressions.library.aggregates import Accumulator, make
+from kvql_server.sql.expressions.library import functions
+from kvql_server.sql.expressions.library.accumulators import Accumulator
 from kvql_server.sql.expressions.trees import Node, Slot, blamed
 from kvql_server.sql.operators.base import Batches, Operator, columnar, peeked
 from kvql_server.sql.operators.batches import Batch
@@ -42,6 +43,14 @@ class Call(NamedTuple):
     @property
     def reads(self) -> list[Slot]:
         return [*self.arguments, *([self.condition] if self.condition else []), *[key.slot for key in self.order]]
+
+    @property
+    def aggregate(self) -> functions.Aggregate:
+        return functions.get(self.name, functions.Aggregate)
+
+    def start(self) -> Accumulator:
+        """Return the state of an aggregate for one group."""
+        return self.aggregate.start(is_distinct=self.is_distinct)
 
     def values(self, batch: Batch) -> Sequence[Any]:
         """Return what an accumulator takes for each row."""
@@ -98,7 +107,7 @@ def _refusal(calls: Sequence[Call], batch: Batch) -> Error | None:
     for call in calls:
         values = call.values(batch)
         try:
-            make(call.name, False).add_many(
+            call.aggregate.start().add_many(
                 list(values if call.condition is None else compress(values, batch[call.condition]))
             )
         except Error as e:
@@ -245,7 +254,7 @@ class Aggregate(Operator):
             first = batch.take([found[key][0] for key in new], self.carried)
             self.memory.take(first.weight(self.carried) + len(new) * _GROUP_BYTES * (1 + len(self.calls)))
             for key, values in zip(new, first.rows(self.carried), strict=True):
-                groups[key] = [values, *[[] if one.order else make(one.name, one.is_distinct) for one in self.calls]]
+                groups[key] = [values, *[[] if one.order else one.start() for one in self.calls]]
         return [(groups[key], rows) for key, rows in found.items()]
 
     async def _add(self, batch: Batch, groups: list[tuple[list[Any], Sequence[int]]]) -> None:
@@ -266,7 +275,7 @@ class Aggregate(Operator):
     async def _result(self, call: Call, state: Any) -> Any:
         if not call.order:
             return call.result_of(state)
-        accumulator = make(call.name, call.is_distinct)
+        accumulator = call.start()
         async for some in in_order(state, False, self.work):
             call.add(accumulator, [value for _, value in some], self.memory)
         return call.result_of(accumulator)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TypeAlias
 
-from kvql_server.sql.expressions.library.aggregates import make
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.aggregation import Aggregate
 from kvql_server.sql.operators.base import Batches, Operator
@@ -50,6 +49,6 @@ class GrandTotals(Operator):
             missing = []
             yield batch
         for keys in missing:
-            values = {call.result: make(call.name, call.is_distinct).result() for call in self._calls} | dict(keys)
+            values = {call.result: call.start().result() for call in self._calls} | dict(keys)
             row = ONE_ROW if self._outer is None else self._outer.rows[0]
             yield row.beside({slot: [value] for slot, value in values.items()})

@@ -24,6 +24,7 @@ from kvql_server.catalog.records import Index
 from kvql_server.request.context import PIECE_ROWS
 from kvql_server.request.memory import Memory, Overflow
 from kvql_server.sql.expressions import text as sql
+from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.readings import time_in
 from kvql_server.sql.expressions.traps import searched
 from kvql_server.sql.expressions.trees import Node, Slot, blamed
@@ -557,7 +558,8 @@ class Expand(Join):
         is_converted = Type.JSON not in item.type.stored  # the items of an array of SQL get its type
         keeps_null = item.type.is_json and self.context.dialect.has_json_scalars
         is_converted |= keeps_null and function.node.name == "unnest"
-        if function.node.name in ("unnest", "json_array_elements", "jsonb_array_elements") and not is_converted:
+        record = functions.find(function.node.name)
+        if record is not None and record.kernel == "items_of" and not is_converted:
             wishes = self.context.fields_of(item, "") or [("",)] * (item in self.carried)
             found = await joining.items_of(columns[0], item, self.ordinality, wishes, work, keeps_null=keeps_null)
             if found is not None:

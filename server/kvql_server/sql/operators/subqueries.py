@@ -12,11 +12,10 @@ from decimal import Decimal
 from typing import Any, Final, cast
 
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Json, Type
+from kvql.values import Json
 from kvql_server.request.context import Work
-from kvql_server.sql.expressions.library.aggregates import make
-from kvql_server.sql.expressions.library.operand_types import TRUTH_TYPE, exactly
-from kvql_server.sql.expressions.library.origins import of_call
+from kvql_server.sql.expressions.library import functions
+from kvql_server.sql.expressions.library.operand_types import TRUTH_TYPE
 from kvql_server.sql.expressions.subquery_results import Failure, Members
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.base import Batches, Operator, columnar, peeked
@@ -56,9 +55,10 @@ class Subquery:
     def slot(self) -> Slot:
         """Return a new slot for the results."""
         context = self.last.context
-        if self.use in (pb.OP_EXISTS, pb.OP_ARRAY_OF):
-            array = of_call("array_agg", exactly(Type.JSON), [one.type for one in self.columns])
-            return context.slot(TRUTH_TYPE if self.use == pb.OP_EXISTS else array)
+        if self.use == pb.OP_EXISTS:
+            return context.slot(TRUTH_TYPE)
+        if self.use == pb.OP_ARRAY_OF:
+            return context.slot(functions.get("array_agg", functions.Aggregate).result_type([self.columns[0].type]))
         slot = context.like(self.columns[0])
         slot.is_checked, slot.columns = self.use == pb.OP_SUBQUERY, self.columns if self.use == pb.OP_ROWS else ()
         slot.name = ""
@@ -141,7 +141,7 @@ async def result_of(use: int, rows: list[tuple[Any, ...]], work: Work) -> Any:
     if use == LATERAL:
         return rows
     if use == pb.OP_ARRAY_OF:
-        array = make("array_agg", False)
+        array = functions.get("array_agg", functions.Aggregate).start()
         async for some in work.pieces(rows):
             array.add_many([value for (value,) in some])
         return array.result() or Json("[]")

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from datetime import timedelta
-from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from kvql import errors
 from kvql.errors import Error
 from kvql_server.request.context import PIECE_ROWS
 from kvql_server.request.memory import Memory, weight
-from kvql_server.sql.expressions.library import operators
-from kvql_server.sql.expressions.library.aggregates import KEEPS_ORDER, make
+from kvql_server.sql.expressions.library import functions, operators
 from kvql_server.sql.expressions.library.ordering import Descending, order_key
 from kvql_server.sql.expressions.library.readings import time_in
 from kvql_server.sql.expressions.trees import Slot, blamed
@@ -216,10 +213,11 @@ class Window(Operator):
         return out
 
     async def _column(self, call: Call, frame: Frame, batch: Batch, partitions: list[list[int]]) -> list[Any]:
-        function, memory = _FUNCTIONS.get(call.name), self.memory.part()
+        record, memory = functions.find(call.name), self.memory.part()
+        function = record.of_partition if isinstance(record, functions.WindowFunction) else None
         # a frame that reaches to the last row grows from there, unless the order of the values matters
         backwards = frame.end == End(FOLLOWING) and frame.start != End(PRECEDING)
-        backwards = backwards and function is None and call.name not in KEEPS_ORDER
+        backwards = backwards and function is None and not call.aggregate.keeps_order
         out: list[Any] = []
         steps, last = 0, None
         try:
@@ -249,7 +247,7 @@ def _folded(rows: Partition, call: Call, frame: Frame, memory: Memory, backwards
         if accumulator is None or (start, end) != (low, high):
             if accumulator is None or (end != high or start > low if backwards else start != low or end < high):
                 memory.free()
-                accumulator, low, high = make(call.name, call.is_distinct), *(2 * [end if backwards else start])
+                accumulator, low, high = call.start(), *(2 * [end if backwards else start])
             first, last = (start, low) if backwards else (high, end)
             for at in range(first, last, PIECE_ROWS):
                 until = min(at + PIECE_ROWS, last)
@@ -264,59 +262,3 @@ def _folded(rows: Partition, call: Call, frame: Frame, memory: Memory, backwards
                     yield _PAUSE
             low, high, result = start, end, call.result_of(accumulator)
         yield result
-
-
-def _whole(value: Any, name: str, *, is_positive: bool) -> int:
-    if type(value) is Decimal and value == value.to_integral_value():
-        value = int(value)
-    if type(value) is not int or (is_positive and value < 1):
-        wanted = "an integer greater than zero" if is_positive else "an integer"
-        raise errors.error(errors.INVALID, f"argument of {name} must be {wanted}")
-    return value
-
-
-def _ntile(rows: Partition, call: Call, frame: Frame) -> Iterator[Any]:
-    given, count = rows.batch[call.arguments[0]][rows.start], rows.end - rows.start
-    if given is None:
-        yield from [None] * count
-        return
-    size, larger = divmod(count, _whole(given, "ntile", is_positive=True))
-    for at in range(count):
-        yield 1 + (at // (size + 1) if at < larger * (size + 1) else (at - larger) // size)
-
-
-def _shifted(rows: Partition, call: Call, frame: Frame) -> Iterator[Any]:
-    values, *more = [rows.batch[slot] for slot in call.arguments]
-    sign = 1 if call.name == "lead" else -1
-    for row in range(rows.start, rows.end):
-        if more and more[0][row] is None:
-            yield None
-            continue
-        other = row + sign * (_whole(more[0][row], call.name, is_positive=False) if more else 1)
-        yield values[other] if rows.start <= other < rows.end else more[1][row] if len(more) > 1 else None
-
-
-def _picked(rows: Partition, call: Call, frame: Frame) -> Iterator[Any]:
-    values, *more = [rows.batch[slot] for slot in call.arguments]
-    for row, group in rows.rows():
-        start, end = rows.frame(frame, row, group)
-        other = end - 1 if call.name == "last_value" else start
-        if more:
-            other = end if more[0][row] is None else start + _whole(more[0][row], call.name, is_positive=True) - 1
-        yield values[other] if start <= other < end else None
-
-
-def _ranked(rank: Callable[[Partition, int, int], Any]) -> Callable[[Partition, Call, Frame], Iterator[Any]]:
-    return lambda rows, call, frame: (rank(rows, row, group) for row, group in rows.rows())
-
-
-_FUNCTIONS: Final[dict[str, Callable[[Partition, Call, Frame], Iterator[Any]]]] = {
-    "row_number": _ranked(lambda p, row, group: row - p.start + 1),
-    "rank": _ranked(lambda p, row, group: p.peers[group] - p.start + 1),
-    "dense_rank": _ranked(lambda p, row, group: group + 1),
-    "percent_rank": _ranked(lambda p, row, group: (p.peers[group] - p.start) / max(1, p.end - p.start - 1)),
-    "cume_dist": _ranked(lambda p, row, group: (p.peers[group + 1] - p.start) / (p.end - p.start)),
-    "ntile": _ntile,
-    **dict.fromkeys(("lag", "lead"), _shifted),
-    **dict.fromkeys(("first_value", "last_value", "nth_value"), _picked),
-}

@@ -9,13 +9,13 @@ from typing import Any, Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.names import RESERVED, ROW_FUNCTIONS, exact
+from kvql.functions import Volatility
+from kvql.names import RESERVED, exact
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.decoding import nodes_of, nodes_with
 from kvql_server.sql.expressions.items import OR_FIELD, malformed
 from kvql_server.sql.expressions.library import functions
-from kvql_server.sql.expressions.library.aggregates import AGGREGATES
 from kvql_server.sql.expressions.scope import ARRAY
 from kvql_server.sql.expressions.trees import (
     AGGREGATE,
@@ -42,8 +42,6 @@ _PARENTS: Final[dict[int, tuple[int, ...]]] = {
     pb.OP_WINDOW: (pb.OP_CALL,),
     pb.OP_FRAME_END: (pb.OP_WINDOW,),
 }
-_OF_ROWS: Final = ("to_json", "to_jsonb", "json_agg", "jsonb_agg", "_object_agg", "_build_object")
-"""The endings of the names of functions that make JSON. They are usually called with the name of a source."""
 _REFUSED: Final = {
     AGGREGATE: (errors.GROUPING, "aggregate functions"),
     WINDOW: (errors.WINDOWING, "window functions"),
@@ -113,11 +111,9 @@ class Binder:
             self._builder.constants.is_reusable &= not mark_negated(nodes)
         inside: set[Node] = set()
         for node in reversed(nodes) if groups else ():
-            if node in inside or (node.name in AGGREGATES and node.op == pb.OP_CALL):
+            if node in inside or isinstance(_function(node), functions.Aggregate):
                 inside.update(node.children)
-        rows = {
-            one for node in nodes if node.name.endswith(_OF_ROWS) and node.op == pb.OP_CALL for one in node.children
-        }
+        rows = {one for node in nodes if (own := _function(node)) and own.takes_source for one in node.children}
         trees: dict[Node, Node] = {}
         self.bound.append(bound := Bound(expression, base, {}))
         for at, node in enumerate(nodes):
@@ -208,12 +204,19 @@ def _not_all(node: Node, names: Names) -> Node:
         raise blamed(e, node) from None
 
 
+def _function(node: Node) -> functions.Function | None:
+    return functions.find(node.name) if node.op == pb.OP_CALL else None
+
+
 def _kind(call: Node) -> int:
     if call.step.clauses and call.children[-1].op == pb.OP_WINDOW:
         return WINDOW
-    if call.name in AGGREGATES:
+    function = _function(call)
+    if isinstance(function, functions.Aggregate):
         return AGGREGATE
-    return ROWS if call.name in ROW_FUNCTIONS else VOLATILE if call.name in functions.VOLATILE else 0
+    if isinstance(function, functions.RowFunction):
+        return ROWS
+    return VOLATILE if function is not None and function.volatility is Volatility.VOLATILE else 0
 
 
 def refuse(nodes: Sequence[Node], kinds: int, clause: str) -> None:

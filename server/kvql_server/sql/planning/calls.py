@@ -5,15 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from datetime import timedelta
 from decimal import Decimal
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.functions import Kind, takes
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import named
 from kvql_server.engines.peers import Grouping
-from kvql_server.sql.expressions import own_order, values
+from kvql_server.sql.expressions import own_order
+from kvql_server.sql.expressions.calls import unknown
 from kvql_server.sql.expressions.items import (
     DESCENDING,
     DISTINCT,
@@ -24,9 +26,8 @@ from kvql_server.sql.expressions.items import (
     WITHIN_GROUP,
     malformed,
 )
-from kvql_server.sql.expressions.library import casts, origins
-from kvql_server.sql.expressions.library.aggregates import AGGREGATES, SORTED, WINDOW_FUNCTIONS, result_type
-from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, OperandType, exactly, of_type
+from kvql_server.sql.expressions.library import casts, functions
+from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, of_type
 from kvql_server.sql.expressions.library.types import of as record_of
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, WINDOW, Node, Slot, blamed, walk
 from kvql_server.sql.operators import windows
@@ -40,13 +41,6 @@ from kvql_server.sql.planning.binding import refuse
 from kvql_server.sql.planning.flow import Flow
 from kvql_server.sql.planning.names import Names, Nest, Pairs
 from kvql_server.sql.reading.pushdown import Pushed, is_copied
-
-_CHOOSING: Final = frozenset({"min", "max", "mode", "percentile_disc"})
-"""The aggregates that choose one of their values by its order."""
-_TAKING_JSON: Final = frozenset({
-    "any_value", "count", "json_agg", "json_object_agg", "jsonb_agg", "jsonb_object_agg", "mode", "percentile_disc",
-})  # fmt: skip
-"""The aggregates for which JSON's null is a value."""
 
 
 def calls_in(nodes: Iterable[Node], kind: int) -> list[Node]:
@@ -240,13 +234,8 @@ def _check_grouped(nodes: Sequence[Node], grouped: set[int], carried: frozenset[
     """Raise 42803 for a column that is neither in GROUP BY nor inside an aggregate. An unknown function around it
     may be a misspelt aggregate, and gets its own error."""
     for node in walk(nodes, lambda one: one.identity not in grouped and not one.kind & AGGREGATE):
-        if (
-            node.op == pb.OP_CALL
-            and not node.kind
-            and not values.exists(node.name)
-            and node.name not in ("now", "grouping")
-        ):
-            raise blamed(values.unknown(node.name), node)
+        if node.op == pb.OP_CALL and not node.kind and node.name != "=>" and functions.find(node.name) is None:
+            raise blamed(unknown(node.name), node)
         if node.reference is not None and node.identity not in grouped and not node.slots <= carried:
             if node.is_array_field:
                 continue
@@ -260,16 +249,44 @@ def _check_grouped(nodes: Sequence[Node], grouped: set[int], carried: frozenset[
             )
 
 
-def _check_arguments(name: str, count: int, stars: int, *, is_distinct: bool) -> None:
-    """Raise error 42883 unless an aggregate takes ``count`` arguments, of which ``stars`` are ``*``."""
-    least, most = AGGREGATES[name]
-    if stars and (name != "count" or count > 1 or is_distinct):
-        raise errors.error(errors.UNKNOWN_FUNCTION, f"{name}(*) does not exist", hint="only count(*) does")
-    if not least <= count - stars <= most or (is_distinct and not count):
-        wanted = f"{least}" if least == most else f"{least} or {most}"
-        raise errors.error(
-            errors.UNKNOWN_FUNCTION, f"function {name} takes {wanted} {'argument' if most == 1 else 'arguments'}"
-        )
+def _function(node: Node) -> functions.Aggregate | functions.WindowFunction:
+    function = functions.find(node.name)
+    if not isinstance(function, functions.Aggregate | functions.WindowFunction):
+        message = f"OVER specified, but {node.name} is not a window function or an aggregate"
+        raise errors.error(errors.WINDOWING, message)
+    return function
+
+
+def _check_arguments(node: Node, arguments: Sequence[Node]) -> None:
+    """Raise error 42883 unless an aggregate or a window function takes these arguments."""
+    function, flags = _function(node), node.step.flags
+    stars = len([one for one in arguments if one.op == pb.OP_STAR])
+    message = takes(node.name, function.least, function.most)
+    if isinstance(function, functions.WindowFunction):
+        if not function.takes(len(arguments)) or stars or flags & (DISTINCT | FILTER):
+            raise errors.error(errors.UNKNOWN_FUNCTION, f"{message}, without *, DISTINCT or FILTER")
+    elif stars and (function.least or len(arguments) > 1 or flags & DISTINCT):
+        raise errors.error(errors.UNKNOWN_FUNCTION, f"{node.name}(*) does not exist", hint="only count(*) does")
+    elif not function.takes(len(arguments) - stars) or (flags & DISTINCT and not arguments):
+        raise errors.error(errors.UNKNOWN_FUNCTION, message)
+
+
+def _sorted(flow: Flow, node: Node, arguments: list[Node], order: list[Node]) -> tuple[list[Node], list[Node]]:
+    """Return the arguments and the order of a call, with those that WITHIN GROUP or the aggregate itself adds."""
+    function = _function(node)
+    aggregate = function if isinstance(function, functions.Aggregate) else None
+    needs_within = aggregate is not None and aggregate.is_within_group
+    if aggregate is not None and not needs_within and len(arguments) == 1 and not order:
+        if node.kind & WINDOW:
+            return arguments, order
+        if aggregate.is_sorted or (aggregate.sorts_distinct and node.step.flags & DISTINCT):
+            return arguments, [flow.context.nodes.operator(pb.OP_SORT, arguments)]
+    is_within = bool(node.step.flags & WITHIN_GROUP)
+    is_sorted = aggregate is not None and aggregate.is_sorted
+    if is_within is not is_sorted or (is_within and len(order) != 1):
+        what = "needs WITHIN GROUP (ORDER BY x)" if is_sorted else "cannot have WITHIN GROUP"
+        raise errors.error(errors.UNKNOWN_FUNCTION, f"function {node.name} {what}")
+    return [order[0].children[0], *arguments] if is_within else arguments, order
 
 
 def _parts(flow: Flow, node: Node) -> tuple[list[Node], Node | None, list[Node]]:
@@ -279,41 +296,19 @@ def _parts(flow: Flow, node: Node) -> tuple[list[Node], Node | None, list[Node]]
     order = list(node.children[step.arity + (condition is not None) : -1 if node.kind & WINDOW else None])
     if any(one.op != pb.OP_SORT for one in order):
         raise malformed("a call has an unknown clause")
-    is_within, is_distinct = bool(step.flags & WITHIN_GROUP), bool(step.flags & DISTINCT)
-    sorts_items = is_distinct and node.name in ("array_agg", "json_agg", "jsonb_agg") and not node.kind & WINDOW
-    if (node.name == "median" or sorts_items) and len(arguments) == 1 and not order:
-        order = [] if node.kind & WINDOW else [nodes.operator(pb.OP_SORT, arguments)]
-    elif is_within is not (node.name in SORTED) or (is_within and len(order) != 1):
-        what = "needs WITHIN GROUP (ORDER BY x)" if node.name in SORTED else "cannot have WITHIN GROUP"
-        raise errors.error(errors.UNKNOWN_FUNCTION, f"function {node.name} {what}")
-    elif is_within:
-        arguments.insert(0, order[0].children[0])
-    stars = len([one for one in arguments if one.op == pb.OP_STAR])
-    if node.name in AGGREGATES:
-        _check_arguments(node.name, len(arguments), stars, is_distinct=is_distinct)
-    elif node.name not in WINDOW_FUNCTIONS:
-        raise errors.error(
-            errors.WINDOWING, f"OVER specified, but {node.name} is not a window function or an aggregate"
-        )
-    else:
-        least, most = WINDOW_FUNCTIONS[node.name]
-        if not least <= len(arguments) <= most or stars or step.flags & (DISTINCT | FILTER):
-            wanted = f"{least}" if least == most else f"{least} to {most}"
-            message = (
-                f"function {node.name} takes {wanted} argument{'s' * (wanted != '1')}, without *, DISTINCT or FILTER"
-            )
-            raise errors.error(errors.UNKNOWN_FUNCTION, message)
+    function = _function(node)
+    arguments, order = _sorted(flow, node, arguments, order)
+    _check_arguments(node, arguments)
     if node.kind & WINDOW and order:
         hint = "write ORDER BY inside OVER (…), or join the rows with a subquery that has GROUP BY"
         raise errors.error(errors.NOT_SUPPORTED, f"{node.name} cannot sort its values in a window", hint=hint)
-    arguments = [] if stars else arguments
-    if node.name in ("lag", "lead") and len(arguments) == 3 and type(arguments[2].value) is str:
+    arguments = [one for one in arguments if one.op != pb.OP_STAR]
+    if function.kind is Kind.WINDOW and len(arguments) == 3 and type(arguments[2].value) is str:
         # as an alternative to the first argument, the default gets its type
         branch = [nodes.constant(False), arguments[0], arguments[2]]
         arguments[2] = nodes.operator(pb.OP_CASE, branch, flags=HAS_ELSE, arity=1)
-    if flow.context.dialect.resolves_overloads and node.name.startswith(
-        "json"
-    ):  # this gives times their spelling in JSON
+    if flow.context.dialect.resolves_overloads and isinstance(function, functions.Aggregate) and function.makes_json:
+        # this gives times their spelling in JSON
         arguments[-1] = nodes.operator(pb.OP_CALL, arguments[-1:], "to_jsonb")
     if condition is not None:  # an argument must not be computed, and fail, in a row that the condition leaves out
         arguments = [
@@ -331,6 +326,21 @@ def _inputs(flow: Flow, node: Node) -> list[Node]:
     return [*arguments, *([condition] if condition else []), *[one.children[0] for one in order]]
 
 
+def _result(flow: Flow, node: Node, arguments: Sequence[Slot]) -> Slot:
+    """Return a new slot for the results of a call."""
+    function = _function(node)
+    if function.kind is Kind.WINDOW and callable(function.signatures[0].result):
+        return flow.context.like(*arguments[::2])  # it gives the value of another row, or the default
+    types = [slot.type for slot in arguments]
+    is_within = bool(node.step.flags & WITHIN_GROUP)
+    return flow.context.slot(function.result_type([*types[1:], types[0]] if is_within else types))
+
+
+def _chooses_by_order(node: Node) -> bool:
+    function = _function(node)
+    return isinstance(function, functions.Aggregate) and function.chooses_by_order
+
+
 def _call(flow: Flow, node: Node) -> Call:
     """Return a call whose ``_inputs`` are computed."""
     arguments, condition, order = _parts(flow, node)
@@ -339,25 +349,14 @@ def _call(flow: Flow, node: Node) -> Call:
     if node.name == "string_agg" and not order and is_unordered:
         message = "string_agg is not supported here: the store does not sort its keys"
         raise errors.error(errors.NOT_SUPPORTED, message, hint="write string_agg(… ORDER BY key)")
-    if node.name in AGGREGATES:
-        kind = result_type(node.name, *[slot.type.only for slot in slots] or [None])
-        types = frozenset(
-            filter(None, [kind] if kind else [result_type(node.name, one) for one in slots[0].type.stored])
-        )
-        result = context.slot(origins.of_call(node.name, OperandType(types), [slot.type for slot in slots]))
-    elif node.name in ("lag", "lead", "first_value", "last_value", "nth_value"):
-        result = context.like(*slots[::2])
-    elif node.name == "ntile":
-        result = context.slot(of_type(named("int4")))
-    else:
-        result = context.slot(exactly(Type.FLOAT if node.name in ("percent_rank", "cume_dist") else Type.INTEGER))
+    result = _result(flow, node, slots)
     result.name, passes = "", None if condition is None else flow.slots([condition])[0]
     context.results[node.identity] = result
     if node.name == "array_agg":
         slots[0] = flow.as_item(slots[0])
-    elif node.name in AGGREGATES and node.name not in _TAKING_JSON:
+    elif isinstance(function := _function(node), functions.Aggregate) and not function.takes_json_null:
         slots = [_as_plain(flow, slot) for slot in slots]
-    if node.name in _CHOOSING:
+    if _chooses_by_order(node):
         slots[0] = flow.sortable(slots[0])
     return Call(node.name, bool(node.step.flags & DISTINCT), slots, passes, _sort_keys(flow, order), result, node)
 
@@ -374,7 +373,9 @@ def _finish(flow: Flow, calls: Sequence[Call]) -> None:
     """Restore results that are in their sortable form. By PostgreSQL's rules, sums of small integers are ``bigint``."""
     context, nodes = flow.context, flow.context.nodes
     for call in calls:
-        if call.name in _CHOOSING and (record := own_order.ordered_type(call.arguments[0].type, context.builder.rules)):
+        if _chooses_by_order(call.node) and (
+            record := own_order.ordered_type(call.arguments[0].type, context.builder.rules)
+        ):
             if call.arguments[1:] and call.arguments[1].type.only is Type.JSON:  # an array of fractions
                 record = record_of(record.sql.array, context.builder.rules)
             node = nodes.converted(call.result, record.restored, "restored")

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.names import CLOCKS, ROW_FUNCTIONS, exact, short
+from kvql.names import CLOCKS, exact, short
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import INTEGER_MAX
@@ -20,7 +20,8 @@ from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.comparands import note
 from kvql_server.sql.expressions.decoding import calls_without_window, lone, nodes_with
 from kvql_server.sql.expressions.items import PLACE, malformed
-from kvql_server.sql.expressions.library.aggregates import AGGREGATES
+from kvql_server.sql.expressions.library import functions
+from kvql_server.sql.expressions.library.functions import Aggregate, RowFunction
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, STARS, VOLATILE, WINDOW, Node, Reference, blamed, walk
 from kvql_server.sql.operators.rows import Limit
 from kvql_server.sql.operators.sources import Scan
@@ -451,7 +452,7 @@ def _has_groups(command: pb.SelectCommand) -> bool:
 
 
 def _has_aggregate(expressions: Sequence[pb.Expression]) -> bool:
-    return any(name in AGGREGATES for one in expressions for name in calls_without_window(one))
+    return any(functions.is_of(name, Aggregate) for one in expressions for name in calls_without_window(one))
 
 
 def _is_plain(command: pb.SelectCommand, query: Query) -> bool:
@@ -460,7 +461,7 @@ def _is_plain(command: pb.SelectCommand, query: Query) -> bool:
         return False
     calls = (call for one in _listed(command) for call in nodes_with(one, (pb.OP_CALL,)))
     return not _has_groups(command) and not any(
-        call.step.clauses or call.name in AGGREGATES or call.name in ROW_FUNCTIONS for call in calls
+        call.step.clauses or isinstance(functions.find(call.name), Aggregate | RowFunction) for call in calls
     )
 
 
@@ -475,6 +476,6 @@ def _reads_session(command: pb.SelectCommand, outer: Names | None) -> bool:
     for expression in expressions_of(command):
         for node in nodes_with(expression, (pb.OP_COLUMN, pb.OP_CALL, *STARS)):
             is_column = node.op == pb.OP_COLUMN and (len(node.parts) > 1 or node.parts[0].lower() not in known)
-            if is_column or node.op in STARS or node.name in AGGREGATES:
+            if is_column or node.op in STARS or (node.op == pb.OP_CALL and functions.is_of(node.name, Aggregate)):
                 return True
     return False

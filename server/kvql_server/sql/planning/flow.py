@@ -7,15 +7,16 @@ from functools import partial
 from typing import Any
 
 from kvql import errors
+from kvql.functions import takes
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.sql_types import SqlType, named
 from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.items import DISTINCT, FILTER
-from kvql_server.sql.expressions.library import json_scalars
+from kvql_server.sql.expressions.library import functions, json_scalars
 from kvql_server.sql.expressions.library.arrays import object_of, piece_of
+from kvql_server.sql.expressions.library.functions import RowFunction, Rows
 from kvql_server.sql.expressions.library.operand_types import of_type
-from kvql_server.sql.expressions.library.row_functions import ROW_FUNCTIONS, RowFunction
 from kvql_server.sql.expressions.trees import ROWS, SUBQUERY, Node, Slot, blamed, rebuilt, walk
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.evaluation import Evaluator
@@ -117,29 +118,37 @@ class Flow:
 
     def producer(self, call: Node, *, is_value: bool = False) -> Producer:
         """Compute the arguments of a function that returns rows, and make slots for its columns."""
-        function, count = ROW_FUNCTIONS[call.name], len(call.children)
+        function, count = functions.get(call.name, RowFunction), len(call.children)
         refuse(call.children, ROWS, f"the arguments of {call.name}")
-        if call.step.flags & (DISTINCT | FILTER) or call.step.clauses or not function.least <= count <= function.most:
-            wanted = f"{function.least}" + (f" to {function.most}" if function.most > function.least else "")
-            message = f"function {call.name} takes {wanted} argument{'s' * (wanted != '1')}, and no clauses"
+        if function.has_open_columns:
+            hint = f"write it after FROM: {call.name}(…) AS item (name text, n integer)"
+            raise blamed(errors.error(errors.SYNTAX, f"{call.name} needs a column definition list", hint=hint), call)
+        if call.step.flags & (DISTINCT | FILTER) or call.step.clauses or not function.takes(count):
+            message = f"{takes(call.name, function.least, function.most)}, and no clauses"
             raise blamed(errors.error(errors.UNKNOWN_FUNCTION, message), call)
         arguments = self.slots(call.children)
-        if self.context.dialect.resolves_overloads:
-            from kvql_server.sql.expressions.postgres.rows import row_function
+        is_typed = self.context.dialect.resolves_overloads
+        if is_typed and call.name == "generate_series" and any(Type.INTEGER in slot.type.stored for slot in arguments):
+            from kvql_server.sql.planning.literals import casts_in_rows
 
-            if call.name == "generate_series" and any(Type.INTEGER in slot.type.stored for slot in arguments):
-                from kvql_server.sql.planning.literals import casts_in_rows
-
-                arguments = self.cast(arguments, casts_in_rows(self.context, arguments, 1))
-            elif call.name.startswith("json") and arguments[0] in self.context.quoted:
-                nodes = self.context.nodes
-                arguments[:1] = self.slots([nodes.operator(pb.OP_CAST, [nodes.of_slot(arguments[0])], "jsonb")])
-            function = row_function(call.name, [slot.type for slot in arguments], self.context.builder.rules)
-            function = _of_records(function) if is_value and function.columns[1:] else function
-        types = function.types([slot.type for slot in arguments])
-        added = [self.context.slot(one) for one in types]
+            arguments = self.cast(arguments, casts_in_rows(self.context, arguments, 1))
+        if (
+            is_typed
+            and count
+            and function.signatures[0].parameters[0].sql == "jsonb"
+            and arguments[0] in self.context.quoted
+        ):
+            nodes = self.context.nodes
+            arguments[:1] = self.slots([nodes.operator(pb.OP_CAST, [nodes.of_slot(arguments[0])], "jsonb")])
+        types = [slot.type for slot in arguments]
+        rows = function.rows(types)
+        if is_typed and function.postgres is not None:
+            rows = function.postgres(rows, types, self.context.builder.rules)
+        if is_typed and is_value and len(function.columns) > 1:
+            rows = _of_records(rows, [*function.columns])
+        added = [self.context.slot(one) for one in rows.types]
         self.context.results[call.identity] = added[0]
-        return Producer(function.call, arguments, added, call)
+        return Producer(rows.call, arguments, added, call)
 
     def expand(self, nodes: Sequence[Node]) -> None:
         """Add an operator for the functions in these expressions that return rows."""
@@ -159,14 +168,14 @@ class Flow:
             self.last.detail = self.context.text(calls.values())
 
 
-def _of_records(function: RowFunction) -> RowFunction:
-    """Return a function that gives each row as one value, as ``(f(x)).name`` needs it."""
+def _of_records(rows: Rows, columns: Sequence[str]) -> Rows:
+    """Return a call that gives each row as one value, as ``(f(x)).name`` needs it."""
 
     def records(*arguments: Any) -> Iterator[Json]:
-        for row in function.call(*arguments) or ():
-            yield object_of(dict(zip(function.columns, map(piece_of, row), strict=True)))
+        for row in rows.call(*arguments) or ():
+            yield object_of(dict(zip(columns, map(piece_of, row), strict=True)))
 
-    return function._replace(call=records, columns=("record",), types=lambda _: (of_type(named("record")),))
+    return Rows(rows.name, records, [of_type(named("record"))])
 
 
 def share(conditions: Sequence[Node]) -> float:

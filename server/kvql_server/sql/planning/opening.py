@@ -13,12 +13,16 @@ from kvql import errors
 from kvql.dialects import Dialect, dialect_of
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values.sql_types import SQL_TYPES, spelling
 from kvql_server.catalog.records import Field, Namespace, as_it_was
 from kvql_server.engines.errors import Unusual
 from kvql_server.request.context import SUBQUERIES_MAX, Call
 from kvql_server.sql.costing import count_steps, expressions_of, steps_of
 from kvql_server.sql.expressions import encoding
 from kvql_server.sql.expressions.decoding import nodes_with
+from kvql_server.sql.expressions.library import functions
+from kvql_server.sql.expressions.library.types import class_of
+from kvql_server.sql.expressions.trees import Node
 from kvql_server.sql.history import as_of
 from kvql_server.sql.operators.tables import Table
 from kvql_server.transaction import Transaction
@@ -32,22 +36,6 @@ SOURCES_MAX: Final = 100
 STATEMENT: Final = -1
 """Stands for the command itself, among the indexes of the queries inside it."""
 _COMPUTED: Final = ("pg_", "information_schema.", "sqlite_")
-_OF_CATALOG: Final = (
-    "pg_",
-    "to_reg",
-    "regc",
-    "regt",
-    "regp",
-    "regn",
-    "regro",
-    "format_type",
-    "acldefault",
-    "obj_",
-    "shobj_",
-    "col_",
-    "has_",
-)
-_OF_SESSION: Final = ("pg_typeof", "pg_notify", "pg_advisory", "pg_backend")
 STAR: Final = pb.Projection(expression=encoding.star())
 READ: Final = (pb.Source.NAMESPACE, pb.Source.HISTORY)
 
@@ -209,15 +197,16 @@ async def opened(
 
 async def _load_catalog(transaction: Transaction, call: Call, expressions: Iterable[pb.Expression]) -> None:
     """Read the catalog if a function or a cast needs it."""
-    for one in expressions:
-        if any(map(_is_of_catalog, one.names)) and any(
-            _is_of_catalog(node.name) for node in nodes_with(one, (pb.OP_CALL, pb.OP_CAST))
-        ):
-            await _schemas(call).load(transaction, call)
+    if any(_reads_catalog(node) for one in expressions for node in nodes_with(one, (pb.OP_CALL, pb.OP_CAST))):
+        await _schemas(call).load(transaction, call)
 
 
-def _is_of_catalog(name: str) -> bool:
-    return name.startswith(_OF_CATALOG) and not name.startswith(_OF_SESSION)
+def _reads_catalog(node: Node) -> bool:
+    function = functions.find(node.name) if node.op == pb.OP_CALL else None
+    if function is not None:
+        return isinstance(function, functions.Scalar) and function.reads_catalog
+    sql = SQL_TYPES.get(spelling(node.name))  # the name of a type can also be called
+    return sql is not None and class_of(sql.element or sql).names_objects
 
 
 async def _computed(transaction: Transaction, call: Call, name: str) -> Computed | None:

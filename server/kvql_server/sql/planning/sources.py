@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvql import errors, names
 from kvql.errors import Error
-from kvql.names import ROW_FUNCTIONS
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.sql.costing import starts
 from kvql_server.sql.expressions.decoding import lone
 from kvql_server.sql.expressions.items import malformed
-from kvql_server.sql.expressions.library import row_functions
+from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.environment import Rules
+from kvql_server.sql.expressions.library.functions import RowFunction
 from kvql_server.sql.expressions.library.operand_types import exactly, united
 from kvql_server.sql.expressions.scope import type_of_field
 from kvql_server.sql.expressions.trees import AGGREGATE, ROWS, STARS, WINDOW, Node, Slot
@@ -229,7 +229,8 @@ class From:
         if call.op != pb.OP_CALL:
             raise malformed("a source must be a call")
         context, name = self._context, source.alias or call.name
-        if source.definitions or call.name.endswith(("_to_record", "_to_recordset")):
+        function = functions.find(call.name)
+        if source.definitions or (isinstance(function, RowFunction) and function.has_open_columns):
             from kvql_server.sql.planning.records import records
 
             unit, slots = self._expanding(
@@ -240,11 +241,11 @@ class From:
         if call.name == "unnest" and len(call.children) > 1:
             calls = [context.nodes.operator(pb.OP_CALL, [child], "unnest") for child in call.children]
             own *= len(calls)
-        elif call.name in ROW_FUNCTIONS:
-            own = list(row_functions.ROW_FUNCTIONS[call.name].columns)
+        elif isinstance(function, RowFunction):
+            own = [*function.columns] or own
 
         def producers(flow: Flow) -> list[Producer]:
-            if call.name in ROW_FUNCTIONS:
+            if isinstance(function, RowFunction):
                 return [flow.producer(one) for one in calls]
             refuse([call], ROWS, "the arguments of a function")
             [slot] = flow.slots([call])  # any other function returns one row

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Mapping
-from typing import Final
 
 from kvql.dialects import dialect_of
 from kvql.v1 import kvql_pb2 as pb
@@ -11,12 +10,14 @@ from kvql.values import Type
 from kvql_server.catalog.records import Namespace, formula_in
 from kvql_server.sql.expressions import Item, Scope
 from kvql_server.sql.expressions.decoding import nodes_of
+from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.environment import Rules
+from kvql_server.sql.expressions.library.functions import Scalar
+from kvql_server.sql.expressions.library.operand_types import ANY_TYPE
+from kvql_server.sql.expressions.library.signatures import TEXT
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.partial import decoded
 from kvql_server.sql.expressions.trees import Node, walk
-
-_UNDER_ALL_RULES: Final = ("lower", "upper")
 
 
 def indexed(record: Namespace, items: Mapping[Node, Item], rules: Rules) -> dict[Node, tuple[str, ...]]:
@@ -24,11 +25,11 @@ def indexed(record: Namespace, items: Mapping[Node, Item], rules: Rules) -> dict
     scope, found = Scope("", record.fields), _members(record, items)
     for index, path in [(one, own) for one in record.indexes for own in one.paths if formula_in(own)]:
         stored = [*walk(nodes_of(decoded(formula_in(path)))[-1:], bool)]
-        if rules != Rules(dialect_of(index)) and not all(one.parts or one.name in _UNDER_ALL_RULES for one in stored):
+        if rules != Rules(dialect_of(index)) and not all(map(_ignores_rules, stored)):
             continue
         for node, item in items.items():
             pairs = zip(stored, walk([node], bool), strict=True)
-            is_same = node.op == stored[0].op and all(_meaning(a, scope) == _meaning(b, scope) for a, b in pairs)
+            is_same = node.op == stored[0].op and all(_is_same(a, b, scope, items) for a, b in pairs)
             if is_same and (sql := item.type.sql) is not None and class_of(sql).plain is not None:
                 found[node] = path
     for known in filter(None, [items[one].known for one in walk(found, bool)]):
@@ -51,6 +52,26 @@ def _members(record: Namespace, items: Mapping[Node, Item]) -> dict[Node, tuple[
 
 def _is_subscript(node: Node) -> bool:
     return (node.op == pb.OP_INDEX and not node.step.flags) or (node.op == pb.OP_CALL and node.name == "->")
+
+
+def _ignores_rules(node: Node) -> bool:
+    """Return whether a node is a column, or a function of texts for which PostgreSQL's rules change nothing."""
+    function = functions.find(node.name) if node.op == pb.OP_CALL else None
+    if not isinstance(function, Scalar):
+        return bool(node.parts)
+    takes_texts = all(one is TEXT for signature in function.signatures for one in signature.parameters)
+    return takes_texts and function.postgres is None and not function.postgres_type
+
+
+def _is_same(stored: Node, asked: Node, scope: Scope, items: Mapping[Node, Item]) -> bool:
+    """Return whether a node of an index and one of a query compute the same from the same operands."""
+    if stored.op == asked.op == pb.OP_CALL and stored.name != asked.name:
+        first, second = functions.find(stored.name), functions.find(asked.name)
+        if not (isinstance(first, Scalar) and isinstance(second, Scalar)) or stored.step.flags != asked.step.flags:
+            return False
+        types = [items[one].type if one in items else ANY_TYPE for one in asked.children]
+        return len(stored.children) == len(types) and first.is_same(second, types)
+    return _meaning(stored, scope) == _meaning(asked, scope)
 
 
 def _meaning(node: Node, scope: Scope) -> Hashable:

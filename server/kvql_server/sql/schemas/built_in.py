@@ -1,4 +1,4 @@
-"""List the rows of the catalog that are the same in every store: types, schemas, and the catalog's own tables."""
+"""List the rows of the catalog that are the same in every store: types, functions, schemas and its own tables."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from typing import Any, Final
 from kvql.values.sql_types import BY_OID, SqlType
 from kvql_server.catalog.auth import LOCAL_USER
 from kvql_server.sql.expressions.library import types
-from kvql_server.sql.schemas import pg_catalog
+from kvql_server.sql.functions.session import PUBLIC
+from kvql_server.sql.schemas import pg_catalog, procedures
 from kvql_server.sql.schemas.layouts import LAYOUTS
 from kvql_server.sql.schemas.objects import BUILT_IN, FIRST_USER, OWNER, OWNER_OID, PG_CATALOG, SCHEMAS, Rows
 from kvql_server.sql.schemas.pg_catalog import BTREE, DEFAULT_COLLATION, DEFAULT_OPERATORS, HEAP
-from kvql_server.sql.session_functions import PUBLIC
 from kvql_server.sql.session_settings import DATABASE
 
 UTF8: Final = 6
@@ -28,13 +28,13 @@ def _converters(sql: SqlType) -> dict[str, str]:
     return {column: stem + _ENDINGS[column] for column in [*_ENDINGS][: 4 if record.has_binary_form else 2]}
 
 
-PROCEDURES: Final = dict(
+CONVERTERS: Final = dict(
     enumerate(sorted({name for sql in BY_OID.values() for name in _converters(sql).values()}), 8000)
 )
 
 
 def _types() -> Rows:
-    oids = {name: oid for oid, name in PROCEDURES.items()}
+    oids = {name: oid for oid, name in CONVERTERS.items()}
     for oid, sql in sorted(BY_OID.items()):
         yield {
             "oid": oid, "typname": sql.name, "typnamespace": _HOME, "typowner": FIRST_USER, "typisdefined": True,
@@ -48,10 +48,6 @@ _ROWS: Final[dict[str, Rows]] = {
     "pg_type": [*_types()],
     "pg_class": [pg_catalog.class_row(one, FIRST_USER) for one in BUILT_IN.values()],
     "pg_attribute": [row for one in BUILT_IN.values() for row in pg_catalog.attribute_rows(one)],
-    "pg_proc": [
-        {"oid": oid, "proname": name, "pronamespace": _HOME, "proowner": FIRST_USER, "prokind": "f", "prosrc": name}
-        for oid, name in PROCEDURES.items()
-    ],
     "pg_namespace": [
         *[{"oid": oid, "nspname": name, "nspowner": FIRST_USER} for name, oid in SCHEMAS.items() if name != PUBLIC],
         {"oid": _PUBLIC, "nspname": PUBLIC, "nspowner": OWNER_OID, "nspacl": [f"{OWNER}=UC/{OWNER}", f"=U/{OWNER}"]},
@@ -82,5 +78,23 @@ _ROWS: Final[dict[str, Rows]] = {
 
 
 @cache
+def signatures() -> dict[int, procedures.Procedure]:
+    """Return the functions of the query language by their OIDs. This loads all of them."""
+    return procedures.by_oid(set(CONVERTERS.values()))
+
+
+def procedure_names() -> dict[int, str]:
+    return CONVERTERS | {oid: one.function.name for oid, one in signatures().items()}
+
+
+def _procedures() -> Rows:
+    shared = {"pronamespace": _HOME, "proowner": FIRST_USER}
+    for oid, name in CONVERTERS.items():
+        yield {"oid": oid, "proname": name, "prokind": "f", "prosrc": name, **shared}
+    for oid, one in signatures().items():
+        yield {"oid": oid, **one.row(), **shared}
+
+
+@cache
 def rows(name: str) -> list[tuple[Any, ...]]:
-    return [*map(LAYOUTS[name].row, _ROWS.get(name, ()))]
+    return [*map(LAYOUTS[name].row, _procedures() if name == "pg_proc" else _ROWS.get(name, ()))]

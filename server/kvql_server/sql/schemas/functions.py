@@ -1,32 +1,46 @@
 """Define the functions that read the catalog, and the casts between OIDs and names, such as ``regclass``.
 
-``planning.opening`` loads the catalog for a statement that names one of them. It finds them by the beginnings of their
-names. An object that the user may not see is treated as missing.
+``planning.opening`` loads the catalog for a statement that names one of them. An object
+that the user may not see is treated as missing.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
+from functools import partial
 from itertools import accumulate
 from typing import Any, Final
 
 from kvql import errors
+from kvql.functions import Volatility
 from kvql.values import Json, Type
 from kvql.values.sql_types import BY_OID, SQL_TYPES, spelling
 from kvql.values.texts import shorten
 from kvql_server.catalog.auth import ADMIN, READ, WRITE
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.library import casts
-from kvql_server.sql.expressions.library.signatures import BOOLEAN, INTEGER, NUMBER, TEXT, VALUE, Parameter, or_null
-from kvql_server.sql.expressions.library.texts import quote_ident
-from kvql_server.sql.schemas.built_in import PROCEDURES, UTF8
+from kvql_server.sql.expressions.library.functions import Help, define
+from kvql_server.sql.expressions.library.signatures import (
+    BOOLEAN,
+    INTEGER,
+    NUMBER,
+    TEXT,
+    VALUE,
+    Parameter,
+    Signature,
+    or_null,
+)
+from kvql_server.sql.functions.session import PUBLIC
+from kvql_server.sql.functions.texts import quote_ident
+from kvql_server.sql.schemas.built_in import UTF8, procedure_names, signatures
 from kvql_server.sql.schemas.objects import PG_CATALOG, SCHEMAS, Relation, Schema
-from kvql_server.sql.session_functions import PUBLIC, define
 from kvql_server.sql.session_settings import DATABASE
 
-_OID: Final[Parameter] = {Type.INTEGER: None, Type.TEXT: casts.caster("bigint", ())}
-_OBJECT: Final[Parameter] = {Type.TEXT: None, Type.INTEGER: None}
+_help: Final = partial(Help, "catalog")
+_define: Final = partial(define, takes_call=True, reads_catalog=True, volatility=Volatility.STABLE)
+_OID: Final = Parameter("oid", {Type.INTEGER: None, Type.TEXT: casts.caster("bigint", ())})
+_OBJECT: Final = Parameter("text", {Type.TEXT: None, Type.INTEGER: None})
 """The name of an object, or its OID."""
 _NAME_MAX: Final = 1024
 _PART: Final = re.compile(r'"((?:[^"]|"")*)"|([^."\s]+)')
@@ -76,15 +90,20 @@ def _define_casts(
 ) -> Callable[[Call, str], int]:
     """Define the functions that convert a type such as ``regclass``. Return the one that reads a text."""
 
-    @define(f"{kind}in", kind, TEXT)
     def read(call: Call, text: str) -> int:
         oid = 0 if text == "-" else int(text) if re.fullmatch("[0-9]{1,10}", text) else oid_of(call, text)
         if oid is None:
             raise errors.error(code, f'{noun} "{shorten(text)}" does not exist')
         return oid
 
-    define(f"to_{kind}", kind, TEXT)(oid_of)
-    define(f"{kind}out", "text", INTEGER)(lambda call, oid: name_of(call, oid) or str(oid or "-"))
+    def write(call: Call, oid: int) -> str:
+        return name_of(call, oid) or str(oid or "-")
+
+    _define(
+        f"to_{kind}", [Signature([TEXT], kind, oid_of)], _help(f"to_{kind}(name)", f"The OID of a {noun}, or NULL.")
+    )
+    _define(f"{kind}in", [Signature([TEXT], kind, read)], _help(f"{kind}in(name)", f"Casts a text to `{kind}`."))
+    _define(f"{kind}out", [Signature([INTEGER], "text", write)], _help(f"{kind}out(oid)", f"The name of a {noun}."))
     return read
 
 
@@ -98,7 +117,7 @@ def _define_listed(kind: str, noun: str, code: str, names: Callable[[Call], Mapp
 
 _read_class: Final = _define_casts("regclass", "relation", errors.UNKNOWN_TABLE, _class_oid, _class_name)
 _define_casts("regtype", "type", errors.NO_SUCH_OBJECT, _type_oid, _type_name)
-_define_listed("regproc", "function", errors.UNKNOWN_FUNCTION, lambda _: PROCEDURES)
+_define_listed("regproc", "function", errors.UNKNOWN_FUNCTION, lambda _: procedure_names())
 _define_listed("regnamespace", "schema", errors.NO_SUCH_OBJECT, lambda _: {oid: name for name, oid in SCHEMAS.items()})
 _define_listed("regrole", "role", errors.NO_SUCH_OBJECT, lambda call: _schema(call).role_names)
 
@@ -107,7 +126,6 @@ def _relation(call: Call, which: str | int) -> Relation | None:
     return _schema(call).relation(_read_class(call, which) if isinstance(which, str) else which)
 
 
-@define("format_type", "text", _OID, or_null(INTEGER))
 def format_type(call: Call, oid: int, modifier: int | None) -> str:
     if (sql := BY_OID.get(oid)) is None:
         return "???" if oid else "-"
@@ -116,31 +134,62 @@ def format_type(call: Call, oid: int, modifier: int | None) -> str:
     return sql.with_modifier(modifier).written
 
 
-@define("pg_get_userbyid", "name", _OID)
+_define(
+    "format_type",
+    [Signature([_OID, or_null(INTEGER)], "text", format_type)],
+    _help("format_type(oid, modifier)", "The name of a type.", ["format_type(1043, 24)"]),
+)
+
+
 def user_name(call: Call, oid: int) -> str:
     return _schema(call).role_names.get(oid, f"unknown (OID={oid})")
 
 
-@define("pg_encoding_to_char", "name", INTEGER)
+_define(
+    "pg_get_userbyid",
+    [Signature([_OID], "name", user_name)],
+    _help("pg_get_userbyid(oid)", "The name of a user or role."),
+)
+
+
 def encoding_name(call: Call, number: int) -> str:
     return "UTF8" if number == UTF8 else ""
 
 
-@define("pg_table_is_visible", "boolean", _OID)
+_define(
+    "pg_encoding_to_char",
+    [Signature([INTEGER], "name", encoding_name)],
+    _help("pg_encoding_to_char(n)", "The name of an encoding.", ["pg_encoding_to_char(6)"]),
+)
+
+
 def is_visible(call: Call, oid: int) -> bool | None:
     one = _relation(call, oid)
     return None if one is None else one.schema in _SEARCHED
 
 
-@define("pg_type_is_visible pg_collation_is_visible pg_function_is_visible pg_opclass_is_visible", "boolean", _OID)
+_define(
+    "pg_table_is_visible",
+    [Signature([_OID], "boolean", is_visible)],
+    _help("pg_table_is_visible(oid)", "True if the name of a table needs no schema."),
+)
+
+
 def is_built_in_visible(call: Call, oid: int) -> bool:
     return True  # all of them are in pg_catalog
+
+
+_define(
+    "pg_type_is_visible",
+    [Signature([_OID], "boolean", is_built_in_visible)],
+    _help("pg_type_is_visible(oid)", "Always TRUE, because all such objects are in `pg_catalog`."),
+    aliases=["pg_collation_is_visible", "pg_function_is_visible", "pg_opclass_is_visible"],
+)
 
 
 # ── definitions ───────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-@define("pg_get_expr", "text", TEXT, _OID, BOOLEAN, optional=1)
 def expression(call: Call, text: str, table: int, pretty: bool = False) -> str:
     """Return an expression, which the catalog has as text where PostgreSQL has a syntax tree."""
     signs = re.sub("'[^']*'" + '|"[^"]*"', "x", text)[:-1]
@@ -148,7 +197,13 @@ def expression(call: Call, text: str, table: int, pretty: bool = False) -> str:
     return text[1:-1] if pretty and is_enclosed else text
 
 
-@define("pg_get_indexdef", "text", _OID, INTEGER, BOOLEAN, optional=2)
+_define(
+    "pg_get_expr",
+    [Signature([TEXT, _OID, BOOLEAN], "text", expression, optional=1)],
+    _help("pg_get_expr(expression, table [, pretty])", "An expression of the catalog, such as a default, as text."),
+)
+
+
 def index(call: Call, oid: int, column: int = 0, pretty: bool = False) -> str | None:
     if (one := _schema(call).indexes.get(oid)) is None:
         return None
@@ -157,18 +212,36 @@ def index(call: Call, oid: int, column: int = 0, pretty: bool = False) -> str | 
     return dict(enumerate(_schema(call).printer(one.table).index_columns(one.record), 1)).get(column, "")
 
 
-@define("pg_get_constraintdef", "text", _OID, BOOLEAN, optional=1)
+_define(
+    "pg_get_indexdef",
+    [Signature([_OID, INTEGER, BOOLEAN], "text", index, optional=2)],
+    _help("pg_get_indexdef(oid [, column, pretty])", "The statement that creates an index, or one of its columns."),
+)
+
+
 def constraint(call: Call, oid: int, pretty: bool = False) -> str | None:
     one = _schema(call).constraints.get(oid)
     return None if one is None else _schema(call).printer(one.table).constraint(one.record, is_enclosed=not pretty)
 
 
-@define("pg_get_viewdef", "text", _OBJECT, VALUE, optional=1)
+_define(
+    "pg_get_constraintdef",
+    [Signature([_OID, BOOLEAN], "text", constraint, optional=1)],
+    _help("pg_get_constraintdef(oid [, pretty])", "The definition of a constraint."),
+)
+
+
 def view(call: Call, which: str | int, pretty: Any = False) -> str | None:
     return _schema(call).view_definition(_relation(call, which))
 
 
-@define("pg_get_serial_sequence", "text", TEXT, TEXT)
+_define(
+    "pg_get_viewdef",
+    [Signature([_OBJECT, VALUE], "text", view, optional=1)],
+    _help("pg_get_viewdef(view [, pretty])", "The query of a view."),
+)
+
+
 def serial_sequence(call: Call, name: str, column: str) -> str | None:
     schema, table = _schema(call), _relation(call, name)
     if table is None or not table.position(column):
@@ -178,47 +251,124 @@ def serial_sequence(call: Call, name: str, column: str) -> str | None:
     return f"{PUBLIC}.{_class_name(call, owned[0])}" if owned else None
 
 
-@define("obj_description shobj_description", "text", _OID, TEXT, optional=1)
+_define(
+    "pg_get_serial_sequence",
+    [Signature([TEXT, TEXT], "text", serial_sequence)],
+    _help("pg_get_serial_sequence(table, column)", "The name of the sequence that belongs to a column."),
+)
+
+
 def comment(call: Call, oid: int, catalog: str = "") -> str | None:
     schema = _schema(call)
     one = schema.constraints[oid].record if oid in schema.constraints else schema.relation(oid)
     return None if one is None else one.comment or None
 
 
-@define("col_description", "text", _OID, INTEGER)
+_define(
+    "obj_description",
+    [Signature([_OID, TEXT._replace(sql="name")], "text", comment, optional=1)],
+    _help("obj_description(oid [, catalog])", "The comment on an object."),
+    aliases=["shobj_description"],
+)
+
+
 def column_comment(call: Call, oid: int, at: int) -> str | None:
     one = _relation(call, oid)
     return (one.fields[at - 1].comment or None) if one and 0 < at <= len(one.fields) else None
 
 
-@define(
-    "pg_get_triggerdef pg_get_ruledef pg_get_partkeydef pg_get_statisticsobjdef_columns", "text", VALUE, repeats=True
+_define(
+    "col_description",
+    [Signature([_OID, INTEGER], "text", column_comment)],
+    _help("col_description(oid, n)", "The comment on column n of a table."),
 )
-@define("pg_get_function_result pg_get_function_arguments pg_tablespace_location", "text", _OID)
+
+
+def function_arguments(call: Call, oid: int) -> str | None:
+    return signatures()[oid].arguments() if oid in signatures() else None
+
+
+def function_result(call: Call, oid: int) -> str | None:
+    return signatures()[oid].result() if oid in signatures() else None
+
+
+_define(
+    "pg_get_function_arguments",
+    [Signature([_OID], "text", function_arguments)],
+    _help(
+        "pg_get_function_arguments(oid)",
+        "The types of a function's parameters.",
+        ["pg_get_function_arguments('chr'::regproc)"],
+    ),
+    aliases=["pg_get_function_identity_arguments"],
+)
+_define(
+    "pg_get_function_result",
+    [Signature([_OID], "text", function_result)],
+    _help(
+        "pg_get_function_result(oid)", "The type of a function's result.", ["pg_get_function_result('chr'::regproc)"]
+    ),
+)
+
+
 def _of_missing_object(call: Call, *arguments: Any) -> None:
     """Return NULL, as PostgreSQL does for an unknown OID. KVQL has no objects of these kinds."""
 
 
-@define("pg_relation_is_publishable pg_is_other_temp_schema", "boolean", _OBJECT)
+_define(
+    "pg_tablespace_location",
+    [Signature([_OID], "text", _of_missing_object)],
+    _help("pg_tablespace_location(oid)", "Always NULL."),
+)
+_define(
+    "pg_get_triggerdef",
+    [Signature([VALUE], "text", _of_missing_object, repeats=True)],
+    _help("pg_get_triggerdef(oid, …)", "Always NULL, because KVQL has no such objects."),
+    aliases=["pg_get_ruledef", "pg_get_partkeydef", "pg_get_statisticsobjdef_columns"],
+)
+
+
 def _never(call: Call, which: str | int) -> bool:
     return False
+
+
+_define(
+    "pg_relation_is_publishable",
+    [Signature([_OBJECT], "boolean", _never)],
+    _help("pg_relation_is_publishable(object)", "Always FALSE."),
+    aliases=["pg_is_other_temp_schema"],
+)
 
 
 # ── sizes and rights ──────────────────────────────────────────────────────────────────────────────────────────────
 
 
-@define("pg_table_size pg_relation_size pg_total_relation_size", "bigint", _OBJECT)
 def size(call: Call, which: str | int) -> int | None:
     one = _relation(call, which)
     return one.size[1] if one and one.size else None
 
 
-@define("pg_database_size", "bigint", _OBJECT)
+_define(
+    "pg_table_size",
+    [Signature([_OBJECT], "bigint", size)],
+    _help(
+        "pg_table_size(table)", "The bytes of a table's pairs, without indexes and history. It is unknown on MongoDB."
+    ),
+    aliases=["pg_relation_size", "pg_total_relation_size"],
+)
+
+
 def database_size(call: Call, which: str | int) -> int:
     return sum(one.size[1] for one in _schema(call).tables.values() if one.size)
 
 
-@define("pg_size_pretty", "text", NUMBER)
+_define(
+    "pg_database_size",
+    [Signature([_OBJECT], "bigint", database_size)],
+    _help("pg_database_size(name)", "The sum of `pg_table_size` for all tables."),
+)
+
+
 def pretty_size(call: Call, size: Any) -> str:
     count, units = abs(int(size)), ("bytes", "kB", "MB", "GB", "TB", "PB")
     rounded = [(count + 1024**power // 2) // 1024**power for power in range(len(units))]
@@ -226,13 +376,26 @@ def pretty_size(call: Call, size: Any) -> str:
     return f"{'-' * (size < 0)}{rounded[at]} {units[at]}"
 
 
-@define("acldefault", "aclitem[]", TEXT, _OID)
+_define(
+    "pg_size_pretty",
+    [Signature([NUMBER._replace(sql="int8")], "text", pretty_size)],
+    _help("pg_size_pretty(bytes)", "A size with its unit.", ["pg_size_pretty(50000)"]),
+)
+
+
 def default_rights(call: Call, kind: str, owner: int) -> Json:
     letters, name = (
         {"r": "arwdDxt", "s": "rwU", "n": "UC", "f": "X"}.get(kind, "U"),
         quote_ident(user_name(call, owner)),
     )
     return Json.dump([f"{name}={letters}/{name}"])
+
+
+_define(
+    "acldefault",
+    [Signature([TEXT, _OID], "aclitem[]", default_rights)],
+    _help("acldefault(kind, owner)", "The rights that PostgreSQL gives the owner of a new object."),
+)
 
 
 _RIGHTS: Final = {
@@ -252,15 +415,29 @@ def _least_right(call: Call, arguments: tuple[Any, ...]) -> int:
     return min(ADMIN if grants else _RIGHTS[word] for word, grants, _ in asked)
 
 
-@define(
-    "has_table_privilege has_any_column_privilege has_sequence_privilege", "boolean", _OBJECT, _OBJECT, TEXT, optional=1
-)
 def may_use_table(call: Call, *arguments: Any) -> bool | None:
     one = _relation(call, arguments[-2])
     return None if one is None else one.right >= _least_right(call, arguments)
 
 
-@define("has_schema_privilege has_database_privilege", "boolean", _OBJECT, _OBJECT, TEXT, optional=1)
+_define(
+    "has_table_privilege",
+    [Signature([_OBJECT, _OBJECT, TEXT], "boolean", may_use_table, optional=1)],
+    _help("has_table_privilege([user,] table, privilege)", "True if you have this right on a table or sequence."),
+    aliases=["has_any_column_privilege", "has_sequence_privilege"],
+)
+
+
 def may_use_schema(call: Call, *arguments: Any) -> bool:
     creates = arguments[-2] in (DATABASE, PUBLIC, SCHEMAS[PUBLIC]) and call.access.may_create(_schema(call).subject)
     return (WRITE if creates else READ) >= _least_right(call, arguments)
+
+
+_define(
+    "has_schema_privilege",
+    [Signature([_OBJECT, _OBJECT, TEXT], "boolean", may_use_schema, optional=1)],
+    _help(
+        "has_schema_privilege([user,] name, privilege)", "True if you have this right on the schema or the database."
+    ),
+    aliases=["has_database_privilege"],
+)

@@ -22,8 +22,8 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
 from kvql_server.sql.definitions.printing import Printer
 from kvql_server.sql.expressions.library.operand_types import OperandType
+from kvql_server.sql.functions.session import PUBLIC
 from kvql_server.sql.schemas.layouts import LAYOUTS
-from kvql_server.sql.session_functions import PUBLIC
 from kvql_server.sql.session_settings import settings_of
 from kvql_server.transaction import Transaction
 

@@ -7,6 +7,7 @@ from typing import Any, Final
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog import records
 from kvql_server.catalog.records import ALWAYS, BY_DEFAULT, CHECK, PRIMARY_KEY, User
+from kvql_server.sql.functions.session import PUBLIC
 from kvql_server.sql.schemas.layouts import LAYOUTS
 from kvql_server.sql.schemas.objects import (
     INDEX,
@@ -20,7 +21,6 @@ from kvql_server.sql.schemas.objects import (
     rows_of,
     type_of,
 )
-from kvql_server.sql.session_functions import PUBLIC
 from kvql_server.sql.session_settings import SETTINGS
 
 HEAP, BTREE, DEFAULT_COLLATION, DEFAULT_OPERATORS = 2, 403, 100, 10_000

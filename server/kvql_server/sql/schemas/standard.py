@@ -8,8 +8,8 @@ from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import CHECK, UNIQUE, Sequence
 from kvql_server.sql.definitions.creation import Creation
 from kvql_server.sql.expressions.library import types
+from kvql_server.sql.functions.session import PUBLIC
 from kvql_server.sql.schemas.objects import PG_CATALOG, TABLE, VIEW, Rows, Schema, identity_of, rows_of, type_of
-from kvql_server.sql.session_functions import PUBLIC
 from kvql_server.sql.session_settings import DATABASE
 
 

@@ -18,7 +18,7 @@ from kvql_server.request.context import Work
 from kvql_server.sql.expressions import Builder, Item, branches, comparands, doubts, values
 from kvql_server.sql.expressions.constants import Known
 from kvql_server.sql.expressions.items import HAS_ELSE, HAS_OPERAND, NEGATED, OR_FIELD
-from kvql_server.sql.expressions.library import arrays, readings, twins
+from kvql_server.sql.expressions.library import arrays, functions, readings, twins
 from kvql_server.sql.expressions.library.environment import Rules
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, exactly
 from kvql_server.sql.expressions.library.signatures import ARRAY
@@ -28,7 +28,8 @@ from kvql_server.sql.expressions.scope import type_of_field
 from kvql_server.sql.expressions.trees import VOLATILE, Node, Reference
 from kvql_server.sql.vectors.by_rows import ByRows, Make, Spent, operands, scratch
 from kvql_server.sql.vectors.dictionary import exact
-from kvql_server.sql.vectors.kernels import Kernel, choice, jsons, numbers
+from kvql_server.sql.vectors.kernels import Kernel, calls, choice, jsons
+from kvql_server.sql.vectors.kernels.calls import Reads
 from kvql_server.sql.vectors.kernels.searches import SEARCHES
 from kvql_server.sql.vectors.terms import (
     Along,
@@ -57,7 +58,6 @@ _NAMES: Final = {
     pb.OP_SUBTRACT: "-", pb.OP_MULTIPLY: "*", pb.OP_DIVIDE: "/", pb.OP_MODULO: "%",
     pb.OP_CONCAT: "||", pb.OP_MATCH: "~",
 }  # fmt: skip
-_PATHS: Final = {"#>", "#>>", *[f"json{b}_extract_path{text}" for b in ("", "b") for text in ("", "_text")]}
 Operand = tuple[Term, Item]
 
 
@@ -103,15 +103,16 @@ class Program:
             return Logic([below(child, is_test=is_test) for child in children], combine, is_test=is_test)
         if (field := self._field(node, below)) is not None:
             return self._member(field, item) if op != pb.OP_CALL or node.name == "->" else self._shown(field)
-        if op == pb.OP_CALL and node.name in _PATHS and (names := self._path(node)):
+        reads = _kernel_of(node).reads
+        if reads in (Reads.PATH, Reads.TEXT_AT_PATH) and (names := self._path(node)):
             along = Along(below(children[0]), names)
-            return self._shown(along) if node.name.endswith((">>", "_text")) else self._member(along, item)
+            return self._shown(along) if reads is Reads.TEXT_AT_PATH else self._member(along, item)
         if op == pb.OP_CASE or (op == pb.OP_CALL and node.name == "coalesce"):
             return self._choice(node, below) if len(children) <= _BRANCHES_MAX else Opaque()
         if (fused := self._fused(node, below)) is not None:
             return fused
         terms = [below(child) for child in children]
-        reads_raw = op == pb.OP_IS_MISSING or (op == pb.OP_CALL and node.name in ("json_typeof", "jsonb_typeof"))
+        reads_raw = op == pb.OP_IS_MISSING or reads is Reads.JSON_TYPE
         if reads_raw and not isinstance(terms[0], Field) and (op == pb.OP_IS_MISSING or self._items[children[0]].raw):
             return Opaque()
         if op in (pb.OP_IS_NULL, pb.OP_IS_MISSING):
@@ -226,7 +227,7 @@ class Program:
         """Return the names in a constant path, or none."""
         steps: Sequence[Any] = [self._items[child].value for child in node.children[1:]]
         if node.name.startswith("#"):
-            convert = ARRAY.get(type_of(steps[0]))
+            convert = ARRAY.accepts.get(type_of(steps[0]))
             try:
                 steps = (convert and arrays.items_of(convert(steps[0]))) or ()
             except Error:
@@ -287,13 +288,13 @@ class Program:
         if len(rest) < len(node.children) - 1:
             return None
         what = node.op, node.name, inner.op
-        if node.op == pb.OP_CALL and node.name in numbers.ROUNDINGS and inner.op == pb.OP_DIVIDE:
+        if (rounding := _kernel_of(node).rounding) and inner.op == pb.OP_DIVIDE:
 
             def rounded(builder: Builder, given: list[Item]) -> Item:
                 return builder.applied(node, [builder.applied(inner, given[:2]), *given[2:]])
 
             both = [(below(child), self._items[child]) for child in inner.children]
-            return self._call(node.name, what, [*both, *rest], rounded, choice.of_rounded_quotient(node.name))
+            return self._call(node.name, what, [*both, *rest], rounded, choice.of_rounded_quotient(rounding))
         if node.op == pb.OP_CAST and inner.op == pb.OP_CALL and (field := self._field(inner, below)) is not None:
 
             def cast(builder: Builder, given: list[Item]) -> Item:
@@ -309,27 +310,28 @@ class Program:
         kernel: Kernel | None = None
         if constants is not None and step.op == pb.OP_ANY:
             kernel = choice.of_quantifier(step, constants, self._work, is_key=items[0].names_key)
+        elif constants is not None and step.op == pb.OP_CALL:
+            kernel = _kernel_of(node).make(name, constants)
         elif constants is not None and not (step.op in SEARCHES and self._spent.only_own_rows):
             kernel = choice.of_operator(step, name, constants, len(items), self._work)
         if kernel is not None and constants is not None:
-            kernel = _doubting(kernel, step, name, items, constants)
+            kernel = _doubting(kernel, node, items, constants)
         if kernel is not None and step.op == pb.OP_CAST and self._keeps_null(items[0]):
             kernel = jsons.of_numbers(kernel)
         shown = f"::{name}" if step.op == pb.OP_CAST else name or _NAMES.get(step.op) or pb.Op.Name(step.op)[3:]
-        reads_clock = name == "age" and len(items) == 1
+        function = functions.find(name) if step.op == pb.OP_CALL else None
+        reads_clock = function is not None and function.reads_clock(len(items))
         what = None if reads_clock else (step.op, step.flags, step.arity, step.argument * (step.op == pb.OP_ANY), name)
         call = self._call(shown, what, given, partial(_applied, node), kernel)
         call.is_volatile = bool(node.kind & VOLATILE)
-        if step.op == pb.OP_CALL and name in ("date_trunc", "extract", "date_part", "to_char"):
-            call.coarser = partial(choice.coarser, name)
+        if (period := _kernel_of(node).period) is not None:
+            call.coarser = partial(calls.coarser, period)
         return call
 
     def _constants(self, node: Node, items: list[Item]) -> dict[int, Any] | None:
         """Return the values that the constant operands have beside the others, by their indexes."""
-        op, name = node.op, node.name
-        if any(item.is_constant for item in items) and (
-            op in _MEETING or name in ("nullif", "@>", "greatest", "least")
-        ):
+        op, meet = node.op, _kernel_of(node).meet
+        if any(item.is_constant for item in items) and (op in _MEETING or meet is not None):
             builder = scratch(self._now)
             own = operands(builder, items)
             with suppress(Error):
@@ -337,14 +339,9 @@ class Program:
                     listed = readings.listed(own[1].value, own[0].types) if own[1].is_constant else None
                     each = [comparands.given(builder, Known("", one)) for one in listed or ()]
                     return {1: [one.value for one in comparands.meet(builder, [own[0], *each])[1:]]} if each else {}
-                is_ordered = op not in (pb.OP_EQ, pb.OP_NE, pb.OP_DISTINCT, pb.OP_IN, pb.OP_CALL)
-                if name == "@>":
-                    own = [comparands.as_json(builder, one) for one in own]
-                elif name in ("greatest", "least"):
-                    own = comparands.meet_all(builder, own)
-                else:
-                    own = comparands.meet(builder, own, is_ordered=is_ordered)
-                return {at: one.value for at, one in enumerate(own) if one.is_constant}
+                is_ordered = op not in (pb.OP_EQ, pb.OP_NE, pb.OP_DISTINCT, pb.OP_IN)
+                met = meet(builder, own) if meet else comparands.meet(builder, own, is_ordered=is_ordered)
+                return {at: one.value for at, one in enumerate(met) if one.is_constant}
             return None
         return {at: item.known.peek() for at, item in enumerate(items) if item.known is not None}
 
@@ -352,11 +349,15 @@ class Program:
 _MEETING: Final = choice.COMPARING | {pb.OP_ANY}
 
 
-def _doubting(kernel: Kernel, step: pb.Step, name: str, items: Sequence[Item], constants: dict[int, Any]) -> Kernel:
+def _kernel_of(node: Node) -> calls.CallKernel:
+    return calls.of_function(node.name) if node.op == pb.OP_CALL else calls.NO_KERNEL
+
+
+def _doubting(kernel: Kernel, node: Node, items: Sequence[Item], constants: dict[int, Any]) -> Kernel:
     """Return a kernel that leaves to the code for single rows the texts that compare otherwise as times."""
-    op: int = step.op
+    op = node.op
     subject = next((at for at, item in enumerate(items) if not item.is_constant), 0)
-    if (op not in _MEETING and name != "nullif") or not doubts.may_be_time(items[subject]):
+    if (op not in _MEETING and not _kernel_of(node).tests_equality) or not doubts.may_be_time(items[subject]):
         return kernel
     values = constants.get(1, ()) if op == pb.OP_ANY else constants.values()
     texts = [str(value) for value in values if twins.time_of(value)]

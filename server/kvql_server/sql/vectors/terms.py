@@ -21,7 +21,7 @@ from kvql.values.json_text import JSON_NULL, STORED_NULL
 from kvql_server.engines.columns.growing import Array
 from kvql_server.request.context import Work
 from kvql_server.sql.expressions.fields import LOOKS_MAX
-from kvql_server.sql.expressions.library.documents import POSITION
+from kvql_server.sql.expressions.library.arrays import POSITION
 from kvql_server.sql.expressions.subquery_results import Failure
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.vectors.base import Constant

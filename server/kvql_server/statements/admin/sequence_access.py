@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final, TypeVar
+from typing import TypeVar
 
 from google.protobuf.message import Message
 
 from kvql.dialects import dialect_of
+from kvql.functions import writes
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.context import Call
 from kvql_server.sql.expressions.decoding import nodes_of
-from kvql_server.sql.expressions.library.sequences import name_in
 from kvql_server.sql.expressions.trees import without_casts
+from kvql_server.sql.functions.sequences import name_in
 
 M = TypeVar("M", bound=Message)
-_CHANGING: Final = frozenset({"nextval", "setval"})
 
 
 async def changed_by(call: Call, request: pb.Request) -> list[str | None]:
@@ -51,9 +51,9 @@ def _inside(message: Message, kind: type[M]) -> Iterator[M]:
 
 def _arguments(expression: pb.Expression) -> Iterator[str | None]:
     """Yield the first argument of each call that changes a sequence, or None unless it is a constant text."""
-    if _CHANGING.isdisjoint(map(str.lower, expression.names)):
+    if not any(writes(name.lower()) for name in expression.names):
         return
     for node in nodes_of(expression):
-        if node.op == pb.OP_CALL and node.name in _CHANGING:
+        if node.op == pb.OP_CALL and writes(node.name):
             text = without_casts(node.children[0]).value if node.children else None
             yield text if type(text) is str else None

@@ -18,7 +18,7 @@ from kvql_server.request.context import step
 from kvql_server.request.memory import weight
 from kvql_server.sql.expressions.access_path import Path
 from kvql_server.sql.expressions.constants import EVERYWHERE
-from kvql_server.sql.expressions.library.aggregates import make
+from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.operators import divide_decimal
 from kvql_server.sql.expressions.library.ordering import Descending, group_key, order_key
 from kvql_server.sql.expressions.library.types import class_of
@@ -271,7 +271,8 @@ class Loops:
         elif isinstance(join, Lateral):
             code.open(f"for {_names(join.added)} in {self._result(join.subquery, join.outer)}:")
         elif isinstance(join, Expand):
-            need(len(join.functions) == 1 and not join.functions[0].node.name.startswith("regexp_"))
+            record = functions.find(join.functions[0].node.name)
+            need(len(join.functions) == 1 and not (record is not None and record.takes_pattern))
             [function], rows = join.functions, code.name("r")
             code.unless(f"({rows} := {code.bind(function.call)}{_names(function.arguments)}) is None")
             row = function.added[0].variable if len(function.added) == 1 else _names(function.added)
@@ -528,7 +529,7 @@ def _result(use: int, work: Any, rows: list[tuple[Any, ...]]) -> Any:
 def _total(name: str, is_distinct: bool, is_ordered: bool, values: list[Any]) -> Any:
     if name in _OF_INTEGERS and not is_distinct and _INTEGERS.issuperset(map(type, values)) and values:
         return _OF_INTEGERS[name](values)
-    accumulator = make(name, is_distinct)
+    accumulator = functions.get(name, functions.Aggregate).start(is_distinct=is_distinct)
     if values:
         accumulator.add_many([value for _, value in sorted(values, key=itemgetter(0))] if is_ordered else values)
     return accumulator.result()

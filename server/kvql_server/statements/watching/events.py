@@ -28,6 +28,7 @@ from kvql_server.sql import expressions
 from kvql_server.sql.expressions import Builder, Scope
 from kvql_server.sql.expressions.access_path import FULL, Path
 from kvql_server.sql.expressions.decoding import nodes_with
+from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.runtime import time_of
 
 COLUMNS: Final = (
@@ -160,10 +161,10 @@ def _check_timeless(where: pb.Expression, scope: Scope) -> None:
         shown = ""
         if node.op == pb.OP_COLUMN and (found := scope.find(node.parts)).clock not in SESSION_NAMES:
             shown = "key.ttl" if found.column == "key.ttl" else found.clock
-        elif node.name == "now":
-            shown = "now()"
-        elif node.name == "age" and node.step.arity == 1:
-            shown = "age() with one argument"
+        elif (
+            node.op == pb.OP_CALL and (function := functions.find(node.name)) and function.reads_clock(node.step.arity)
+        ):
+            shown = f"{node.name}() with one argument" if node.step.arity else f"{node.name}()"
         if shown:
             raise errors.error(
                 errors.NOT_SUPPORTED,

@@ -20,6 +20,7 @@ from kvql_server.request.errors import about
 from kvql_server.request.time_slices import aside
 from kvql_server.sql.costing import costs, count_steps
 from kvql_server.sql.expressions import Builder, Item, Scope
+from kvql_server.sql.expressions.calls import call as function_call
 from kvql_server.sql.expressions.fields import kvql, plain, shown, with_member
 from kvql_server.sql.expressions.generated import cells
 from kvql_server.sql.expressions.library.assigning import assigned
@@ -27,7 +28,6 @@ from kvql_server.sql.expressions.library.glue import Glued, unglued
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.misspelt_names import ANY, Program
 from kvql_server.sql.expressions.runtime import ttl_of
-from kvql_server.sql.expressions.values import call as function_call
 from kvql_server.statements.constraints import defaults
 from kvql_server.statements.constraints.declared import default_of, dump_row, unchanged
 from kvql_server.statements.write.admission import Admission, stored

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable
 from copy import copy
 
 from kvql import errors
+from kvql.functions import Volatility
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
@@ -18,7 +19,8 @@ from kvql_server.catalog.records import Field
 from kvql_server.request.context import Call, pages_of
 from kvql_server.sql.costing import expressions_of
 from kvql_server.sql.describing.writes import WRITES, command_of
-from kvql_server.sql.expressions.library.functions import VOLATILE
+from kvql_server.sql.expressions.decoding import nodes_with
+from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.planning.opening import STAR, Computed, Written, queries_of
 from kvql_server.statements.read.described import columns_of
 from kvql_server.transaction import Transaction
@@ -72,8 +74,9 @@ async def run(function_of: Callable[[str | None], Statement], transaction: Trans
 def _computed_once(request: pb.Request) -> set[int]:
     """Return the queries of the statement's WITH if one calls a function such as ``random``. All parts must then get
     the same rows from them."""
-    called = {name for query in request.queries for one in expressions_of(query) for name in one.names}
-    if called.isdisjoint([*VOLATILE, "nextval"]):
+    expressions = [one for query in request.queries for one in expressions_of(query)]
+    called = {call.name for one in expressions for call in nodes_with(one, (pb.OP_CALL,))}
+    if not any(one.volatility is Volatility.VOLATILE for one in filter(None, map(functions.find, called))):
         return set()
     writes = [request, *[query.write for query in request.queries]]
     inner = [*request.queries, *[one.insert.select for one in writes]]

@@ -14,8 +14,10 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from kvql_server.sql.expressions.library import operators
-from kvql_server.sql.expressions.library.aggregates import AGGREGATES, make, result_type
+from kvql_server.sql.expressions.library import functions, operators
+from kvql_server.sql.expressions.library.accumulators import Accumulator
+from kvql_server.sql.expressions.library.functions import Aggregate
+from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, exactly
 from kvql_server.sql.expressions.library.ordering import group_key, order_key
 
 from kvql import errors
@@ -23,6 +25,10 @@ from kvql.values import Json, Type
 from tests.server.sql.expressions.values import anything, decimals, floats, integers, intervals, texts
 
 NAN, INF = float("nan"), float("inf")
+
+
+def make(name: str, distinct: bool) -> Accumulator:
+    return functions.get(name, Aggregate).start(is_distinct=distinct)
 
 
 def aggregate(
@@ -168,11 +174,11 @@ def test_string_agg_keeps_the_order(
 # ── examples ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-@pytest.mark.parametrize("name", [n for n in AGGREGATES if n != "count"])
+@pytest.mark.parametrize("name", [one.name for one in functions.every() if isinstance(one, Aggregate) and one.least])
 def test_without_values_the_result_is_null(name: str) -> None:
     assert make(name, False).result() is None
     assert make(name, True).result() is None
-    nulls = [(None, ",")] if AGGREGATES[name] == (2, 2) else [None, None]
+    nulls = [(None, ",")] if functions.get(name, Aggregate).least == 2 else [None, None]
     assert "_agg" in name.removeprefix("string_agg") or aggregate(name, nulls) is None
 
 
@@ -260,7 +266,10 @@ def test_result_types() -> None:
         ("sum", Type.TEXT): None,
         ("avg", Type.INTERVAL): Type.INTERVAL,
     }
-    assert {case: result_type(*case) for case in known} == known
+    for (name, kind), result in known.items():
+        argument = ANY_TYPE if kind is None else exactly(kind)
+        function = functions.get(name, Aggregate)
+        assert function.result_type([argument] * (function.least or 1)).only is result, name
 
 
 # ── statistics and collections ────────────────────────────────────────────────────────────────────────────────────

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from kvql_server.sql.expressions.library import operators
-from kvql_server.sql.expressions.library.functions import FUNCTIONS, TAKE_NULL
+from kvql_server.sql.expressions.library import functions, operators
+from kvql_server.sql.expressions.library.functions import Scalar
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, exactly
 from kvql_server.sql.expressions.values import _result_types
 
@@ -29,7 +29,7 @@ DEEP = Json("[" * 100 + "]" * 100)
 
 
 def call(name: str, *arguments: Any) -> Any:
-    return FUNCTIONS[name].call(*arguments)
+    return functions.get(name, Scalar).call(*arguments)
 
 
 @pytest.mark.parametrize(
@@ -135,15 +135,21 @@ def types_of(*values: Any) -> list[frozenset[Type]]:
     return [frozenset({type_of(value)} - {Type.NULL}) for value in values]
 
 
-@pytest.mark.parametrize("name", sorted(name for name, one in FUNCTIONS.items() if not one.takes_call))
+SCALARS = [one.name for one in functions.every() if isinstance(one, Scalar) and not one.takes_call]
+
+
+@pytest.mark.parametrize("name", SCALARS)
 def test_a_function_returns_a_value_of_its_types_or_a_documented_error(name: str) -> None:
     """If a function can turn NULL into a value, a write that uses it on a field requires the field to exist. So
-    TAKE_NULL must contain it."""
-    function, random = FUNCTIONS[name], Random(name)
-    for definition in function.definitions * 300:
-        parameters = definition.taking(random.randint(definition.least, definition.most or 4)) or ()
+    its record must say that it takes NULL."""
+    function, random = functions.get(name, Scalar), Random(name)
+    for signature in [one for one in function.signatures if one.compute] * 300:
+        parameters = (
+            signature.taking(random.randint(signature.least, 4 if signature.repeats else len(signature.parameters)))
+            or ()
+        )
         arguments = [
-            random.choice([v for v in SAMPLES if type_of(v) in taken] if random.random() < 0.9 else SAMPLES)
+            random.choice([v for v in SAMPLES if type_of(v) in taken.accepts] if random.random() < 0.9 else SAMPLES)
             for taken in parameters
         ]
         try:
@@ -152,11 +158,11 @@ def test_a_function_returns_a_value_of_its_types_or_a_documented_error(name: str
             assert e.sqlstate in (CODES | PATH_CODES if re.match("jsonb_path|@[?@]", name) else CODES), arguments
             continue
         if result is not None:
-            assert type_of(result) in function.types([exactly(type_of(one)) for one in arguments]).stored
-            assert type_of(result) in function.types([ANY_TYPE] * len(arguments)).stored
+            assert type_of(result) in function.result_type([exactly(type_of(one)) for one in arguments]).stored
+            assert type_of(result) in function.result_type([ANY_TYPE] * len(arguments)).stored
             assert type(result) is not Json or Json.parse(result.text) == result
             assert from_python(result) == result or result != result
-            assert name in TAKE_NULL or None not in arguments
+            assert function.takes_null or None not in arguments
 
 
 @pytest.mark.parametrize("name", ["add", "subtract", "multiply", "divide", "modulo"])

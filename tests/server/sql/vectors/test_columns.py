@@ -21,7 +21,7 @@ from kvql_server.engines.hashtable.frame_cache import BUSY, PAUSE_US, UNUSED_US
 from kvql_server.engines.hashtable.snapshots import Snapshot
 from kvql_server.executor import Lane, Pages, step
 from kvql_server.request.scheduler import Scheduler
-from kvql_server.sql.expressions.library.functions import FUNCTIONS
+from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.operators import batches
 from kvql_server.sql.vectors import by_rows, documents, kinds, numbering, ordering, terms
 from kvql_server.sql.vectors.kernels import comparisons, numbers
@@ -517,7 +517,7 @@ def test_a_key_prefix_is_a_part_of_the_columns(store: TimedStore, monkeypatch: p
     ann = store.session(add_user(store.engine, "ann"))
     store("GRANT READ ON NAMESPACE main WHERE KEY LIKE 'k2%' TO ann")
     seen: list[str] = []
-    monkeypatch.setattr(FUNCTIONS["upper"], "_chosen", {(str,): lambda text: seen.append(text) or text.upper()})
+    monkeypatch.setattr(functions.find("upper"), "_chosen", {(str,): lambda text: seen.append(text) or text.upper()})
     question = "SELECT count(*), max(upper(city)) FROM main"
     assert ann(question) == [(1111, "C6")]
     assert set(seen) == {f"c{n}" for n in range(7)}

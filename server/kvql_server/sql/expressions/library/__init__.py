@@ -1,2 +1,2 @@
-"""Compute the operators, functions, aggregates, casts and text patterns of the query language, and define its sort
-order. Nothing here depends on a request."""
+"""Compute the operators, aggregates, casts and text patterns of the query language, define its sort order, and hold
+the records of its functions. Nothing here depends on a request."""

@@ -29,6 +29,8 @@ _LITERAL_PART: Final = re.compile(r'"((?:[^"\\]|\\.)*+)"|((?:[^{},"\\]|\\.)++)|(
 _ESCAPED: Final = re.compile(r"\\(.)", re.DOTALL)
 _TEXT: Final = re.compile(r'"(?:[^"\\]|\\.)*+"')
 EMPTY: Final = Json("[]")
+POSITION: Final = re.compile(r"\s*[+-]?[0-9]{1,18}")
+"""A step of a path that can mean an item of an array."""
 
 
 def is_array(value: Any) -> bool:
@@ -178,3 +180,8 @@ def _enclosed(start: str, pieces: Iterable[str], end: str) -> Json:
     text = f"{start}{', '.join(kept)}{end}"
     is_flat = all(len(piece) < NESTING_MAX or piece.count("[") + piece.count("{") < NESTING_MAX for piece in kept)
     return Json(text) if is_flat else Json.parse(text)
+
+
+def leaves(array: Json) -> list[Any]:
+    """Return the items of all dimensions."""
+    return [one for item in items_of(array) or [] for one in (leaves(item) if is_array(item) else [item])]

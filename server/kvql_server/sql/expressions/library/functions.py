@@ -1,105 +1,350 @@
-"""List the functions of the query language, such as ``lower`` and ``round`` (``docs/reference``). They behave
-like those of PostgreSQL. Some operators, such as ``->>``, are functions with that name.
+"""Hold one record for each function of the query language, and find it by its name.
 
-The time of every function grows at most linearly with the length of its arguments, or is limited. A function that
-would create a text longer than ``lengths.TEXT_BYTES_MAX`` raises error 53400.
-
-To add a function, write it in the module of its subject with ``signatures.define``, and describe it in
-``docs/reference/functions.toml``. This module has the functions for values of any type.
+The modules of ``sql.functions`` define the records. The planner, indexes and ``pg_proc`` read them, and
+``make reference`` writes the reference, the help and the client's table from them. Other code must not keep a list of
+functions by their names: add a field here instead. CONTRIBUTING has the recipe for a new function.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any, Final
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import KW_ONLY, dataclass, field, replace
+from functools import partial
+from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple, ParamSpec, TypeVar
 
-from kvql.values import Json, Type, type_of
-from kvql.values.sql_types import OF_STORED
-from kvql_server.sql.expressions.library import documents, numbers, regexps, templates, texts, times
-from kvql_server.sql.expressions.library.operators import equal
-from kvql_server.sql.expressions.library.ordering import order_key
-from kvql_server.sql.expressions.library.readings import Types
-from kvql_server.sql.expressions.library.signatures import FUNCTIONS, VALUE, define, or_null
-from kvql_server.sql.expressions.library.times import date_trunc
+from kvql import imports
+from kvql.functions import Kind, Volatility
+from kvql.values import Type
+from kvql_server.sql.expressions.library.accumulators import Accumulator, Distinct
+from kvql_server.sql.expressions.library.operand_types import NULL_TYPE, OperandType, Origin
+from kvql_server.sql.expressions.library.signatures import Parameter, Signature, no_function, type_of_argument
 
-__all__ = ["FUNCTIONS", "TAKE_NULL", "VOLATILE", "date_trunc"]
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.items import Item
+    from kvql_server.sql.expressions.library.environment import Rules
 
-_SUBJECTS: Final = (documents, numbers, regexps, templates, texts, times)
-"""The modules that define functions when they are imported."""
-_ANYTHING: Final = or_null(VALUE)
-
-
-def _one_of(arguments: Sequence[Types]) -> Types:
-    return frozenset().union(*arguments)
-
-
-@define("coalesce", _one_of, _ANYTHING, repeats=True)
-def coalesce(*values: Any) -> Any:
-    return next((value for value in values if value is not None), None)
-
-
-@define("nullif", lambda arguments: arguments[0], _ANYTHING, _ANYTHING)
-def nullif(value: Any, other: Any) -> Any:
-    return None if equal(value, other) else value
-
-
-@define("greatest", _one_of, _ANYTHING, repeats=True)
-def greatest(*values: Any) -> Any:
-    """Return the largest value in the order of ORDER BY, ignoring NULLs."""
-    return max((v for v in values if v is not None), key=order_key, default=None)
-
-
-@define("least", _one_of, _ANYTHING, repeats=True)
-def least(*values: Any) -> Any:
-    """Return the smallest value in the order of ORDER BY, ignoring NULLs."""
-    return min((v for v in values if v is not None), key=order_key, default=None)
-
-
-@define("typeof", Type.TEXT, _ANYTHING)
-def typeof(value: Any) -> str:
-    """Return the name of a value's type, such as ``INTEGER``. For NULL, this is a name, too, not NULL."""
-    return type_of(value).name
-
-
-define("pg_typeof", Type.TEXT, _ANYTHING)(lambda value: "unknown" if value is None else OF_STORED[type_of(value)].title)
-define("num_nulls", Type.INTEGER, _ANYTHING, repeats=True)(lambda *values: values.count(None))
-define("num_nonnulls", Type.INTEGER, _ANYTHING, repeats=True)(lambda *values: len(values) - values.count(None))
-
-NOW: Final = frozenset({"now", "transaction_timestamp", "statement_timestamp", "clock_timestamp"})
-"""The functions that give the time of the transaction. The builder computes them."""
-_DAY: Final = dict.fromkeys(("year", "month", "mday", "hour", "min", "sec"))
-PARAMETERS: Final[dict[str, dict[str, Any]]] = {
-    "make_interval": dict.fromkeys(("years", "months", "weeks", "days", "hours", "mins", "secs"), 0),
-    "make_date": dict.fromkeys(("year", "month", "day")),
-    "make_time": dict.fromkeys(("hour", "min", "sec")),
-    "make_timestamp": _DAY,
-    "make_timestamptz": {**_DAY, "timezone": None},
-    "jsonb_set": dict.fromkeys(("jsonb_in", "path", "replacement", "create_if_missing")),
-    "jsonb_insert": dict.fromkeys(("jsonb_in", "path", "replacement", "insert_after")),
-    **{
-        name: {"target": None, "path": None, "vars": Json("{}"), "silent": False}
-        for name in FUNCTIONS
-        if name.startswith("jsonb_path")
-    },
-}
-"""For the functions whose parameters have names: each name with its default, or None."""
-TAKE_NULL: Final = frozenset(name for name, function in FUNCTIONS.items() if function.takes_null)
-"""The names of the functions that can return a value other than NULL even if an argument is NULL."""
-VOLATILE: Final = frozenset(
-    {
-        "random",
-        "nextval",
-        "setval",
-        "currval",
-        "lastval",
-        "set_config",
-        "pg_sleep",
-        "pg_notify",
-        *[f"pg_{a}advisory_{b}lock{c}" for a in ("", "try_") for b in ("", "xact_", "un") for c in ("", "_shared")],
-        "pg_advisory_unlock_all",
-        "gen_random_uuid",
-        "uuid_generate_v4",
-    }
+MODULES: Final = (
+    "functions.aggregates",
+    "functions.general",
+    "functions.texts",
+    "functions.numbers",
+    "functions.times",
+    "functions.documents",
+    "functions.building",
+    "functions.arrays",
+    "functions.rows",
+    "functions.windows",
+    "functions.templates",
+    "functions.regexps",
+    "functions.sequences",
+    "functions.session",
+    "schemas.functions",
 )
-"""The names of the functions that return another value at each call. The builder does not
-compute them in advance. A planner must neither move nor repeat their calls."""
+"""The modules of ``kvql_server.sql`` that define functions. ``find`` loads them in turn: the usual ones first."""
+
+_MEANT: Final = {
+    ("^", Type.TEXT): "write ^= for starts with",
+    ("|", Type.TEXT): "write || to join texts, or \\| before a program at the prompt",
+    ("|", Type.BOOLEAN): "write OR",
+    ("&", Type.BOOLEAN): "write AND",
+    ("&&", Type.BOOLEAN): "write AND",
+}
+"""Hints for operators that mean something else in other languages."""
+_CHOSEN_MAX: Final = 256
+_CHOSEN_ARGUMENTS_MAX: Final = 16
+
+
+class Help(NamedTuple):
+    """The entry of a function in the reference and in ``help``. Records with the same entry are described together."""
+
+    subject: str
+    """A section of ``docs/reference/functions.toml``."""
+    usage: str
+    text: str
+    examples: Sequence[str] = ()
+    """Expressions, whose results ``make reference`` computes."""
+
+
+@dataclass(slots=True, eq=False)
+class Function:
+    """What all kinds of functions have. An alias has a copy of the record under its own name."""
+
+    kind: ClassVar[Kind]
+
+    name: str
+    signatures: Sequence[Signature]
+    """A call uses the first one that fits its arguments."""
+    help: Help | None = None
+    """It is None only for operators such as ``->``, which the reference lists by their precedence."""
+    _: KW_ONLY
+    aliases: Sequence[str] = ()
+    volatility: Volatility = Volatility.IMMUTABLE
+    kernel: str = ""
+    """The name of the code that computes whole columns. It is not imported here, because it needs numpy. Each kind of
+    function says in which module it is."""
+    takes_source: bool = False
+    """Whether the name of a source is the usual argument, and means its whole row, as in ``to_jsonb(orders)``."""
+    _chosen: dict[tuple[type, ...], Callable[..., Any]] = field(default_factory=dict, init=False, repr=False)
+
+    @property
+    def least(self) -> int:
+        """The smallest number of arguments."""
+        return min([one.least for one in self.signatures])
+
+    @property
+    def most(self) -> int | None:
+        """The largest number of arguments, or None if there is no limit."""
+        if any(one.repeats for one in self.signatures):
+            return None
+        return max([len(one.parameters) for one in self.signatures])
+
+    @property
+    def takes_null(self) -> bool:
+        """Whether the result can be a value although an argument is NULL."""
+        return any(Type.NULL in parameter.accepts for one in self.signatures for parameter in one.parameters)
+
+    @property
+    def takes_pattern(self) -> bool:
+        return any(parameter.is_pattern for one in self.signatures for parameter in one.parameters)
+
+    def takes(self, count: int) -> bool:
+        """Return whether the function can be called with this number of arguments."""
+        return any(one.taking(count) is not None for one in self.signatures)
+
+    def reads_clock(self, count: int) -> bool:
+        """Return whether a call with this number of arguments depends on the time of the transaction."""
+        return any(one.reads_clock and one.taking(count) is not None for one in self.signatures)
+
+    def fitting(self, arguments: Sequence[OperandType]) -> list[Signature]:
+        """Return the signatures that a call with arguments of these types can use."""
+        found = []
+        for signature in self.signatures:
+            parameters = signature.taking(len(arguments))
+            if parameters is None:
+                continue
+            given = [(one.stored, parameter.accepts) for one, parameter in zip(arguments, parameters, strict=True)]
+            if len(self.signatures) > 1 and any(types and types.isdisjoint(accepted) for types, accepted in given):
+                continue
+            found.append(signature)
+            if all(types and types <= accepted.keys() for types, accepted in given):
+                break
+        return found
+
+    def parameters(self, arguments: Sequence[OperandType]) -> Sequence[Parameter]:
+        """Return the parameters of the first signature that fits, or none."""
+        fitting = self.fitting(arguments)
+        return (fitting[0].taking(len(arguments)) or ()) if fitting else ()
+
+    def result_type(self, arguments: Sequence[OperandType]) -> OperandType:
+        results = [*dict.fromkeys([one.result_type(arguments) for one in self.fitting(arguments)])]
+        if len(results) < 2:
+            return results[0] if results else NULL_TYPE
+        origin = next((one.origin for one in results if one.origin is not Origin.PLAIN), Origin.PLAIN)
+        return OperandType(frozenset[Type]().union(*[one.stored for one in results]), origin)
+
+    def call(self, *arguments: Any) -> Any:
+        """Compute the function. Raise error 42883 if no signature takes arguments of these types."""
+        kinds = tuple(map(type, arguments))
+        compute = self._chosen.get(kinds)
+        if compute is None:
+            compute = self._choose(arguments)
+            if len(self._chosen) < _CHOSEN_MAX and len(kinds) <= _CHOSEN_ARGUMENTS_MAX:
+                self._chosen[kinds] = compute
+        return compute(*arguments)
+
+    def _choose(self, arguments: Sequence[Any]) -> Callable[..., Any]:
+        types = list(map(type_of_argument, arguments))
+        misfits: list[list[Parameter]] = []
+        for signature in self.signatures:
+            parameters = signature.taking(len(types))
+            if parameters is None or signature.compute is None:
+                continue
+            given = [*zip(types, parameters, strict=True)]
+            wrong = [parameter for kind, parameter in given if kind not in parameter.accepts]
+            if not wrong:
+                return _converting(signature.compute, [parameter.accepts[kind] for kind, parameter in given])
+            misfits.append(wrong)
+        # in ``SELECT key | sort``, the program is an absent field
+        if Type.NULL in types and not (self.name == "|" and Type.TEXT in types):
+            return _null
+        if not misfits:
+            raise no_function(self.name, arguments, f"type help {self.name} to see its arguments")
+        for hint in filter(None, [_MEANT.get((self.name, kind)) for kind in types]):
+            raise no_function(self.name, arguments, hint)
+        wanted = next(iter(min(misfits, key=len)[0].accepts))
+        raise no_function(self.name, arguments, f"a cast may help: CAST(… AS {wanted.name})")
+
+
+def _null(*arguments: Any) -> None:
+    return None
+
+
+def _converting(compute: Callable[..., Any], converters: list[Callable[[Any], Any] | None]) -> Callable[..., Any]:
+    if not any(converters):
+        return compute
+    return lambda *arguments: compute(*[c(a) if c else a for c, a in zip(converters, arguments, strict=True)])
+
+
+@dataclass(slots=True, eq=False, kw_only=True)
+class Scalar(Function):
+    """A function that computes one value from those of a row. Its kernel is in ``vectors.kernels.calls``."""
+
+    kind = Kind.SCALAR
+
+    named_parameters: Mapping[str, Any] = field(default_factory=dict)
+    """The names for calls such as ``f(days => 1)``, each with its default, or None if it has no default."""
+    takes_call: bool = False
+    """Whether the Python functions get the request before their arguments."""
+    reads_catalog: bool = False
+    """Whether the planner must load the catalog into the request."""
+    changes_sequence: bool = False
+    """Whether a call writes to the sequence that its first argument names."""
+    is_slow: bool = False
+    """Whether the time can grow faster than the length of the arguments. An index refuses such a function, because a
+    commit computes its expressions. Those with a ``PATTERN`` count as slow, too."""
+    growth: float | Callable[[Sequence[Any]], float] = 1
+    """How many times longer than its arguments the result can be, beyond a thousand characters. A function computes
+    this from the values of the constant arguments, and gets None for the others. An index limits the growth."""
+    translate: Callable[[Builder, Scalar, list[Item]], Item] | None = None
+    """Writes the Python code of a call, if ``expressions.calls.plain`` is not enough."""
+    postgres: Callable[[Builder, str, list[Item], Callable[[list[Item]], Item]], Item] | None = None
+    """Translates a call under PostgreSQL's rules. It gets the name, the arguments, and KVQL's own translation."""
+    postgres_type: str = ""
+    """The type of the result under PostgreSQL's rules, if the signature has another one."""
+
+    def bound(self, call: object) -> Scalar:
+        """Return the function for one request."""
+        signatures = [one._replace(compute=one.compute and partial(one.compute, call)) for one in self.signatures]
+        return replace(self, signatures=signatures)
+
+    def is_same(self, other: Scalar, arguments: Sequence[OperandType]) -> bool:
+        """Return whether two functions give the same results for arguments of these types, as aliases always do."""
+        fitting = self.fitting(arguments)
+        rules = [(one.translate, one.postgres, one.postgres_type) for one in (self, other)]
+        return bool(fitting) and fitting == other.fitting(arguments) and rules[0] == rules[1]
+
+
+@dataclass(slots=True, eq=False, kw_only=True)
+class Aggregate(Function):
+    """A function that computes one value from many rows. Its kernel is in ``operators.columnar.aggregates``."""
+
+    kind = Kind.AGGREGATE
+
+    accumulator: Callable[[str], Accumulator]
+    """Makes the state for one group. It gets the name of the function."""
+    keeps_order: bool = False
+    """Whether the result depends on the order of the rows."""
+    is_sorted: bool = False
+    """Whether the values arrive sorted. The accumulator of a percentile gets tuples (value, fraction)."""
+    is_within_group: bool = False
+    """Whether the last argument is written as WITHIN GROUP (ORDER BY x)."""
+    chooses_by_order: bool = False
+    """Whether the result is one of the values, which their order decides."""
+    sorts_distinct: bool = False
+    """Whether DISTINCT also sorts the values, as it happens to do in PostgreSQL."""
+    takes_json_null: bool = False
+    """Whether JSON's null is a value for it under PostgreSQL's rules. The others get NULL instead."""
+    makes_json: bool = False
+    """Whether the last argument becomes a part of JSON."""
+
+    def start(self, *, is_distinct: bool = False) -> Accumulator:
+        """Return the state for one group. With ``is_distinct``, it uses only the first of equal values."""
+        made = self.accumulator(self.name)
+        return Distinct(self.name, made, len(self.signatures[0].parameters) == 2) if is_distinct else made
+
+
+@dataclass(slots=True, eq=False, kw_only=True)
+class WindowFunction(Function):
+    """A function that needs OVER. Its kernel is in ``operators.columnar.windows``."""
+
+    kind = Kind.WINDOW
+
+    of_partition: Callable[[Any, Any, Any], Iterator[Any]]
+    """Yields the result for each row. It gets the ``Partition``, the ``Call`` and the ``Frame``."""
+
+
+class Rows(NamedTuple):
+    """A call of a function that returns rows, for arguments of certain types."""
+
+    name: str
+    call: Callable[..., Iterable[Any] | None]
+    """Returns the rows: values if there is one column, else tuples. It returns None if the argument is not the array
+    or object that the function takes apart."""
+    types: Sequence[OperandType]
+    """The types of the columns."""
+
+
+@dataclass(slots=True, eq=False, kw_only=True)
+class RowFunction(Function):
+    """A function that returns rows. Its kernel is in ``operators.columnar.joining``."""
+
+    kind = Kind.ROWS
+
+    columns: Mapping[str, OperandType] = field(default_factory=dict)
+    """The columns, unless there is only one with the name of the function."""
+    has_open_columns: bool = False
+    """Whether the statement defines the columns, as in ``jsonb_to_record(x) AS item (n integer)``."""
+    postgres: Callable[[Rows, Sequence[OperandType], Rules], Rows] | None = None
+    """Changes a call for PostgreSQL's rules. It also gets the types of the arguments."""
+
+    def rows(self, arguments: Sequence[OperandType]) -> Rows:
+        return Rows(self.name, self._rows, [*self.columns.values()] or [self.result_type(arguments)])
+
+    def _rows(self, *arguments: Any) -> Iterable[Any] | None:
+        rows: Iterable[Any] | None = self.call(*arguments)
+        return () if rows is None and any(one is None for one in arguments) else rows
+
+
+# ── all records ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+F = TypeVar("F", bound=Function)
+P = ParamSpec("P")
+_BY_NAME: Final[dict[str, Function]] = {}
+
+
+def enter(function: F) -> F:
+    """Make a function known under its name and its aliases."""
+    for name in (function.name, *function.aliases):
+        _BY_NAME[name] = function if name == function.name else replace(function, name=name)
+    return function
+
+
+def _entering(make: Callable[P, F]) -> Callable[P, F]:
+    def define(*arguments: P.args, **fields: P.kwargs) -> F:
+        return enter(make(*arguments, **fields))
+
+    return define
+
+
+define: Final = _entering(Scalar)
+define_aggregate: Final = _entering(Aggregate)
+define_window: Final = _entering(WindowFunction)
+define_rows: Final = _entering(RowFunction)
+
+
+def find(name: str) -> Function | None:
+    """Return the function with this name in lower case. For an unknown name, this loads all modules of functions."""
+    for module in MODULES:
+        if name in _BY_NAME:
+            break
+        imports.load(f"kvql_server.sql.{module}")
+    return _BY_NAME.get(name)
+
+
+def get(name: str, kind: type[F]) -> F:
+    """Return a function that is known to exist, and to be of this kind."""
+    function = _BY_NAME.get(name) or find(name)
+    assert isinstance(function, kind)
+    return function
+
+
+def is_of(name: str, kind: type[Function]) -> bool:
+    """Return whether a function of this kind has this name."""
+    return isinstance(find(name), kind)
+
+
+def every() -> list[Function]:
+    """Return the records of all functions and aliases, sorted by their names."""
+    find("")
+    return [function for _, function in sorted(_BY_NAME.items())]

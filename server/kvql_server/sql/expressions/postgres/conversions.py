@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql import errors
 from kvql.values import Type, from_micros, type_of, zones
 from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType
-from kvql_server.sql.expressions import values
+from kvql_server.sql.expressions import calls, values
 from kvql_server.sql.expressions.comparands import converted
 from kvql_server.sql.expressions.items import Item, deepest
 from kvql_server.sql.expressions.library import arrays, casts, json_scalars, operand_types
@@ -174,7 +174,7 @@ def relative(zone: str, word: str, now: int) -> datetime:
 
 
 def _called(builder: Builder, name: str, item: Item) -> Item:
-    return builder.folded(values.call(builder, name, [item]), [item])
+    return builder.folded(calls.call(builder, name, [item]), [item])
 
 
 def as_text(builder: Builder, item: Item) -> Item:

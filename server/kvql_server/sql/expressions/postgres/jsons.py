@@ -11,7 +11,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.values import Type
 from kvql.values.sql_types import SQL_TYPES, SqlType
-from kvql_server.sql.expressions import comparands, fields, values
+from kvql_server.sql.expressions import calls, comparands, fields
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library import arrays, casts, json_scalars, operators
 from kvql_server.sql.expressions.postgres.conversions import INT4, JSONB, cast, computed, is_quoted, marked, sql_of
@@ -93,7 +93,7 @@ def _item(value: Any, step: Any) -> Any:
 
 def first_of_path(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     """Translate ``jsonb_path_query_first``."""
-    items = builder.folded(values.call(builder, "jsonb_path_query_array", operands), operands)
+    items = builder.folded(calls.call(builder, "jsonb_path_query_array", operands), operands)
     return computed(builder, partial(_item, step=0), JSONB, items)
 
 

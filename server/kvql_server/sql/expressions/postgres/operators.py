@@ -13,9 +13,11 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, zones
 from kvql.values.sql_types import SQL_TYPES, VECTORS, SqlType, named, spelling
 from kvql.values.times import difference
-from kvql_server.sql.expressions import conditions, values
+from kvql_server.sql.expressions import conditions
+from kvql_server.sql.expressions.calls import call
 from kvql_server.sql.expressions.items import AS_WRITTEN, HAS_ELSE, HAS_OPERAND, OR_FIELD, Item
-from kvql_server.sql.expressions.library import arrays, casts, documents, interval_parts, operand_types, operators
+from kvql_server.sql.expressions.library import arrays, casts, functions, interval_parts, operand_types, operators
+from kvql_server.sql.expressions.library.functions import Scalar
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, of_type
 from kvql_server.sql.expressions.library.types import of as record_of
 from kvql_server.sql.expressions.postgres import calls, jsons
@@ -269,12 +271,13 @@ def _concat(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain)
         both = [jsons.as_array(builder, item) if has_items else as_plain(builder, item) for item in both]
         for item in both:
             builder.settle(item)
-        builder.is_special, single = True, builder.bind(documents.build_array)
+        builder.is_special, single = True, builder.bind(functions.get("jsonb_build_array", Scalar).call)
         codes = [
             i.code if sql_of(i).element_oid or not i.types or Type.JSON in i.types else f"{single}({i.code})"
             for i in both
         ]
-        item = Item(f"{builder.bind(documents.array_cat)}({', '.join(codes)})", max(i.depth for i in both) + 2)
+        array_cat = functions.get("array_cat", Scalar)
+        item = Item(f"{builder.bind(array_cat.call)}({', '.join(codes)})", max(i.depth for i in both) + 2)
         return builder.folded(marked(item, sql.sized(())), both)
     sql = common(operands)
     if sql.name in JSONS:
@@ -320,7 +323,7 @@ def _array(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) 
     if sql.stored in (Type.BYTES, Type.INTERVAL):
         items = [shown(builder, item) for item in items]
     elif sql.stored in (Type.FLOAT, Type.TIMESTAMP):  # a JSON array of KVQL refuses NaN and the infinities
-        return marked(builder.folded(values.call(builder, "json_build_array", items), items), sql.array)
+        return marked(builder.folded(call(builder, "json_build_array", items), items), sql.array)
     items = [jsons.as_item(builder, item) for item in items]
     return marked(plain(items), (TEXT if is_text else sql).array)
 

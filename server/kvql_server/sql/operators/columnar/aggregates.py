@@ -7,14 +7,14 @@ from collections import Counter
 from collections.abc import AsyncIterator, Sequence
 from datetime import timedelta
 from decimal import Decimal
-from typing import Any, Final, cast
+from typing import Any, ClassVar, Final, cast
 
 import numpy as np
 
 from kvql_server.engines.columns.growing import Array, Growing
 from kvql_server.request.context import Work
 from kvql_server.request.memory import Memory
-from kvql_server.sql.expressions.library.aggregates import Accumulator, make
+from kvql_server.sql.expressions.library.accumulators import Accumulator, Truth
 from kvql_server.sql.expressions.library.statistics import Covariance, Discrete, Spread
 from kvql_server.sql.expressions.library.sums import Sum
 from kvql_server.sql.operators.aggregation import Call
@@ -43,12 +43,6 @@ from kvql_server.sql.vectors.kinds import (
 from kvql_server.sql.vectors.numbering import Keys, heavy
 from kvql_server.sql.vectors.ordering import Key, best_rows, digits_of, order_of
 
-_MOMENTS: Final = frozenset(
-    {"stddev", "stddev_pop", "stddev_samp", "variance", "var_pop", "var_samp", "corr", "covar_pop", "covar_samp"}
-)
-_BEST: Final = {"min": False, "max": True, "bool_and": False, "every": False, "bool_or": True, "any_value": None}
-"""The aggregates that choose one value, and whether it is the largest."""
-_PERCENTILES: Final = frozenset({"median", "percentile_cont", "percentile_disc"})
 _HALF: Final = Constant(0.5, 1)
 _ACCUMULATOR_BYTES: Final = 300
 
@@ -77,7 +71,7 @@ class Totals(ABC):
     def accumulator(self, group: int) -> Accumulator:
         if group not in self.accumulators:
             self.memory.take(_ACCUMULATOR_BYTES)
-            self.accumulators[group] = make(self.call.name, False)
+            self.accumulators[group] = self.call.aggregate.start()
         return cast("Accumulator", self.accumulators[group])
 
     async def add_by_rows(self, grouped: Grouped, batch: Batch, mask: Mask) -> None:
@@ -99,7 +93,7 @@ class Totals(ABC):
         out = []
         for group in groups.tolist():
             await self.work.turn()
-            out.append(self.call.result_of(self.accumulators.pop(group, None) or make(self.call.name, False)))
+            out.append(self.call.result_of(self.accumulators.pop(group, None) or self.call.aggregate.start()))
         return out
 
     async def pieces(self, groups: Array) -> AsyncIterator[Array]:
@@ -227,7 +221,10 @@ class Moments(Totals):
 
 
 class Best(Totals):
-    """Keeps the values that can be the smallest or the largest of their groups."""
+    """Keeps the values that can be the first of their groups."""
+
+    descending: ClassVar[bool | None] = None
+    """The order of the values. None means that of the rows."""
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
@@ -236,7 +233,7 @@ class Best(Totals):
 
     async def add(self, grouped: Grouped, batch: Batch) -> None:
         vector = await documents.opened(batch[self.call.arguments[0]], self.work)
-        if self.call.name in ("bool_and", "bool_or", "every"):
+        if self.call.aggregate.accumulator is Truth:
             await self.add_by_rows(grouped, batch, truth_of(await documents.plain(vector, self.work))[1])
         if (nulls := await documents.nulls(vector, self.work)) is not None:
             rows = np.flatnonzero(~nulls)
@@ -252,7 +249,7 @@ class Best(Totals):
             self._groups.replace(np.flatnonzero(best >= 0))
 
     async def _best(self, vector: Sequence[Any], groups: Array, count: int) -> Array:
-        descending = _BEST[self.call.name]
+        descending = self.descending
         digits = [] if descending is None else await digits_of(Key(vector, descending), self.work)
         return await heavy(self.work, len(groups), best_rows, digits, groups, count)
 
@@ -265,6 +262,14 @@ class Best(Totals):
         if best.min() < 0:
             vector, best = await documents.gathered([Constant(None, 1), vector], self.work), best + 1
         return cast("Sequence[Any]", vector.take(best))
+
+
+class Least(Best):
+    descending = False
+
+
+class Greatest(Best):
+    descending = True
 
 
 def _percentiles(name: str, sizes: Array, values: Plain, given: Plain = _HALF) -> Plain | None:
@@ -314,7 +319,7 @@ class Collected(Totals):
         batch = await batch.for_lists(call.arguments, work)
         batch = await heavy(work, batch.size, batch.take, order, call.arguments)
         sizes = np.bincount(self._groups.array, minlength=count)
-        if call.name in _PERCENTILES and not call.is_distinct and batch.size:
+        if call.aggregate.kernel == "Percentile" and not call.is_distinct and batch.size:
             columns = [await documents.plain(batch[slot], work) for slot in call.arguments]
             if (found := await heavy(work, batch.size, _percentiles, call.name, sizes, *columns)) is not None:
                 return found
@@ -325,7 +330,7 @@ class Collected(Totals):
                 out.append(await self._of_group(batch.part(start, end)))
             return out
         self.slow[call.name] += batch.size
-        accumulator, done = make(call.name, call.is_distinct), 0
+        accumulator, done = call.start(), 0
         async for piece in batch.pieces(call.arguments, work):
             values, first = list(call.values(piece)), done
             while done < first + piece.size:
@@ -334,11 +339,11 @@ class Collected(Totals):
                 call.add(accumulator, values[done - first : end - first], self.memory)
                 if (done := end) == ends[len(out)]:
                     out.append(call.result_of(accumulator))
-                    accumulator = make(call.name, call.is_distinct)
+                    accumulator = call.start()
         return out + [call.result_of(accumulator)] * (count - len(out))
 
     async def _of_group(self, batch: Batch) -> Any:
-        call, accumulator = self.call, make(self.call.name, self.call.is_distinct)
+        call, accumulator = self.call, self.call.start()
         await self.work.turn()
         if isinstance(accumulator, Discrete) and batch.size:
             values = await documents.plain(batch[call.arguments[0]], self.work)
@@ -371,10 +376,18 @@ class Different(Totals):
 
 
 def totals_of(call: Call, memory: Memory, work: Work, slow: Counter[str]) -> Totals:
-    name = "" if call.order else call.name
-    kind = Best if name in _BEST else Moments if name in _MOMENTS else _KINDS.get(name, Collected)
+    kind = KERNELS[call.aggregate.kernel] if call.aggregate.kernel and not call.order else Collected
     totals = kind(call, memory, work, slow)
-    return Different(totals) if call.is_distinct and kind not in (Best, Collected) else totals
+    return Different(totals) if call.is_distinct and not issubclass(kind, Best | Collected) else totals
 
 
-_KINDS: Final[dict[str, type[Totals]]] = {"count": Count, "sum": Total, "avg": Total}
+KERNELS: Final[dict[str, type[Totals]]] = {
+    "Count": Count,
+    "Total": Total,
+    "Moments": Moments,
+    "Best": Best,
+    "Least": Least,
+    "Greatest": Greatest,
+    "Percentile": Collected,
+}
+"""The kernels that the records of aggregates can name."""

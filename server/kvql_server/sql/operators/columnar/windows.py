@@ -15,7 +15,8 @@ from kvql.values.times import MICROSECOND
 from kvql_server.engines.columns import frame as frame_module
 from kvql_server.engines.columns.growing import Array
 from kvql_server.request.context import Work
-from kvql_server.sql.expressions.library.aggregates import SORTED
+from kvql_server.sql.expressions.library import functions
+from kvql_server.sql.expressions.library.accumulators import Extreme
 from kvql_server.sql.expressions.trees import Slot
 from kvql_server.sql.operators.aggregation import Call
 from kvql_server.sql.operators.base import Operator
@@ -217,7 +218,7 @@ async def _frames(
 async def _of_partitions(call: Call, batch: Batch, layout: Layout, owner: Operator) -> Sequence[Any] | None:
     """Compute an aggregate for whole partitions, as GROUP BY does."""
     work, memory, count = owner.work, owner.memory.part(), len(layout.borders) - 1
-    order = [SortKey(call.arguments[0])] if call.name in SORTED else []
+    order = [SortKey(call.arguments[0])] if call.aggregate.is_sorted else []
     totals = totals_of(call._replace(order=order), memory, work, owner.slow)
     try:
         for start in range(0, batch.size, step := frame_module.CHUNK_ROWS):
@@ -236,44 +237,47 @@ async def column_of(
     call: Call, frame: Frame, batch: Batch, order: Sequence[SortKey], layout: Layout, owner: Operator
 ) -> Sequence[Any] | None:
     """Return the results of a call, or None if the code for single rows must compute them."""
-    name, size, columns, work = call.name, batch.size, [batch[slot] for slot in call.arguments], owner.work
+    size, columns, work = batch.size, [batch[slot] for slot in call.arguments], owner.work
+    kernel = functions.get(call.name, functions.Function).kernel
     nothing = Constant(None, size)
-    if name in _RANKS:
+    if kernel in _RANKS:
         if (count := _whole(columns, 0, 1)) is None or count < 1:
             return None
-        data = await heavy(work, size, _RANKS[name], layout, *[count] * len(columns))
+        data = await heavy(work, size, _RANKS[kernel], layout, *[count] * len(columns))
         return Typed(FLOAT if data.dtype == np.float64 else NUMBER, data)
-    if name in ("lag", "lead"):
+    if kernel in ("lag", "lead"):
         if (distance := _whole(columns, 1, 1)) is None:
             return None
-        rows = layout.rows + (distance if name == "lead" else -distance)
+        rows = layout.rows + (distance if kernel == "lead" else -distance)
         return await _picked(
             columns[0], rows, (rows >= layout.start) & (rows < layout.end), [*columns[2:], nothing][0], work
         )
     if (frames := await _frames(frame, batch, order, layout, work)) is None:
         return None
     start, end = frames
-    if name in ("first_value", "last_value", "nth_value"):
+    if kernel in ("nth_value", "last_value"):
         if (place := _whole(columns, 1, 1)) is None or place < 1:
             return None
-        rows = end - 1 if name == "last_value" else start + place - 1
+        rows = end - 1 if kernel == "last_value" else start + place - 1
         return await _picked(columns[0], rows, (rows >= start) & (rows < end), nothing, work)
+    if not functions.is_of(call.name, functions.Aggregate):
+        return None
     if (end - start == layout.end - layout.start).all():
         return await _of_partitions(call, batch, layout, owner)
-    if name not in ("count", "sum", "avg", "min", "max") or call.is_distinct:
+    if not (kernel in ("Count", "Total") or call.aggregate.accumulator is Extreme) or call.is_distinct:
         return None
     vector = await documents.plain(columns[0], work) if columns else Constant(True, size)
     empty = await documents.nulls(vector, work)
     if call.condition is not None:
         empty = either(empty, truth_of(await documents.plain(batch[call.condition], work))[0] != TRUE)
-    if name == "count":
+    if kernel == "Count":
         return Typed(NUMBER, end - start if empty is None else await heavy(work, size, _between, ~empty, frames))
-    if name in ("sum", "avg"):
+    if kernel == "Total":
         vector = spread(vector) if isinstance(vector, Constant) else vector
         if not isinstance(vector, Typed) or vector.domain > FLOAT:
             return None
-        return await heavy(work, 30 * size, _totals, name, vector, empty, frames)
-    ranked = await order_of([Key(vector, name == "max")], size, work)
+        return await heavy(work, 30 * size, _totals, call.name, vector, empty, frames)
+    ranked = await order_of([Key(vector, kernel == "Greatest")], size, work)
     ranks = np.empty(size, np.intp)
     await heavy(work, size, ranks.put, ranked, layout.rows)
     least = await heavy(work, 8 * size, _least, ranks if empty is None else np.where(empty, size, ranks), frames)

@@ -1,8 +1,7 @@
-"""Choose the kernel for an operator or function, and prepare its operands as the code for single rows does."""
+"""Choose the kernel for an operator, and prepare its operands as the code for single rows does."""
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Sequence
 from datetime import datetime, timedelta
 from functools import partial
@@ -20,10 +19,9 @@ from kvql_server.sql.expressions.library.readings import Quoted, time_in
 from kvql_server.sql.expressions.subquery_results import Members
 from kvql_server.sql.vectors.base import Constant
 from kvql_server.sql.vectors.by_rows import Found, Results, for_dictionary
-from kvql_server.sql.vectors.concatenation import chosen
 from kvql_server.sql.vectors.dictionary import NULL, STEP, TRUE, Dictionary
 from kvql_server.sql.vectors.documents import Documents
-from kvql_server.sql.vectors.kernels import Answer, Kernel, arrays, comparisons, numbers, powers, searches, times
+from kvql_server.sql.vectors.kernels import Answer, Kernel, comparisons, numbers, searches, times
 from kvql_server.sql.vectors.kernels.comparisons import Among, compared, negated
 from kvql_server.sql.vectors.kinds import (
     DOMAINS,
@@ -44,7 +42,7 @@ _SLOW: Final = 30
 """How much longer a step takes with wide numbers."""
 
 
-def _pure(function: Callable[..., Answer], *, is_slow: bool = False) -> Kernel:
+def pure(function: Callable[..., Answer], *, is_slow: bool = False) -> Kernel:
     async def kernel(inputs: list[Any], work: Work) -> Answer:
         if any(isinstance(one, Documents) for one in inputs):
             return None
@@ -55,7 +53,7 @@ def _pure(function: Callable[..., Answer], *, is_slow: bool = False) -> Kernel:
     return kernel
 
 
-def _domain(vector: Any) -> int | None:
+def domain_of(vector: Any) -> int | None:
     if isinstance(vector, Constant):
         return INTERVAL if isinstance(vector.value, timedelta) else DOMAINS.get(type(vector.value))
     return vector.domain if isinstance(vector, Typed) else None
@@ -104,18 +102,18 @@ def _with_times(kernel: Kernel, places: Callable[[list[Any]], Sequence[int]]) ->
 
 
 def _beside_times(inputs: list[Any]) -> Sequence[int]:
-    has_time = any(_domain(one) == TIME for one in inputs)
+    has_time = any(domain_of(one) == TIME for one in inputs)
     return range(len(inputs)) if has_time else ()
 
 
-def _met(kernel: Kernel, constants: dict[int, Any]) -> Kernel:
+def met(kernel: Kernel, constants: dict[int, Any]) -> Kernel:
     """Return a kernel for a comparison. ``constants`` are those of its operands after ``comparands.meet``."""
     kernel = _with_times(kernel, _beside_times)
 
     async def meeting(given: list[Any], work: Work) -> Answer:
         inputs = [Constant(constants[at], len(one)) if at in constants else one for at, one in enumerate(given)]
         answer = await kernel(inputs, work)
-        if answer is not None and any(_domain(one) == TIME for one in inputs):
+        if answer is not None and any(domain_of(one) == TIME for one in inputs):
             for one in given:  # beside a time that is NULL, the texts are compared with each other
                 answer = answer[0], either(answer[1], nulls_of(one)) if len(given) > 2 else answer[1]
         return answer
@@ -231,32 +229,11 @@ _SEARCHED_MIN: Final = 256
 
 def _shift(sign: int, of_numbers: Callable[..., Answer]) -> Kernel:
     def places(inputs: list[Any]) -> Sequence[int]:
-        domains = set(map(_domain, inputs))
+        domains = set(map(domain_of, inputs))
         is_timed = INTERVAL in domains or (sign < 0 and domains <= {None, TIME})
         return [at for at, one in enumerate(inputs) if is_timed and isinstance(one, Coded)]
 
-    return _with_times(_pure(lambda a, b: of_numbers(a, b) or times.shifted(sign, a, b)), places)
-
-
-async def _nullif(inputs: list[Any], work: Work, equal: Kernel) -> Answer:
-    answer = await equal(inputs, work)
-    if answer is None or not isinstance(answer[0], Coded):
-        return None
-    return chosen([inputs[0], Constant(None, 1)], (answer[0].codes == TRUE).view(np.uint8)), answer[1]
-
-
-async def _extreme(op: int, inputs: list[Any], work: Work) -> Answer:
-    if not all(_domain(one) in (NUMBER, FLOAT) for one in inputs):
-        return None
-    best, aside = inputs[0], None
-    for other in inputs[1:]:
-        answer = await compared(op, other, best, work)
-        if answer is None or not isinstance(answer[0], Coded):
-            return None
-        is_better, nulls = answer[0].codes == TRUE, nulls_of(best)
-        best = chosen([best, other], (is_better if nulls is None else is_better | nulls).view(np.uint8))
-        aside = either(either(aside, answer[1]), best.odd_rows if isinstance(best, Typed) else None)
-    return best, aside
+    return _with_times(pure(lambda a, b: of_numbers(a, b) or times.shifted(sign, a, b)), places)
 
 
 async def _texts(inputs: list[Any], work: Work) -> Answer:
@@ -264,63 +241,25 @@ async def _texts(inputs: list[Any], work: Work) -> Answer:
     return (inputs[0], inputs[0].unusual()[1]) if len(inputs) == 1 and isinstance(inputs[0], Coded) else None
 
 
-async def _length(inputs: list[Any], work: Work, *, zero_is_null: bool = False) -> Answer:
-    if not isinstance(inputs[0], Documents) or not all(
-        isinstance(one, Constant) and one.value == 1 for one in inputs[1:]
-    ):
-        return None
-    return await arrays.length(inputs[0], work, zero_is_null=zero_is_null)
+def timed(function: Callable[..., Answer], at: int) -> Kernel:
+    return _with_times(pure(function), lambda _: [at])
 
 
-async def _contains(inputs: list[Any], work: Work, part: Any) -> Answer:
-    return await arrays.contains(inputs[0], part, work) if isinstance(inputs[0], Documents) else None
-
-
-def _timed(function: Callable[..., Answer], at: int) -> Kernel:
-    return _with_times(_pure(function), lambda _: [at])
-
-
-_ROUNDINGS: Final = {name: _pure(partial(numbers.rounded, own)) for name, own in numbers.ROUNDINGS.items()}
+DATE_OF: Final = timed(lambda time: times.floored(time, times.DAY), 0)
 _OPERATORS: Final[dict[int, Kernel]] = {
     pb.OP_ADD: _shift(1, numbers.add),
     pb.OP_SUBTRACT: _shift(-1, numbers.subtract),
-    pb.OP_MULTIPLY: _pure(numbers.multiply),
-    pb.OP_DIVIDE: _pure(numbers.divide, is_slow=True),
-    pb.OP_MODULO: _pure(numbers.modulo),
-    pb.OP_NEGATE: _pure(partial(numbers.signed, np.negative)),
-    pb.OP_PLUS: _pure(partial(numbers.signed, np.positive)),
-}
-_FUNCTIONS: Final[dict[str, Kernel]] = {
-    **_ROUNDINGS,
-    "abs": _pure(partial(numbers.signed, np.abs)),
-    "sign": _pure(numbers.sign),
-    "width_bucket": _pure(numbers.width_bucket),
-    **{
-        name: _pure(
-            partial(powers.of_angles, getattr(math, name), 1 if name in ("asin", "acos") else 1e300), is_slow=True
-        )
-        for name in ("cbrt", "degrees", "radians", "sin", "cos", "tan", "asin", "acos", "atan")
-    },
-    "to_timestamp": _pure(times.of_seconds),
-    "mod": _OPERATORS[pb.OP_MODULO],
-    "sqrt": _pure(powers.square_root, is_slow=True),
-    **dict.fromkeys(("power", "pow", "^"), _pure(powers.power, is_slow=True)),
-    "ln": _pure(partial(powers.logarithm, math.log), is_slow=True),
-    **dict.fromkeys(("log", "log10"), _pure(partial(powers.logarithm, math.log10), is_slow=True)),
-    "exp": _pure(partial(powers.of_floats, math.exp, -700, 700), is_slow=True),
-    "date": _timed(lambda time: times.floored(time, times.DAY), 0),
-    "date_trunc": _timed(times.truncated, 1),
-    "date_bin": _timed(times.binned, 1),
-    "extract": _timed(times.extracted, 1),
-    "date_part": _timed(times.part, 1),
-    **dict.fromkeys(("json_array_length", "jsonb_array_length", "cardinality"), _length),
-    "array_length": partial(_length, zero_is_null=True),
+    pb.OP_MULTIPLY: pure(numbers.multiply),
+    pb.OP_DIVIDE: pure(numbers.divide, is_slow=True),
+    pb.OP_MODULO: pure(numbers.modulo),
+    pb.OP_NEGATE: pure(partial(numbers.signed, np.negative)),
+    pb.OP_PLUS: pure(partial(numbers.signed, np.positive)),
 }
 _CASTS: Final[dict[Type, Kernel]] = {
-    Type.INTEGER: _pure(numbers.to_integer),
-    Type.DECIMAL: _pure(numbers.to_decimal),
-    Type.FLOAT: _pure(lambda value, *_: numbers.to_float(value)),
-    Type.TIMESTAMP: _timed(lambda time, *_: times.floored(time, 1), 0),
+    Type.INTEGER: pure(numbers.to_integer),
+    Type.DECIMAL: pure(numbers.to_decimal),
+    Type.FLOAT: pure(lambda value, *_: numbers.to_float(value)),
+    Type.TIMESTAMP: timed(lambda time, *_: times.floored(time, 1), 0),
     Type.TEXT: _texts,
 }
 COMPARING: Final = frozenset({*comparisons.TESTS, pb.OP_BETWEEN, pb.OP_DISTINCT, pb.OP_IN})
@@ -328,7 +267,7 @@ COMPARING: Final = frozenset({*comparisons.TESTS, pb.OP_BETWEEN, pb.OP_DISTINCT,
 
 def of_cast(name: str) -> Kernel | None:
     sql = named(name)
-    return _FUNCTIONS["date"] if sql.name == "date" else None if casts.is_spelt(sql) else _CASTS.get(sql.stored)
+    return DATE_OF if sql.name == "date" else None if casts.is_spelt(sql) else _CASTS.get(sql.stored)
 
 
 def of_alternative(*, keeps_numbers: bool) -> Kernel:
@@ -352,7 +291,7 @@ def of_widening(target: Type) -> Kernel:
         answer = numbers.to_float(vector)
         return answer and (answer[0], either(answer[1], np.asarray(vector.marks) != 0))
 
-    return _pure(widened)
+    return pure(widened)
 
 
 def of_shown_cast(name: str) -> Kernel | None:
@@ -372,8 +311,8 @@ def of_shown_cast(name: str) -> Kernel | None:
     return of_numbers
 
 
-def of_rounded_quotient(name: str) -> Kernel:
-    return _pure(partial(numbers.rounded_quotient, numbers.ROUNDINGS[name]))
+def of_rounded_quotient(rounding: str) -> Kernel:
+    return pure(partial(numbers.rounded_quotient, rounding))
 
 
 def of_operator(step: pb.Step, name: str, constants: dict[int, Any], count: int, work: Work) -> Kernel | None:
@@ -383,11 +322,11 @@ def of_operator(step: pb.Step, name: str, constants: dict[int, Any], count: int,
     others = [constants[at] for at in range(1, count) if at in constants]
     kernel: Kernel | None = None
     if op in comparisons.TESTS:
-        return _met(lambda inputs, work: compared(op, inputs[0], inputs[1], work), constants)
+        return met(lambda inputs, work: compared(op, inputs[0], inputs[1], work), constants)
     if op == pb.OP_BETWEEN:
-        kernel = _met(lambda inputs, work: comparisons.between(inputs[0], inputs[1], inputs[2], work), constants)
+        kernel = met(lambda inputs, work: comparisons.between(inputs[0], inputs[1], inputs[2], work), constants)
     elif op == pb.OP_DISTINCT:
-        kernel = _met(lambda inputs, work: comparisons.distinct(inputs[0], inputs[1], work), constants)
+        kernel = met(lambda inputs, work: comparisons.distinct(inputs[0], inputs[1], work), constants)
     elif op == pb.OP_IN and len(others) == count - 1:
         kernel = _in_list(others, work)
     elif op in searches.SEARCHES and len(others) == count - 1:
@@ -395,13 +334,6 @@ def of_operator(step: pb.Step, name: str, constants: dict[int, Any], count: int,
         kernel = None if pattern is None else _Search(pattern, in_lower_case=bool(step.flags & INSENSITIVE))
     elif op == pb.OP_CAST:
         return of_cast(name)
-    elif op == pb.OP_CALL:
-        if name in ("greatest", "least"):
-            return _met(partial(_extreme, pb.OP_GT if name == "greatest" else pb.OP_LT), constants)
-        if name == "nullif":
-            equal = _met(lambda inputs, work: compared(pb.OP_EQ, inputs[0], inputs[1], work), constants)
-            return None if 0 in constants else partial(_nullif, equal=equal)
-        return partial(_contains, part=others[0]) if name == "@>" and others else _FUNCTIONS.get(name)
     else:
         return _OPERATORS.get(op)
     return _not(kernel) if kernel is not None and step.flags & NEGATED else kernel
@@ -421,17 +353,3 @@ def _not(kernel: Kernel) -> Kernel:
         return negated(await kernel(inputs, work))
 
     return opposite
-
-
-async def coarser(name: str, inputs: list[Any], work: Work) -> Mask:
-    """Round the time among the operands of a function as far as the result stays the same. Return the rows for which
-    it may not."""
-    found = times.coarser(name, inputs)
-    if found is None or isinstance(inputs[found[0]], Documents):
-        return None
-    at, length = found
-    aside = await as_times(inputs, [at], work)
-    if (answer := times.floored(time := inputs[at], length)) is None:
-        return aside
-    inputs[at] = answer[0]
-    return either(aside, time.odd_rows)

@@ -228,7 +228,6 @@ _ROUNDINGS: Final[dict[str, tuple[Callable[[Array, Any], Array], Callable[[Array
     "trunc": (lambda x, y: np.abs(x) // y * np.sign(x), np.trunc),
 }
 """For each function: how it divides an integer by a positive one, and how it rounds a float."""
-ROUNDINGS: Final = {name: name for name in _ROUNDINGS} | {"ceiling": "ceil"}
 
 
 def _places(name: str, more: tuple[Plain, ...]) -> int | None:

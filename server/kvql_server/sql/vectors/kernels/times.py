@@ -138,12 +138,14 @@ def part(unit: Plain, time: Plain) -> Answer:
     return answer and numbers.to_float(answer[0])
 
 
-def coarser(name: str, operands: Sequence[Any]) -> tuple[int, int] | None:
-    """Return which operand of a function is a time, and a length such that only the period of this length matters in
-    which the time lies. Then there are few different values."""
-    if name in ("date_trunc", "extract", "date_part") and len(operands) == 2 and _unit(operands[0]) in _LONGER:
-        return 1, DAY
-    template = operands[-1].value if name == "to_char" and isinstance(operands[-1], Constant) else None
+def period_of_unit(operands: Sequence[Any]) -> tuple[int, int] | None:
+    """Return the position of the time and the length of a day, if the unit before it is a day or longer."""
+    return (1, DAY) if len(operands) == 2 and _unit(operands[0]) in _LONGER else None
+
+
+def period_of_template(operands: Sequence[Any]) -> tuple[int, int] | None:
+    """Return the position of the time and the length of a day or an hour, if its template shows nothing shorter."""
+    template = operands[-1].value if isinstance(operands[-1], Constant) else None
     if type(template) is str and len(template) < 40 and _DATE_TEMPLATE.fullmatch(_HOUR_TEMPLATE.sub("", template)):
         return 0, DAY if _DATE_TEMPLATE.fullmatch(template) else HOUR
     return None

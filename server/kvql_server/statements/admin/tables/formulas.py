@@ -8,33 +8,30 @@ from functools import partial
 from typing import Any, Final
 
 from kvql import errors
+from kvql.functions import Volatility
 from kvql.names import part
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Type
+from kvql.values import Type, type_of
 from kvql_server.catalog.records import Field
 from kvql_server.request.time_slices import aside
 from kvql_server.sql.costing import costs, count_steps
 from kvql_server.sql.expressions import Builder, Scope, encoding
 from kvql_server.sql.expressions import text as sql
-from kvql_server.sql.expressions.decoding import nodes_of, nodes_with
+from kvql_server.sql.expressions.decoding import nodes_of, nodes_with, tree_of
+from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.assigning import assigned
 from kvql_server.sql.expressions.library.environment import Rules
-from kvql_server.sql.expressions.library.functions import VOLATILE
+from kvql_server.sql.expressions.library.functions import Scalar
+from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, exactly
 from kvql_server.sql.expressions.partial import decoded
-from kvql_server.sql.expressions.trees import QUERIES
+from kvql_server.sql.expressions.trees import QUERIES, Node, reduced
 from kvql_server.statements.admin.tables.schema import Schema
 
 STEPS_MAX: Final = 1_000
 _BYTES_MAX: Final = 50_000
 _INDEX_STEPS_MAX: Final = 30
-_QUICK: Final = frozenset({
-    "lower", "upper", "trim", "btrim", "ltrim", "rtrim", "length", "char_length", "left", "right", "substr", "md5",
-    "round", "floor", "ceil", "coalesce", "nullif", "least", "greatest", "date", "date_trunc", "date_part", "extract",
-    "abs", "->", "->>", "#>", "#>>",
-})  # fmt: skip
-_CHANGING: Final = VOLATILE | {
-    "now", "clock_timestamp", "statement_timestamp", "transaction_timestamp", "nextval", "currval", "setval", "lastval",
-}  # fmt: skip
+_INDEX_GROWTH_MAX: Final = 32
+_GENERATE: Final = "index a column that is GENERATED ALWAYS AS (…) STORED"
 
 
 async def stored(
@@ -54,7 +51,7 @@ async def stored(
     for node in nodes_of(expression, with_values=False):
         used = "subquery" if node.op in QUERIES else ""
         if node.op == pb.OP_CALL:
-            used = f"{node.name}()" if node.name in _CHANGING or (node.name, node.step.arity) == ("age", 1) else ""
+            used = f"{node.name}()" if _changes(node.name, node.step.arity) else ""
         elif node.op == pb.OP_COLUMN and not (found := scope.find(node.parts)).path:
             used = found.column
         if used:
@@ -72,22 +69,47 @@ async def stored(
     return renamed(encoded(expression), scope, "", "")
 
 
+def _changes(name: str, count: int) -> bool:
+    """Return whether a call can have another result for the same arguments."""
+    function = functions.find(name)
+    return function is not None and (function.volatility is not Volatility.IMMUTABLE or function.reads_clock(count))
+
+
 async def for_index(schema: Schema, scope: Scope, expression: pb.Expression) -> str:
     """Check an expression of an index. The engine computes it inside each commit, so it must never take long."""
-    hint = "index a column that is GENERATED ALWAYS AS (…) STORED"
     if not scope.fields:
         raise errors.error(
             errors.NOT_SUPPORTED, "an index on an expression needs a table", hint="index the field itself"
         )
     if count_steps(expression) > _INDEX_STEPS_MAX:
         message = f"an index expression has at most {_INDEX_STEPS_MAX} operators and operands"
-        raise errors.error(errors.TOO_COMPLEX, message, hint=hint)
+        raise errors.error(errors.TOO_COMPLEX, message, hint=_GENERATE)
     formula = await stored(schema, scope, expression, "index expression")
-    for node in nodes_with(expression, (pb.OP_CALL, pb.OP_MATCH, pb.OP_LIKE, pb.OP_ANY)):
-        name = node.name
-        if name not in _QUICK:
-            raise errors.error(errors.NOT_SUPPORTED, f"cannot use {name or 'a search'} in index expression", hint=hint)
+    reduced(tree_of(expression), _growth)
     return formula
+
+
+def _growth(node: Node, operands: list[float]) -> float:
+    """Return how many times longer than the row a result can be. Raise 0A000 for what an index cannot compute."""
+    growth = max(operands, default=1)
+    function = functions.find(node.name) if node.op == pb.OP_CALL else None
+    if node.op in (pb.OP_MATCH, pb.OP_LIKE, pb.OP_ANY):
+        raise _refused("a search", "it can be slow")
+    if isinstance(function, Scalar):
+        # a field of unknown type could be a pattern
+        types = [exactly(type_of(one.value)) if one.op == pb.OP_CONSTANT else ANY_TYPE for one in node.children]
+        has_pattern = any(one.is_pattern for own in function.fitting(types) for one in own.parameters)
+        if function.is_slow or has_pattern:
+            raise _refused(node.name, "it can be slow")
+        constants = [one.value for one in node.children]
+        growth *= max(1, function.growth(constants) if callable(function.growth) else function.growth)
+        if growth > _INDEX_GROWTH_MAX:
+            raise _refused(node.name, "its result can be much longer than the row")
+    return growth
+
+
+def _refused(what: str, why: str) -> errors.Error:
+    return errors.error(errors.NOT_SUPPORTED, f"cannot use {what} in index expression", hint=f"{why}; {_GENERATE}")
 
 
 def columns_in(formula: str, scope: Scope) -> tuple[str, ...]:

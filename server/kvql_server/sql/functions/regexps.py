@@ -4,18 +4,24 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from functools import partial
 from itertools import islice
 from typing import Any, Final
 
 from kvql import errors
 from kvql.values import Json, Type
+from kvql.values.sql_types import SQL_TYPES
 from kvql.values.texts import shorten
 from kvql_server.model.rules import check_pattern
 from kvql_server.sql.expressions.library.arrays import array_of_values
+from kvql_server.sql.expressions.library.functions import Help, define
 from kvql_server.sql.expressions.library.lengths import check_length
 from kvql_server.sql.expressions.library.match import compiled_regex
-from kvql_server.sql.expressions.library.signatures import INTEGER, TEXT, define
+from kvql_server.sql.expressions.library.operand_types import OperandType, Origin
+from kvql_server.sql.expressions.library.signatures import INTEGER, PATTERN, TEXT, Signature
 
+_help: Final = partial(Help, "regular expressions")
+TEXTS_RESULT: Final = OperandType(frozenset({Type.JSON}), Origin.SQL_ARRAY, SQL_TYPES["_text"])
 _REFERENCE: Final = re.compile(rb"\\([1-9&\\])")
 _MODES: Final = {"n": "(?m-s)", "m": "(?m-s)", "p": "(?-s)", "w": "(?m)", "s": "", "i": "", "c": ""}
 """PostgreSQL's flags, each with the prefix that has the same effect in RE2."""
@@ -51,22 +57,50 @@ def groups(match: Any) -> Json:
     return array_of_values(_group(match, number) for number in range(1, match.re.groups + 1) or [0])
 
 
-@define("regexp_like", Type.BOOLEAN, TEXT, TEXT, TEXT, optional=1)
 def like(text: str, pattern: str, flags: str = "") -> bool:
     return next(matches(text.encode(), pattern, flags), None) is not None
 
 
-@define("regexp_count", Type.INTEGER, TEXT, TEXT, INTEGER, TEXT, optional=2)
+define(
+    "regexp_like",
+    [Signature([TEXT, PATTERN, TEXT], Type.BOOLEAN, like, optional=1)],
+    _help(
+        "regexp_like(text, pattern [, flags])",
+        "True if some part of the text matches.",
+        ["regexp_like('Ulm', '^u', 'i')"],
+    ),
+)
+
+
 def count(text: str, pattern: str, start: int = 1, flags: str = "") -> int:
     return sum(1 for _ in matches(text.encode(), pattern, flags, _offset(text, start)))
 
 
-@define("regexp_match", Type.JSON, TEXT, TEXT, TEXT, optional=1)
+define(
+    "regexp_count",
+    [Signature([TEXT, PATTERN, INTEGER, TEXT], Type.INTEGER, count, optional=2)],
+    _help(
+        "regexp_count(text, pattern [, start [, flags]])", "The number of matches.", ["regexp_count('a1b22', '[0-9]+')"]
+    ),
+)
+
+
 def first_match(text: str, pattern: str, flags: str = "") -> Json | None:
     return next(map(groups, matches(text.encode(), pattern, flags)), None)
 
 
-@define("regexp_substr", Type.TEXT, TEXT, TEXT, INTEGER, INTEGER, TEXT, INTEGER, optional=4)
+define(
+    "regexp_match",
+    [Signature([TEXT, PATTERN, TEXT], TEXTS_RESULT, first_match, optional=1)],
+    _help(
+        "regexp_match(text, pattern [, flags])",
+        "The groups of the first match as an array, or the whole match if there are no groups. NULL if nothing "
+        "matches.",
+        ["regexp_match('user:7', '(.+):(.+)')"],
+    ),
+)
+
+
 def substr(text: str, pattern: str, start: int = 1, number: int = 1, flags: str = "", group: int = 0) -> str | None:
     found = matches(text.encode(), pattern, flags, _offset(text, start))
     match = next(islice(found, _positive("n", number) - 1, None), None)
@@ -74,17 +108,26 @@ def substr(text: str, pattern: str, start: int = 1, number: int = 1, flags: str 
     return None if match is None else _group(match, 0 if group == 1 and not match.re.groups else group)
 
 
+define(
+    "regexp_substr",
+    [Signature([TEXT, PATTERN, INTEGER, INTEGER, TEXT, INTEGER], Type.TEXT, substr, optional=4)],
+    _help(
+        "regexp_substr(text, pattern [, start [, n [, flags [, group]]]])",
+        "The first match, or match number n. NULL if there is no such match.",
+        ["regexp_substr('a1b22', '[0-9]+', 1, 2)"],
+    ),
+)
+
+
 def substring(text: str, pattern: str) -> str | None:
     """Return the first group of the first match, or the whole match if there are no groups."""
     return substr(text, pattern, group=1)
 
 
-@define("regexp_replace", Type.TEXT, TEXT, TEXT, TEXT, TEXT, optional=1)
 def replace(text: str, pattern: str, new: str, flags: str = "") -> str:
     return replace_from(text, pattern, new, 1, 0 if "g" in flags else 1, flags)
 
 
-@define("regexp_replace", Type.TEXT, TEXT, TEXT, TEXT, INTEGER, INTEGER, TEXT, optional=2)
 def replace_from(text: str, pattern: str, new: str, start: int, number: int = 1, flags: str = "") -> str:
     """Replace the match with this number, or all matches if it is 0."""
     encoded = text.encode()
@@ -104,6 +147,21 @@ def replace_from(text: str, pattern: str, new: str, start: int, number: int = 1,
     return (out + encoded[at:]).decode(errors="replace")
 
 
+define(
+    "regexp_replace",
+    [
+        Signature([TEXT, PATTERN, TEXT, TEXT], Type.TEXT, replace, optional=1),
+        Signature([TEXT, PATTERN, TEXT, INTEGER, INTEGER, TEXT], Type.TEXT, replace_from, optional=2),
+    ],
+    _help(
+        "regexp_replace(text, pattern, new [, start [, n]] [, flags])",
+        "Replaces the first match, or match number n. With the flag `g`, or if n is 0, it replaces all. In `new`, "
+        "`\\1` to `\\9` are the groups, and `\\&` is the match.",
+        ["regexp_replace('a1b22', '[0-9]+', '#', 'g')", "regexp_replace('Ann Lee', '(.+) (.+)', '\\2, \\1')"],
+    ),
+)
+
+
 def split(text: str, pattern: str, flags: str = "") -> Iterator[str]:
     """Yield the parts between the matches. An empty match does not count at an end of the text or after a match."""
     encoded, at = text.encode(), 0
@@ -115,21 +173,52 @@ def split(text: str, pattern: str, flags: str = "") -> Iterator[str]:
     yield encoded[at:].decode(errors="replace")
 
 
-@define("regexp_split_to_array", Type.JSON, TEXT, TEXT, TEXT, optional=1)
 def split_to_array(text: str, pattern: str, flags: str = "") -> Json:
     return array_of_values(split(text, pattern, flags))
 
 
-@define("regexp_instr", Type.INTEGER, TEXT, TEXT, INTEGER, INTEGER, INTEGER, TEXT, optional=4)
+define(
+    "regexp_split_to_array",
+    [Signature([TEXT, PATTERN, TEXT], TEXTS_RESULT, split_to_array, optional=1)],
+    _help(
+        "regexp_split_to_array(text, pattern [, flags])",
+        "The parts between the matches, as an array.",
+        ["regexp_split_to_array('a, b;c', '[,;] *')"],
+    ),
+)
+
+
 def position(text: str, pattern: str, start: int = 1, number: int = 1, at_end: int = 0, flags: str = "") -> int:
     found = matches(text.encode(), pattern, flags, _offset(text, start))
     match = next(islice(found, _positive("n", number) - 1, None), None)
     return 0 if match is None else len(text.encode()[: match.span()[bool(at_end)]].decode(errors="replace")) + 1
 
 
-@define("similar_to_escape", Type.TEXT, TEXT, TEXT, optional=1)
+define(
+    "regexp_instr",
+    [Signature([TEXT, PATTERN, INTEGER, INTEGER, INTEGER, TEXT], Type.INTEGER, position, optional=4)],
+    _help(
+        "regexp_instr(text, pattern [, start, n, at_end, flags])",
+        "The position of a match, or 0.",
+        ["regexp_instr('a1', '[0-9]')"],
+    ),
+)
+
+
 def of_similar(pattern: str, escape: str = "\\") -> str:
     from kvql_server.sql.expressions.library import patterns
 
     check_pattern(pattern)
     return patterns.of_similar(pattern, escape)
+
+
+define(
+    "similar_to_escape",
+    [Signature([TEXT, TEXT], Type.TEXT, of_similar, optional=1)],
+    _help(
+        "similar_to_escape(pattern [, escape])",
+        "The regular expression that SIMILAR TO uses.",
+        ["similar_to_escape('a%')"],
+    ),
+    is_slow=True,
+)

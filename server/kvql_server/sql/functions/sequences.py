@@ -3,20 +3,29 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.dialects import Dialect
+from kvql.functions import Volatility
 from kvql.values import Type
-from kvql_server.sql.expressions.library.signatures import BOOLEAN, FUNCTIONS, INTEGER, VALUE, define
+from kvql_server.sql.expressions.library import functions
+from kvql_server.sql.expressions.library.functions import Help, Scalar, define
+from kvql_server.sql.expressions.library.signatures import BIGINT, BOOLEAN, VALUE, Signature
 
 if TYPE_CHECKING:
     from kvql_server.request.context import Call
 
 
+_help: Final = partial(Help, "sequences")
+_define: Final = partial(define, takes_call=True, volatility=Volatility.VOLATILE)
+_SEQUENCE: Final = VALUE._replace(sql="text")
+
+
 def _name(call: Call, given: Any) -> str:
-    if type(given) is int and "regclassout" in FUNCTIONS:
-        given = FUNCTIONS["regclassout"].definitions[0].compute(call, given)
+    if type(given) is int:
+        given = functions.get("regclassout", Scalar).bound(call).call(given)
     return name_in(str(given), call.dialect)
 
 
@@ -35,25 +44,54 @@ def _numbers(call: Call) -> Any:
     return call.lane.numbers
 
 
-@define("nextval", Type.INTEGER, VALUE, takes_call=True)
 def nextval(call: Call, sequence: Any) -> Any:
     return _numbers(call).next(_name(call, sequence))
 
 
-@define("setval", Type.INTEGER, VALUE, INTEGER, BOOLEAN, optional=1, takes_call=True)
+_define(
+    "nextval",
+    [Signature([_SEQUENCE], Type.INTEGER, nextval)],
+    _help("nextval(sequence)", "The next number of a sequence."),
+    changes_sequence=True,
+)
+
+
 def setval(call: Call, sequence: Any, number: int, is_called: bool = True) -> int:
     _numbers(call).set(_name(call, sequence), number, is_called=is_called)
     return number
 
 
-@define("currval", Type.INTEGER, VALUE, takes_call=True)
+_define(
+    "setval",
+    [Signature([_SEQUENCE, BIGINT, BOOLEAN], Type.INTEGER, setval, optional=1)],
+    _help(
+        "setval(sequence, n [, is_called])",
+        "Makes n the last number of a sequence, or the next one if `is_called` is FALSE.",
+    ),
+    changes_sequence=True,
+)
+
+
 def currval(call: Call, sequence: Any) -> int:
     return _taken(call, name := _name(call, sequence), f'currval of sequence "{name}"')
 
 
-@define("lastval", Type.INTEGER, takes_call=True)
+_define(
+    "currval",
+    [Signature([_SEQUENCE], Type.INTEGER, currval)],
+    _help("currval(sequence)", "The last number that this session has taken from a sequence."),
+)
+
+
 def lastval(call: Call) -> int:
     return _taken(call, "", "lastval")
+
+
+_define(
+    "lastval",
+    [Signature([], Type.INTEGER, lastval)],
+    _help("lastval()", "The last number that this session has taken from any sequence."),
+)
 
 
 def _taken(call: Call, name: str, shown: str) -> int:

@@ -9,17 +9,36 @@ import re
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
 from decimal import ROUND_HALF_UP, Context, Decimal
-from functools import lru_cache
-from typing import Any, Final, NamedTuple
+from functools import lru_cache, partial
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvql import errors
-from kvql.values import DECIMAL_DIGITS_MAX, Type, check_decimal, display
-from kvql.values.intervals import folded
+from kvql.values import DECIMAL_DIGITS_MAX, Type, check_decimal, display, zones
 from kvql.values.texts import shorten
 from kvql.values.times import is_infinite
-from kvql_server.sql.expressions.library.signatures import NUMBER, TEXT, TIME, define
-from kvql_server.sql.expressions.library.times import date_trunc, interval_fields
+from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.library.functions import Help, define
+from kvql_server.sql.expressions.library.signatures import FLOAT, NUMBER, TEXT, TIME, Signature
+from kvql_server.sql.expressions.postgres import conversions
+from kvql_server.sql.expressions.postgres.calls import Plain
+from kvql_server.sql.expressions.postgres.conversions import MOMENT, UNKNOWN, cast, computed, sql_of
+from kvql_server.sql.functions.times import (
+    DATE_RESULT,
+    FOLDED,
+    as_time,
+    date_trunc,
+    in_session_zone,
+    interval_fields,
+    is_interval,
+    is_zoned,
+    of_seconds,
+)
 
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.builder import Builder
+
+
+_help: Final = partial(Help, "times")
 _LENGTH_MAX: Final = 1_000
 _QUOTED: Final = r'"((?:[^"\\]|\\.)*+)"?'
 
@@ -101,7 +120,6 @@ class _Fields(NamedTuple):
 _OF_INTERVAL: Final = frozenset({"", "YYYY", "YY", "MM", "DD", "HH24", "HH12", "HH", "MI", "SS", "SSSS", "MS", "US"})
 
 
-@define("to_char", Type.TEXT, TIME, TEXT)
 def time_text(time: Any, template: str) -> str | None:
     if type(time) is datetime and is_infinite(time):
         return None
@@ -121,7 +139,6 @@ def time_text(time: Any, template: str) -> str | None:
     return "".join(out)
 
 
-@define("to_char", Type.TEXT, {Type.INTERVAL: folded}, TEXT)
 def interval_text(interval: timedelta, template: str, *, counts_days: bool = True) -> str | None:
     """Fill a template. With ``counts_days``, the hours include the days unless the template shows these."""
     used = {part.field for part in _time_parts(template)}
@@ -172,7 +189,6 @@ def _read_fields(text: str, template: str) -> dict[str, str]:
     return found
 
 
-@define("to_timestamp", Type.TIMESTAMP, TEXT, TEXT)
 def read_time(text: str, template: str) -> datetime:
     found = _read_fields(text, template)
     try:
@@ -182,7 +198,23 @@ def read_time(text: str, template: str) -> datetime:
         raise error.about(specific_sqlstate=errors.TIME_OVERFLOW) from None
 
 
-define("to_date", Type.TIMESTAMP, TEXT, TEXT)(lambda text, template: date_trunc("day", read_time(text, template)))
+define(
+    "to_timestamp",
+    [Signature([FLOAT], Type.TIMESTAMP, of_seconds), Signature([TEXT, TEXT], Type.TIMESTAMP, read_time)],
+    _help(
+        "to_timestamp(seconds), to_timestamp(text, template)",
+        "The time so many seconds after the start of 1970. With a template of `to_char`, it reads a text; `TZH` "
+        "and `TZM` are the offset from UTC.",
+        ["to_timestamp(1767323045)", "to_timestamp('01/02/2026 3:04 PM', 'MM/DD/YYYY HH12:MI AM')"],
+    ),
+    kernel="TO_TIMESTAMP",
+    postgres=in_session_zone,
+)
+define(
+    "to_date",
+    [Signature([TEXT, TEXT], DATE_RESULT, lambda text, template: date_trunc("day", read_time(text, template)))],
+    _help("to_date(text, template)", "Reads a date by a template of `to_char`.", ["to_date('2.1.2026', 'DD.MM.YYYY')"]),
+)
 
 
 def _day_of(found: dict[str, str]) -> datetime:
@@ -254,7 +286,6 @@ def _digits(number: Decimal, whole: str, fraction: str, is_short: bool) -> tuple
     return "#" * (len(whole) + len(fraction)), number.is_signed()
 
 
-@define("to_char", Type.TEXT, NUMBER, TEXT)
 def number_text(number: Any, template: str) -> str:
     parts = _number_parts(template)
     fields = [part.field for part in parts]
@@ -289,7 +320,39 @@ def number_text(number: Any, template: str) -> str:
     return "".join(out)
 
 
-@define("to_number", Type.DECIMAL, TEXT, TEXT)
+def _formatted_in_zone(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    if sql_of(operands[0]).category == "N" or sql_of(operands[0]) is UNKNOWN:
+        return plain(operands)
+    time = as_time(builder, operands[0])
+    if is_interval(time):
+        fill = partial(interval_text, counts_days=False)
+        return computed(builder, fill, conversions.TEXT, time, cast(builder, operands[1], conversions.TEXT))
+    if is_zoned(builder, time):
+        time = computed(builder, partial(zones.in_zone, builder.rules.zone), MOMENT, time)
+    return plain([time, operands[1]])
+
+
+define(
+    "to_char",
+    [
+        Signature([TIME, TEXT], Type.TEXT, time_text),
+        Signature([FOLDED, TEXT], Type.TEXT, interval_text),
+        Signature([NUMBER, TEXT], Type.TEXT, number_text),
+    ],
+    _help(
+        "to_char(x, template)",
+        "A time, an interval or a number as text. For times: `YYYY YY MM DD HH24 HH12 MI SS MS US AM Month Mon Day "
+        "Dy D DDD Q WW IYYY IW ID TZ`. For numbers: `9` (a digit), `0` (a digit or zero), `. , D G`, and the signs "
+        "`S MI PL SG PR`. `FM` before a field leaves out the padding, and `th` after it adds a suffix. Other "
+        "letters belong in double quotes.",
+        ["to_char(DATE '2026-01-02', 'Dy, FMDD Mon YYYY')", "to_char(1234.5, 'FM9,990.00')"],
+    ),
+    growth=2,
+    kernel="TO_CHAR",
+    postgres=_formatted_in_zone,
+)
+
+
 def read_number(text: str, template: str) -> Decimal:
     """Read one character for each part of the template. Signs and separators may be absent."""
     rest, digits, is_negative = text[: 2 * _LENGTH_MAX], "", False
@@ -315,3 +378,10 @@ def read_number(text: str, template: str) -> Decimal:
         raise errors.error(errors.BAD_CAST, f"invalid input syntax for type numeric: {shorten(text)}")
     number = check_decimal(Decimal(digits))
     return number.copy_negate() if is_negative and number else number
+
+
+define(
+    "to_number",
+    [Signature([TEXT, TEXT], Type.DECIMAL, read_number)],
+    Help("numbers", "to_number(text, template)", "Reads a formatted number.", ["to_number('1,234.5', '9,999.9')"]),
+)

@@ -18,9 +18,9 @@ from kvql.errors import Error
 from kvql.values import Json
 from kvql.values.texts import shorten
 from kvql_server.sql.expressions.fields import kvql
-from kvql_server.sql.expressions.library import arrays, casts, operators, regexps
+from kvql_server.sql.expressions.library import arrays, casts, functions, operators
 from kvql_server.sql.expressions.library.ordering import json_python
-from kvql_server.sql.expressions.library.signatures import FUNCTIONS
+from kvql_server.sql.functions import regexps
 
 _TOKEN: Final = re.compile(
     r'\$?"(?:[^"\\]|\\.)*+"|[0-9]+(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?|\$?\w+|[=!<>]=|<>|&&|\|\||\*\*|\S'
@@ -250,7 +250,7 @@ def _method(name: str, search: _Search, item: Any) -> list[Any]:
         return [len(item)] if type(item) is list else search.absent("22039", "array") or [1]
     if name == "double":
         return [casts.caster("numeric")(kvql(one)) for one in search.opened([item])]
-    return [FUNCTIONS[name].call(_number([one])) for one in search.opened([item])]
+    return [functions.get(name, functions.Scalar).call(_number([one])) for one in search.opened([item])]
 
 
 def _number(items: list[Any]) -> Decimal:

@@ -1,0 +1,352 @@
+"""Define the aggregates, such as ``sum`` and ``count``.
+
+The values of the rows are added in batches. The size of a batch never changes the result. The order of the values
+matters only with ``keeps_order``, and if one of several equal values such as 1 and 1.0 must be chosen.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from kvql.values import Type
+from kvql.values.sql_types import SQL_TYPES
+from kvql_server.sql.expressions.library import accumulators, statistics, sums
+from kvql_server.sql.expressions.library.functions import Help, define_aggregate, enter
+from kvql_server.sql.expressions.library.operand_types import OperandType, Origin, exactly, of_type, united
+from kvql_server.sql.expressions.library.signatures import (
+    BOOLEAN,
+    FLOAT,
+    INTEGER,
+    NUMBER,
+    ONLY_INTERVAL,
+    TEXT,
+    VALUE,
+    Signature,
+    either,
+    or_null,
+)
+
+_help: Final = partial(Help, "aggregates")
+
+# ── the types of results ──────────────────────────────────────────────────────────────────────────────────────────
+
+_SPREAD: Final = {Type.INTEGER: Type.DECIMAL, Type.DECIMAL: Type.DECIMAL, Type.FLOAT: Type.FLOAT}
+_SUM: Final = {**_SPREAD, Type.INTERVAL: Type.INTERVAL}
+_BETWEEN: Final = {**dict.fromkeys(_SPREAD, Type.FLOAT), Type.INTERVAL: Type.INTERVAL}
+_AMOUNT: Final = either(NUMBER, ONLY_INTERVAL)
+
+
+def _mapped(results: Mapping[Type, Type], arguments: Sequence[OperandType]) -> OperandType:
+    """Return the type of a result that has one of ``results`` for each type of the last argument."""
+    return OperandType(frozenset([results[kind] for kind in arguments[-1].stored if kind in results]))
+
+
+def _like(argument: OperandType, result: OperandType) -> OperandType:
+    """Give a result the origin of the argument, and its type of SQL if both have the same values."""
+    sql = argument.sql
+    is_same = sql is not None and result.stored == argument.stored and sql.name != "varchar"
+    return OperandType(result.stored, united([argument]).origin, sql.sized(()) if sql and is_same else None)
+
+
+def _chosen(arguments: Sequence[OperandType]) -> OperandType:
+    return _like(arguments[-1], arguments[-1])
+
+
+def _sum(arguments: Sequence[OperandType]) -> OperandType:
+    return _like(arguments[0], _mapped(_SUM, arguments))
+
+
+def _mean(arguments: Sequence[OperandType]) -> OperandType:
+    result = _mapped(_SUM, arguments)
+    return result.with_origin(Origin.MEAN_DAYS) if arguments[0].is_days else result
+
+
+def _bits(arguments: Sequence[OperandType]) -> OperandType:
+    return _like(arguments[0], exactly(Type.INTEGER))
+
+
+def _array(arguments: Sequence[OperandType]) -> OperandType:
+    sql = arguments[0].sql
+    return OperandType(frozenset({Type.JSON}), Origin.LISTED, sql and sql.sized(()).array)
+
+
+def _percentile(of_one: Callable[[Sequence[OperandType]], OperandType], given: Sequence[OperandType]) -> OperandType:
+    """Return the type of a percentile. That of an array of fractions is an array."""
+    fractions, values = given
+    one = of_one(given)
+    if fractions.only is not Type.JSON:
+        return one
+    if values.sql is None:
+        return exactly(Type.JSON)
+    is_interpolated = of_one is not _chosen and values.sql.category == "N"
+    return of_type((SQL_TYPES["float8"] if is_interpolated else values.sql.sized(())).array)
+
+
+# ── counts and sums ───────────────────────────────────────────────────────────────────────────────────────────────
+
+define_aggregate(
+    "count",
+    [Signature([VALUE], Type.INTEGER, optional=1)],
+    _help(
+        "count(*), count(x)",
+        "The number of rows, or of rows where x is not NULL. `count()` is the same as `count(*)`.",
+        ["count(*)", "count(DISTINCT value)"],
+    ),
+    accumulator=accumulators.Count,
+    takes_json_null=True,
+    kernel="Count",
+)
+define_aggregate(
+    "sum",
+    [Signature([_AMOUNT], _sum)],
+    _help(
+        "sum(x)",
+        "The sum of the numbers; DECIMAL for integers, so that it cannot overflow. NULL if there are none.",
+        ["sum(value) FILTER (WHERE key.type = 'INTEGER')", "sum(DISTINCT value) FILTER (WHERE key.type = 'INTEGER')"],
+    ),
+    accumulator=sums.Sum,
+    kernel="Total",
+)
+define_aggregate(
+    "avg",
+    [Signature([_AMOUNT], _mean)],
+    _help(
+        "avg(x)",
+        "The mean of the numbers; DECIMAL for integers. NULL if there are none.",
+        ["avg(value) FILTER (WHERE key.type = 'INTEGER')"],
+    ),
+    accumulator=sums.Average,
+    kernel="Total",
+)
+
+# ── one of the values ─────────────────────────────────────────────────────────────────────────────────────────────
+
+_CHOICE: Final = [Signature([VALUE], _chosen)]
+_TRUTH: Final = [Signature([BOOLEAN], Type.BOOLEAN)]
+
+define_aggregate(
+    "min",
+    _CHOICE,
+    _help("min(x)", "The least value, in the order of `ORDER BY`.", ["min(value)"]),
+    accumulator=accumulators.Extreme,
+    chooses_by_order=True,
+    kernel="Least",
+)
+define_aggregate(
+    "max",
+    _CHOICE,
+    _help(
+        "max(x)",
+        "The greatest value, in the order of `ORDER BY`.",
+        ["max(value)", "max(value) FILTER (WHERE key.type = 'INTEGER')"],
+    ),
+    accumulator=accumulators.Extreme,
+    chooses_by_order=True,
+    kernel="Greatest",
+)
+define_aggregate(
+    "any_value",
+    _CHOICE,
+    _help("any_value(x)", "One of the values.", ["any_value(key)"]),
+    accumulator=accumulators.First,
+    takes_json_null=True,
+    keeps_order=True,
+    kernel="Best",
+)
+define_aggregate(
+    "bool_and",
+    _TRUTH,
+    _help("bool_and(x)", "True if all values are true.", ["bool_and(value = 25)"]),
+    aliases=["every"],
+    accumulator=accumulators.Truth,
+    kernel="Least",
+)
+define_aggregate(
+    "bool_or",
+    _TRUTH,
+    _help("bool_or(x)", "True if one value is true.", ["bool_or(value = 25)"]),
+    accumulator=accumulators.Truth,
+    kernel="Greatest",
+)
+for _operator in ("AND", "OR", "XOR"):
+    _name = f"bit_{_operator.lower()}"
+    define_aggregate(
+        _name,
+        [Signature([INTEGER], _bits)],
+        _help(f"{_name}(n)", f"Combines the bits of integers with {_operator}.", [f"{_name}(ascii(key))"]),
+        accumulator=accumulators.Bits,
+    )
+
+# ── all values ────────────────────────────────────────────────────────────────────────────────────────────────────
+
+_JSONB: Final = exactly(Type.JSON).with_origin(Origin.JSONB)
+
+define_aggregate(
+    "string_agg",
+    [Signature([TEXT, TEXT], Type.TEXT)],
+    _help(
+        "string_agg(x, separator)",
+        "Joins the texts in the order of the keys, with the separator between them.",
+        ["string_agg(key, ', ')", "string_agg(DISTINCT value::text, ' ')"],
+    ),
+    accumulator=accumulators.Joined,
+    keeps_order=True,
+)
+_ARRAY_AGG: Final = define_aggregate(
+    "array_agg",
+    [Signature([or_null(VALUE)], _array)],
+    _help(
+        "array_agg(x)",
+        "An array of the values, NULLs included. `ORDER BY` after the argument sorts them.",
+        ["array_agg(key)", "array_agg(key ORDER BY value DESC)"],
+    ),
+    accumulator=accumulators.Items,
+    keeps_order=True,
+    sorts_distinct=True,
+)
+for _name, _result in (("json_agg", of_type(SQL_TYPES["json"])), ("jsonb_agg", _JSONB)):
+    _signature = Signature([or_null(VALUE)], _result)
+    enter(
+        replace(
+            _ARRAY_AGG, name=_name, signatures=[_signature], takes_json_null=True, takes_source=True, makes_json=True
+        )
+    )
+_OBJECT_AGG: Final = define_aggregate(
+    "jsonb_object_agg",
+    [Signature([VALUE, or_null(VALUE)], _JSONB)],
+    _help(
+        "jsonb_object_agg(name, x)",
+        "An object with a member for each row. If a name is repeated, the last value counts.",
+        ["jsonb_object_agg(key, value) FILTER (WHERE key < 'c')"],
+    ),
+    accumulator=accumulators.Members,
+    takes_json_null=True,
+    keeps_order=True,
+    takes_source=True,
+    makes_json=True,
+)
+enter(replace(_OBJECT_AGG, name="json_object_agg", signatures=[Signature([VALUE, or_null(VALUE)], "json")]))
+
+# ── statistics ────────────────────────────────────────────────────────────────────────────────────────────────────
+
+_OF_ONE: Final = [Signature([NUMBER], partial(_mapped, _SPREAD))]
+_OF_TWO: Final = [Signature([FLOAT, FLOAT], Type.FLOAT)]
+_define_spread: Final = partial(define_aggregate, accumulator=statistics.Spread, kernel="Moments")
+_define_covariance: Final = partial(define_aggregate, accumulator=statistics.Covariance, kernel="Moments")
+_define_sorted: Final = partial(define_aggregate, keeps_order=True, is_sorted=True)
+
+_define_spread(
+    "stddev",
+    _OF_ONE,
+    _help(
+        "stddev(x)",
+        "The standard deviation of a sample. NULL for fewer than two values.",
+        ["stddev(value) FILTER (WHERE key.type = 'INTEGER')"],
+    ),
+    aliases=["stddev_samp"],
+)
+_define_spread(
+    "stddev_pop",
+    _OF_ONE,
+    _help(
+        "stddev_pop(x)",
+        "The standard deviation of a population.",
+        ["stddev_pop(value) FILTER (WHERE key.type = 'INTEGER')"],
+    ),
+)
+_define_spread(
+    "variance",
+    _OF_ONE,
+    _help(
+        "variance(x)",
+        "The variance of a sample. NULL for fewer than two values.",
+        ["variance(value) FILTER (WHERE key.type = 'INTEGER')"],
+    ),
+    aliases=["var_samp"],
+)
+_define_spread(
+    "var_pop",
+    _OF_ONE,
+    _help("var_pop(x)", "The variance of a population.", ["var_pop(value) FILTER (WHERE key.type = 'INTEGER')"]),
+)
+_define_covariance(
+    "corr",
+    _OF_TWO,
+    _help(
+        "corr(y, x)",
+        "The correlation coefficient. It uses the rows in which neither value is NULL.",
+        ["corr(value, -value) FILTER (WHERE key.type = 'INTEGER')"],
+    ),
+)
+_define_covariance(
+    "covar_samp",
+    _OF_TWO,
+    _help(
+        "covar_samp(y, x)",
+        "The covariance of a sample.",
+        ["covar_samp(value, ascii(key)) FILTER (WHERE key.type = 'INTEGER')"],
+    ),
+)
+_define_covariance(
+    "covar_pop",
+    _OF_TWO,
+    _help(
+        "covar_pop(y, x)",
+        "The covariance of a population.",
+        ["covar_pop(value, ascii(key)) FILTER (WHERE key.type = 'INTEGER')"],
+    ),
+)
+_define_sorted(
+    "mode",
+    _CHOICE,
+    _help(
+        "mode() WITHIN GROUP (ORDER BY x)",
+        "The most frequent value; the first one if several are equally frequent.",
+        ["mode() WITHIN GROUP (ORDER BY value)"],
+    ),
+    accumulator=statistics.Mode,
+    takes_json_null=True,
+    is_within_group=True,
+    chooses_by_order=True,
+)
+_define_sorted(
+    "median",
+    [Signature([_AMOUNT], partial(_mapped, _BETWEEN))],
+    _help(
+        "median(x)",
+        "The middle value, or the mean of the two middle ones; the same as `percentile_cont(0.5)`.",
+        ["median(value) FILTER (WHERE key.type = 'INTEGER')"],
+    ),
+    accumulator=statistics.Median,
+    kernel="Percentile",
+)
+_define_sorted(
+    "percentile_cont",
+    [Signature([FLOAT, _AMOUNT], partial(_percentile, partial(_mapped, _BETWEEN)))],
+    _help(
+        "percentile_cont(fraction) WITHIN GROUP (ORDER BY x)",
+        "The percentile of numbers or intervals, interpolated between two neighbours. An array of fractions gives "
+        "an array.",
+        ["percentile_cont(0.75) WITHIN GROUP (ORDER BY value) FILTER (WHERE key.type = 'INTEGER')"],
+    ),
+    accumulator=statistics.Continuous,
+    is_within_group=True,
+    kernel="Percentile",
+)
+_define_sorted(
+    "percentile_disc",
+    [Signature([FLOAT, VALUE], partial(_percentile, _chosen))],
+    _help(
+        "percentile_disc(fraction) WITHIN GROUP (ORDER BY x)",
+        "The first value at which this fraction of the values is reached. An array of fractions gives an array.",
+        ["percentile_disc([0.25, 0.75]) WITHIN GROUP (ORDER BY value)"],
+    ),
+    accumulator=statistics.Discrete,
+    takes_json_null=True,
+    chooses_by_order=True,
+    is_within_group=True,
+    kernel="Percentile",
+)

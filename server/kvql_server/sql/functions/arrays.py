@@ -1,0 +1,461 @@
+"""Define PostgreSQL's functions and operators for arrays. They take and return JSON arrays."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+from functools import partial
+from itertools import takewhile
+from typing import TYPE_CHECKING, Any, Final
+
+from kvql import errors
+from kvql.values import Json, Type
+from kvql.values.sql_types import VECTORS
+from kvql_server.sql.expressions import calls, comparands
+from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.library import arrays, casts, functions, operand_types
+from kvql_server.sql.expressions.library.arrays import array_of, item_pieces, leaves, piece_of, value_of
+from kvql_server.sql.expressions.library.functions import Help, Scalar, define
+from kvql_server.sql.expressions.library.lengths import check_length
+from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, Origin, exactly, of_type
+from kvql_server.sql.expressions.library.operators import concat, joined
+from kvql_server.sql.expressions.library.ordering import group_key, json_python
+from kvql_server.sql.expressions.library.signatures import (
+    ARRAY,
+    DOCUMENT,
+    INTEGER,
+    ITEM,
+    TEXT,
+    Signature,
+    alike,
+    or_null,
+)
+from kvql_server.sql.expressions.postgres import conversions, jsons
+from kvql_server.sql.expressions.postgres.calls import Plain, flat
+from kvql_server.sql.expressions.postgres.conversions import (
+    INT4,
+    UNKNOWN,
+    cast,
+    computed,
+    marked,
+    placed,
+    shown,
+    sql_of,
+)
+from kvql_server.sql.functions import regexps
+from kvql_server.sql.functions.building import build_array
+from kvql_server.sql.functions.documents import items_in, to_json
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.builder import Builder
+
+
+_help: Final = partial(Help, "arrays")
+
+# ── containment ───────────────────────────────────────────────────────────────────────────────────────────────────
+
+_COMPARISONS_MAX: Final = 2_000_000
+"""The maximum number of comparisons for one ``@>``. Each object in one array is compared with each in the other."""
+_NESTED: Final = (dict, list)
+
+
+def contains(whole: Any, part: Any) -> bool:
+    """Return whether ``whole`` has all members and items of ``part``, at every level. An array also contains each of
+    its items that is not an object or array."""
+    left = _COMPARISONS_MAX
+
+    def has(a: Any, b: Any) -> bool:
+        nonlocal left
+        kind = type(b)
+        left -= 1 + (len(a) + len(b) if kind is list and type(a) is list else 0)
+        if left < 0:
+            raise errors.error(errors.LIMIT, "the arrays are too large for @>", hint="compare fewer items at a time")
+        if kind is dict:
+            return type(a) is dict and all(name in a and has(a[name], member) for name, member in b.items())
+        if kind is not list:
+            return bool(a == b) and (type(a) is bool) == (kind is bool)
+        if type(a) is not list:
+            return False
+        plain = {group_key(item) for item in a if type(item) not in _NESTED}
+        return all(any(has(x, y) for x in a) if type(y) in _NESTED else group_key(y) in plain for y in b)
+
+    a, b = json_python(Json(piece_of(whole))), json_python(Json(piece_of(part)))
+    return has(a, [b] if type(a) is list and type(b) not in _NESTED else b)
+
+
+def _fitting_items(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
+    """Translate a call that compares or joins items. Those of a constant array get the type of the other argument."""
+    parameters = function.signatures[0].parameters
+    for at in (1, 0) if len(operands) == 2 else ():
+        if parameters[at] is ITEM:
+            continue
+        other = operands[1 - at]
+        if (fitted := comparands.beside_array(builder, operands[at], other)) is not None:
+            arguments = f"v, {fitted}" if at else f"{fitted}, v"
+            code = builder.function(f" v = {other.code}\n return {builder.bind(function.call)}({arguments})")
+            return Item(code, 1, function.result_type([ANY_TYPE, ANY_TYPE]))
+    return calls.plain(builder, function, operands)
+
+
+def _position(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    item = marked(plain(operands), INT4)
+    return computed(builder, lambda at: at - 1, INT4, item) if sql_of(operands[0]).name in VECTORS else item
+
+
+def _of_arrays(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    """Give the arrays and items among the first arguments the same type."""
+    parameters = functions.get(name, Scalar).signatures[0].parameters
+    leading = takewhile(lambda one: one is ITEM or one.sql in ("anyarray", "jsonb"), parameters)
+    places = [(parameter is ITEM, item) for parameter, item in zip(leading, operands, strict=False)]
+    found = [
+        sql_of(item).array if is_item else sql_of(item)
+        for is_item, item in sorted(places, key=lambda one: (one[1].is_given, one[0]))
+    ]
+    sql = next((one.sized(()) for one in found if one is not UNKNOWN), UNKNOWN)
+    if sql.element is None:
+        return plain(operands)
+    wide = operand_types.common([of_type(one) for one in found if one is not UNKNOWN]) or sql
+    sql = wide if casts.needs_zone(sql, wide, builder.rules) else sql
+    items = [placed(builder, item, sql.element if is_item else sql) for is_item, item in places]
+    items = [jsons.as_item(builder, item) for item in items]
+    rest = operands[len(items) :]
+    if sql.name in VECTORS and name == "array_slice":
+        rest = [computed(builder, lambda at: at + 1, INT4, cast(builder, item, INT4)) for item in rest]
+    result = plain([*items, *rest])
+    if name == "array_position":
+        return _position(builder, name, operands, lambda _: result)
+    return (
+        marked(result, (wide.element or wide).array.sized(()))
+        if result.types == {Type.JSON} and name != "array_positions"
+        else result
+    )
+
+
+define(
+    "@>",
+    [Signature([alike(DOCUMENT), alike(DOCUMENT)], Type.BOOLEAN, contains)],
+    is_slow=True,
+    kernel="CONTAINS",
+    translate=_fitting_items,
+    postgres=_of_arrays,
+)
+define(
+    "<@",
+    [Signature([alike(DOCUMENT), alike(DOCUMENT)], Type.BOOLEAN, lambda part, whole: contains(whole, part))],
+    is_slow=True,
+    translate=_fitting_items,
+    postgres=_of_arrays,
+)
+
+
+def overlap(a: Json, b: Json) -> bool:
+    return not {group_key(item) for item in leaves(a) if item is not None}.isdisjoint(map(group_key, leaves(b)))
+
+
+define(
+    "&&",
+    [Signature([alike(ARRAY), alike(ARRAY)], Type.BOOLEAN, overlap)],
+    translate=_fitting_items,
+    postgres=_of_arrays,
+)
+
+
+# ── sizes and items ───────────────────────────────────────────────────────────────────────────────────────────────
+
+
+_SQL_ARRAY: Final = exactly(Type.JSON).with_origin(Origin.SQL_ARRAY)
+
+
+def _joined_items(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    array, *rest = operands
+    element = sql_of(array).element
+    if rest and element and element.stored not in (Type.TEXT, Type.INTEGER, Type.DECIMAL):
+        array = computed(builder, arrays.texts_in, conversions.TEXT.array, shown(builder, array))
+    if element and element.stored is not Type.JSON:
+        array = computed(builder, flat, sql_of(array), array)
+    return marked(plain([array, *rest]), conversions.TEXT if rest else INT4)
+
+
+define(
+    "cardinality",
+    [Signature([ARRAY], Type.INTEGER, arrays.size_of)],
+    _help("cardinality(array)", "The number of items; 0 for an empty array.", ["cardinality([])"]),
+    kernel="ARRAY_SIZE",
+    postgres=_joined_items,
+)
+
+
+def array_length(array: Json, dimension: int = 1) -> int | None:
+    """Return the number of items, or NULL if there are none. Further dimensions are those of the first item."""
+    at = json_python(array)
+    while dimension > 1 and type(at) is list and at:
+        at, dimension = at[0], dimension - 1
+    return len(at) or None if dimension == 1 and type(at) is list else None
+
+
+define(
+    "array_length",
+    [Signature([ARRAY, INTEGER], Type.INTEGER, array_length, optional=1)],
+    _help(
+        "array_length(array [, dimension])",
+        "The number of items; NULL for an empty array.",
+        ["array_length([5, 6, 7], 1)"],
+    ),
+    kernel="ARRAY_LENGTH",
+)
+define(
+    "array_upper",
+    [Signature([ARRAY, INTEGER], Type.INTEGER, array_length)],
+    _help(
+        "array_upper(array, dimension)",
+        "The last position, counted from 1; NULL for an empty array.",
+        ["array_upper([5, 6], 1)"],
+    ),
+    postgres=_position,
+)
+
+
+def _dimensions(array: Json) -> Iterator[int]:
+    at = json_python(array)
+    while type(at) is list and at:
+        yield len(at)
+        at = at[0]
+
+
+define(
+    "array_lower",
+    [Signature([ARRAY, INTEGER], Type.INTEGER, lambda array, dimension: array_length(array, dimension) and 1)],
+    _help(
+        "array_lower(array, dimension)",
+        "The first position, which is 1; NULL for an empty array.",
+        ["array_lower([5, 6], 1)"],
+    ),
+    postgres=_position,
+)
+define(
+    "array_ndims",
+    [Signature([ARRAY], Type.INTEGER, lambda array: len([*_dimensions(array)]) or None)],
+    _help("array_ndims(array)", "The number of dimensions.", ["array_ndims([[5], [6]])"]),
+)
+define(
+    "array_dims",
+    [Signature([ARRAY], Type.TEXT, lambda array: "".join([f"[1:{size}]" for size in _dimensions(array)]) or None)],
+    _help("array_dims(array)", "The first and last positions of each dimension, as text.", ["array_dims([5, 6])"]),
+)
+define(
+    "array_slice",
+    [
+        Signature(
+            [ARRAY, INTEGER, INTEGER],
+            _SQL_ARRAY,
+            lambda array, first, last: array_of(item_pieces(array)[max(first - 1, 0) : max(last, 0)]),
+        )
+    ],
+    _help("array_slice(array, first, last)", "`array[first:last]`, counted from 1.", ["array_slice([5, 6, 7], 2, 3)"]),
+    postgres=_of_arrays,
+)
+define(
+    "array_positions",
+    [
+        Signature(
+            [ARRAY, ITEM],
+            "int4[]",
+            lambda array, item: array_of(
+                str(at) for at, (_, is_equal) in enumerate(_marked(array, item), 1) if is_equal
+            ),
+        )
+    ],
+    _help(
+        "array_positions(array, x)",
+        "The positions of all items that equal x, counted from 1.",
+        ["array_positions([5, 6, 5], 5)"],
+    ),
+    growth=4,
+    postgres=_of_arrays,
+)
+
+
+def trim_array(array: Json, count: int) -> Json:
+    pieces = item_pieces(array)
+    if not 0 <= count <= len(pieces):
+        raise errors.error(errors.INVALID, f"number of elements to trim must be between 0 and {len(pieces)}")
+    return array_of(pieces[: len(pieces) - count])
+
+
+define(
+    "trim_array",
+    [Signature([ARRAY, INTEGER], _SQL_ARRAY, trim_array)],
+    _help("trim_array(array, n)", "The array without its last n items.", ["trim_array([5, 6, 7], 1)"]),
+    postgres=_of_arrays,
+)
+
+
+def array_fill(item: Any, dimensions: Json) -> Any:
+    sizes = items_in(dimensions) or [0]
+    if len(sizes) > 6 or any(type(size) is not int or size < 0 for size in sizes):
+        raise errors.error(errors.INVALID, "the dimensions must be up to 6 integers, and not negative")
+    for size in reversed(sizes):
+        check_length((len(piece := piece_of(item)) + 2) * size)
+        item = array_of([piece] * size)
+    return item
+
+
+define(
+    "array_fill",
+    [Signature([ITEM, ARRAY._replace(sql="int4[]")], _SQL_ARRAY, array_fill)],
+    _help("array_fill(item, sizes)", "Repeats an item.", ["array_fill(0, [2])"]),
+    growth=math.inf,
+    postgres=_of_arrays,
+)
+
+
+def array_cat(a: Json | None, b: Json | None) -> Any:
+    return b if a is None else a if b is None else concat(a, b)
+
+
+define(
+    "array_cat",
+    [Signature([or_null(alike(ARRAY)), or_null(alike(ARRAY))], _SQL_ARRAY, array_cat)],
+    _help(
+        "array_cat(array, array)", "The items of both arrays. A NULL array counts as empty.", ["array_cat([1], [2, 3])"]
+    ),
+    translate=_fitting_items,
+    postgres=_of_arrays,
+)
+define(
+    "array_append",
+    [Signature([or_null(ARRAY), ITEM], _SQL_ARRAY, lambda a, item: array_cat(a, build_array(item)))],
+    _help(
+        "array_append(array, x)",
+        "The array with x at its end. A NULL array counts as empty.",
+        ["array_append([1, 2], 3)"],
+    ),
+    growth=2,
+    translate=_fitting_items,
+    postgres=_of_arrays,
+)
+define(
+    "array_prepend",
+    [Signature([ITEM, or_null(ARRAY)], _SQL_ARRAY, lambda item, a: array_cat(build_array(item), a))],
+    _help(
+        "array_prepend(x, array)",
+        "The array with x at its start. A NULL array counts as empty.",
+        ["array_prepend(0, [1, 2])"],
+    ),
+    growth=2,
+    translate=_fitting_items,
+    postgres=_of_arrays,
+)
+
+
+def _marked(array: Json, item: Any) -> Iterator[tuple[str, bool]]:
+    """Yield each piece of an array, and whether it equals ``item``. NULL equals NULL here."""
+    key: Hashable = group_key(to_json(item))
+    return ((piece, group_key(value_of(piece)) == key) for piece in item_pieces(array))
+
+
+def array_remove(array: Json, item: Any) -> Json:
+    return array_of(piece for piece, is_equal in _marked(array, item) if not is_equal)
+
+
+define(
+    "array_remove",
+    [Signature([ARRAY, ITEM], _SQL_ARRAY, array_remove)],
+    _help(
+        "array_remove(array, x)",
+        "The array without the items that equal x. x can be NULL.",
+        ["array_remove([1, 2, 1], 1)"],
+    ),
+    translate=_fitting_items,
+    postgres=_of_arrays,
+)
+
+
+def array_replace(array: Json, old: Any, new: Any) -> Json:
+    other = piece_of(new)
+    return array_of(other if is_equal else piece for piece, is_equal in _marked(array, old))
+
+
+define(
+    "array_replace",
+    [Signature([ARRAY, ITEM, ITEM], _SQL_ARRAY, array_replace)],
+    _help(
+        "array_replace(array, old, new)",
+        "The array with every `old` replaced. Both can be NULL.",
+        ["array_replace([1, 2, 1], 1, 0)"],
+    ),
+    growth=math.inf,
+    postgres=_of_arrays,
+)
+
+
+def array_position(array: Json, item: Any, start: int = 1) -> int | None:
+    return next((at for at, (_, is_equal) in enumerate(_marked(array, item), 1) if is_equal and at >= start), None)
+
+
+define(
+    "array_position",
+    [Signature([ARRAY, ITEM, INTEGER], Type.INTEGER, array_position, optional=1)],
+    _help(
+        "array_position(array, x [, start])",
+        "The position of the first item that equals x, or NULL. It counts from 1, although `array[0]` is the first "
+        "item.",
+        ['array_position(["a", "b"], \'b\')'],
+    ),
+    translate=_fitting_items,
+    postgres=_of_arrays,
+)
+
+
+def array_to_string(array: Json, separator: str, null: str | None = None) -> str:
+    items = [null if item is None else item for item in items_in(array)]
+    return joined([part for item in items if item is not None for part in (separator, item)][1:])
+
+
+def _growth_by_separating(constants: Sequence[Any]) -> float:
+    texts = [one for one in constants[1:] if isinstance(one, str)]
+    return max(1, sum(map(len, texts)) / 2) if len(texts) == len(constants) - 1 else math.inf
+
+
+define(
+    "array_to_string",
+    [Signature([ARRAY, TEXT, or_null(TEXT)], Type.TEXT, array_to_string, optional=1)],
+    _help(
+        "array_to_string(array, separator [, null])",
+        "Joins the items to a text. It leaves out `null` items, unless a text for them is given.",
+        ["array_to_string([\"a\", null, 3], '-')"],
+    ),
+    growth=_growth_by_separating,
+    postgres=_joined_items,
+)
+
+
+def parts(text: str, separator: str | None, null: str | None = None) -> Iterable[str | None]:
+    """Split a text, into characters if ``separator`` is NULL. Parts that equal ``null`` become NULL."""
+    found = text if separator is None or not text else _between(text, separator) if separator else [text]
+    return found if null is None else (None if part == null else part for part in found)
+
+
+def _between(text: str, separator: str) -> Iterator[str]:
+    start = 0
+    while (end := text.find(separator, start)) >= 0:
+        yield text[start:end]
+        start = end + len(separator)
+    yield text[start:]
+
+
+def string_to_array(text: str, separator: str | None, null: str | None = None) -> Json:
+    return arrays.array_of_values(parts(text, separator, null))
+
+
+define(
+    "string_to_array",
+    [Signature([TEXT, or_null(TEXT), or_null(TEXT)], regexps.TEXTS_RESULT, string_to_array, optional=1)],
+    _help(
+        "string_to_array(text, separator [, null])",
+        "The parts of a text as an array. A NULL separator splits it into characters. Parts that equal `null` "
+        "become NULL.",
+        ["string_to_array('a,b', ',')"],
+    ),
+    growth=4,
+)

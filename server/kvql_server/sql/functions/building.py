@@ -1,0 +1,317 @@
+"""Define the functions that build and change JSON objects and arrays."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
+
+from kvql import errors
+from kvql.values import Json, Type, type_of
+from kvql.values.json_text import is_object
+from kvql.values.sql_types import SQL_TYPES
+from kvql.values.texts import shorten
+from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.library import arrays, json_scalars
+from kvql_server.sql.expressions.library.arrays import (
+    POSITION,
+    array_of,
+    item_pieces,
+    leaves,
+    member_pieces,
+    piece_of,
+    text_of,
+)
+from kvql_server.sql.expressions.library.functions import Help, define
+from kvql_server.sql.expressions.library.lengths import check_length
+from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, OperandType, Origin
+from kvql_server.sql.expressions.library.ordering import json_python
+from kvql_server.sql.expressions.library.readings import OF_FIELD
+from kvql_server.sql.expressions.library.signatures import (
+    ARRAY,
+    BOOLEAN,
+    DOCUMENT,
+    JSON,
+    TEXTS,
+    VALUE,
+    Signature,
+    or_null,
+)
+from kvql_server.sql.expressions.postgres.calls import Plain
+from kvql_server.sql.expressions.postgres.conversions import JSONB, computed, for_json, marked, sql_of
+from kvql_server.sql.functions.documents import JSONB_RESULT, define_json, items_in, to_json
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.builder import Builder
+
+
+_help: Final = partial(Help, "JSON")
+
+# ── building ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def _json_types(arguments: Sequence[OperandType]) -> OperandType:
+    stored = arguments[0].stored
+    return OperandType(stored) if stored <= OF_FIELD else FIELD_TYPE
+
+
+def _of_json(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    return plain([for_json(builder, item) for item in operands])
+
+
+def _as_json(arguments: Sequence[OperandType]) -> OperandType:
+    return _json_types(arguments).with_origin(Origin.AS_JSON)
+
+
+_TO_JSONB: Final = define(
+    "to_jsonb",
+    [Signature([VALUE], _as_json, to_json)],
+    _help(
+        "to_jsonb(x)",
+        "The value as a document stores it: times, intervals and bytes become texts. A text is not read as JSON.",
+        ["jsonb_set({}, '{zip}', to_jsonb('89073'))"],
+    ),
+    takes_source=True,
+    postgres=_of_json,
+)
+define_json(_TO_JSONB)
+
+
+def build_array(*values: Any) -> Json:
+    return arrays.array_of_values(values)
+
+
+_JSONB_BUILD_ARRAY: Final = define(
+    "jsonb_build_array",
+    [Signature([or_null(VALUE)], JSONB_RESULT, build_array, optional=1, repeats=True)],
+    _help(
+        "jsonb_build_array(x, …)",
+        "An array of the arguments. NULL becomes `null`.",
+        ["jsonb_build_array(1, 'a', NULL)"],
+    ),
+    growth=2,
+    postgres=_of_json,
+)
+define_json(_JSONB_BUILD_ARRAY)
+
+
+def build_object(*values: Any) -> Json:
+    if len(values) % 2:
+        message = "argument list must have even number of elements"
+        raise errors.error(errors.INVALID, message, hint="write a name and a value in turn: ('a', 1, 'b', 2)")
+    pieces, length = {}, 0
+    for name, value in zip(map(arrays.name_of, values[::2]), values[1::2], strict=True):
+        pieces[name] = piece_of(value)
+        length += len(name) + len(pieces[name])
+        check_length(length)
+    return arrays.object_of(pieces)
+
+
+_JSONB_BUILD_OBJECT: Final = define(
+    "jsonb_build_object",
+    [Signature([or_null(VALUE)], JSONB_RESULT, build_object, optional=1, repeats=True)],
+    _help(
+        "jsonb_build_object(name, x, …)",
+        "An object of names and values in turn. NULL becomes `null`.",
+        ["jsonb_build_object('name', 'Ann', 'age', 30 + 1)"],
+    ),
+    growth=2,
+    takes_source=True,
+    postgres=_of_json,
+)
+define_json(_JSONB_BUILD_OBJECT)
+
+
+def _row(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    record = SQL_TYPES["record"]._replace(fields=tuple(map(sql_of, operands)))
+    return marked(_of_json(builder, name, operands, plain), record)
+
+
+define(
+    "row",
+    [
+        Signature(
+            [or_null(VALUE)],
+            "record",
+            lambda *values: arrays.object_of({f"f{at}": piece_of(value) for at, value in enumerate(values, 1)}),
+            optional=1,
+            repeats=True,
+        )
+    ],
+    _help("ROW(x, …)", "A row, as an object.", ["ROW(1, 'a')"]),
+    growth=2,
+    postgres=_row,
+)
+define(
+    "row_to_json",
+    [Signature([JSON, BOOLEAN], Type.JSON, lambda row, is_pretty=False: row, optional=1)],
+    _help("row_to_json(row)", "A row, or the name of a source, as an object.", ["row_to_json(ROW(1, 'a'))"]),
+    postgres_type="json",
+    takes_source=True,
+)
+define(
+    "array_to_json",
+    [Signature([ARRAY, BOOLEAN], Type.JSON, lambda array, is_pretty=False: array, optional=1)],
+    _help("array_to_json(array)", "An array as JSON.", ["array_to_json([1, 2])"]),
+    postgres_type="json",
+    takes_source=True,
+    postgres=_of_json,
+)
+
+
+def object_of_texts(names: Json, members: Json | None = None) -> Json:
+    if members is None:
+        return build_object(*map(text_of, leaves(names)))
+    if arrays.size_of(names) != arrays.size_of(members):
+        raise errors.error(errors.INVALID, "mismatched array dimensions")
+    return build_object(
+        *[text_of(one) for both in zip(items_in(names), items_in(members), strict=True) for one in both]
+    )
+
+
+_JSONB_OBJECT: Final = define(
+    "jsonb_object",
+    [Signature([TEXTS, TEXTS], JSONB_RESULT, object_of_texts, optional=1)],
+    _help("jsonb_object(names [, texts])", "An object of texts.", ["jsonb_object('{a,1}')"]),
+    growth=2,
+)
+define_json(_JSONB_OBJECT)
+
+
+def _without_nulls(content: Any) -> Any:
+    if type(content) is dict:
+        return {name: _without_nulls(member) for name, member in content.items() if member is not None}
+    return list(map(_without_nulls, content)) if type(content) is list else content
+
+
+def strip_nulls(value: Any) -> Any:
+    return Json.dump(_without_nulls(json_python(value))) if json_scalars.is_nested(value) else to_json(value)
+
+
+def _giving_jsonb(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    return marked(plain(operands), JSONB)
+
+
+def _same_json(arguments: Sequence[OperandType]) -> OperandType:
+    result = _json_types(arguments)
+    return JSONB_RESULT if result.only is Type.JSON else result
+
+
+_JSONB_STRIP_NULLS: Final = define(
+    "jsonb_strip_nulls",
+    [Signature([DOCUMENT], _same_json, strip_nulls)],
+    _help(
+        "jsonb_strip_nulls(x)",
+        "Removes the members that are `null` from all objects.",
+        ['jsonb_strip_nulls({"a": null, "b": [null]})'],
+    ),
+    postgres=_giving_jsonb,
+)
+define_json(_JSONB_STRIP_NULLS)
+
+
+# ── changing ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+_Edit: TypeAlias = Callable[[Any, Any, bool], None]
+"""Changes the pieces of an object or array. It gets them, a name or a position, and whether this exists."""
+
+
+def _changed(value: Any, path: Json, edit: _Edit) -> Json:
+    """Apply ``edit`` to the object or array in which a path ends. If the path leads nowhere, nothing changes."""
+    if not json_scalars.is_nested(value):
+        raise errors.error(errors.INVALID, f"cannot change a path in a value of type {type_of(value).name}")
+    names = list(map(text_of, items_in(path)))
+
+    def inside(json: Json, depth: int) -> Json:
+        name = names[depth]
+        if name is None:
+            raise errors.error(errors.INVALID, f"path element at position {depth + 1} is null")
+        pieces: Any
+        step: Any = name
+        if is_object(json):
+            pieces = member_pieces(json)
+            exists = name in pieces
+        elif POSITION.fullmatch(name):
+            pieces = item_pieces(json)
+            step = int(name) + (len(pieces) if int(name) < 0 else 0)
+            exists = 0 <= step < len(pieces)
+            step = max(step, 0)
+        else:
+            message = f"path element at position {depth + 1} is not an integer: {shorten(name)}"
+            raise errors.error(errors.BAD_CAST, message)
+        if depth + 1 == len(names):
+            edit(pieces, step, exists)
+        elif exists and pieces[step][0] in "{[":
+            pieces[step] = inside(Json(pieces[step]), depth + 1).text
+        return arrays.object_of(pieces) if type(pieces) is dict else array_of(pieces)
+
+    return inside(value, 0) if names else value
+
+
+def with_value(value: Any, path: Json, new: Any, creates: bool = True) -> Json:
+    def edit(pieces: Any, step: Any, exists: bool) -> None:
+        if exists or (creates and type(pieces) is dict):
+            pieces[step] = piece_of(new)
+        elif creates:
+            pieces.insert(step, piece_of(new))
+
+    return _changed(value, path, edit)
+
+
+def _changed_json(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    """A new value that is NULL gives NULL."""
+    new = operands[2]
+    if new.is_constant and new.kind is not type(None):
+        return plain(operands)
+    return computed(builder, lambda result, _: result, JSONB, plain(operands), new)
+
+
+_JSONB_SET: Final = define(
+    "jsonb_set",
+    [Signature([DOCUMENT, TEXTS, or_null(DOCUMENT), BOOLEAN], JSONB_RESULT, with_value, optional=1)],
+    _help(
+        "jsonb_set(x, path, new [, create])",
+        "Replaces the value at a path. If only the last step is absent, it adds the value, unless `create` is "
+        "FALSE. A text constant as `new` is read as JSON, and NULL becomes `null`.",
+        ['jsonb_set({"a": {"b": 1}}, \'{a,b}\', \'"new"\')', 'jsonb_set({"a": [1]}, ["a", 0], 2 + 3)'],
+    ),
+    growth=2,
+    named_parameters=dict.fromkeys(("jsonb_in", "path", "replacement", "create_if_missing")),
+    postgres=_changed_json,
+)
+define_json(_JSONB_SET)
+
+
+def with_inserted(value: Any, path: Json, new: Any, after: bool = False) -> Json:
+    def edit(pieces: Any, step: Any, exists: bool) -> None:
+        if type(pieces) is list:
+            pieces.insert(step + (after and exists), piece_of(new))
+        elif exists:
+            raise errors.error(errors.INVALID, "cannot replace existing key", hint="use jsonb_set to replace a value")
+        else:
+            pieces[step] = piece_of(new)
+
+    return _changed(value, path, edit)
+
+
+_JSONB_INSERT: Final = define(
+    "jsonb_insert",
+    [Signature([DOCUMENT, TEXTS, or_null(DOCUMENT), BOOLEAN], JSONB_RESULT, with_inserted, optional=1)],
+    _help(
+        "jsonb_insert(x, path, new [, after])",
+        "Inserts an item before the one at the path, or after it if `after` is TRUE. In an object, it adds a "
+        "member that must not exist yet.",
+        ["jsonb_insert({\"a\": [1, 3]}, '{a,1}', 2)"],
+    ),
+    growth=2,
+    named_parameters=dict.fromkeys(("jsonb_in", "path", "replacement", "insert_after")),
+    postgres=_changed_json,
+)
+define_json(_JSONB_INSERT)
+
+
+def without_path(value: Any, path: Json) -> Json:
+    return _changed(value, path, lambda pieces, step, exists: pieces.pop(step) if exists else None)
+
+
+define("#-", [Signature([DOCUMENT, TEXTS], JSONB_RESULT, without_path)])

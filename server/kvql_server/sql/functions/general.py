@@ -1,0 +1,186 @@
+"""Define the functions for values of any type, such as ``coalesce``."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from kvql import errors
+from kvql.values import Type, type_of
+from kvql.values.sql_types import OF_STORED
+from kvql_server.sql.expressions import branches, calls, comparands, conditions, own_order
+from kvql_server.sql.expressions.items import PIECE, WIDE, Item, deepest
+from kvql_server.sql.expressions.library.functions import Help, Scalar, define
+from kvql_server.sql.expressions.library.operand_types import united
+from kvql_server.sql.expressions.library.operators import equal
+from kvql_server.sql.expressions.library.ordering import order_key
+from kvql_server.sql.expressions.library.signatures import ALTERNATIVE, VALUE, Signature, or_null
+from kvql_server.sql.expressions.postgres import conversions
+from kvql_server.sql.expressions.postgres.calls import Plain
+from kvql_server.sql.expressions.postgres.conversions import marked, sql_of
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.builder import Builder
+
+
+_help: Final = partial(Help, "any type")
+_ANYTHING: Final = or_null(VALUE)
+
+
+def coalesce(*values: Any) -> Any:
+    return next((value for value in values if value is not None), None)
+
+
+def _coalesce(builder: Builder, operands: Sequence[Item]) -> Item:
+    """Translate ``coalesce`` to Python code. It returns the first value that is not NULL, and the values after it are
+    not computed."""
+    if len(operands) > PIECE:
+        pieces = [_coalesce(builder, operands[at : at + PIECE]) for at in range(0, len(operands), PIECE)]
+        return _coalesce(builder, pieces)
+    *first, last = operands
+    if len(operands) <= WIDE:
+        code = last.code
+        for operand in reversed(first):
+            left = builder.name("t")
+            code = f"({left} if ({left} := {operand.code}) is not None else {code})"
+        return branches.one_of(builder, code, deepest(operands) + len(operands), operands)
+    lines = [f" if (t := {o.code}) is not None: return t" for o in first]
+    return branches.one_of(builder, builder.function("\n".join([*lines, f" return {last.code}"])), 1, operands)
+
+
+def _alternatives_in_turn(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
+    return _coalesce(builder, branches.prepared(builder, operands))
+
+
+def _alternatives(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    items, sql = conversions.alike(builder, operands, name.upper())
+    if name == "nullif" and sql.stored is sql_of(items[0]).stored:
+        sql = sql_of(items[0])
+    return marked(plain(items), sql)
+
+
+define(
+    "coalesce",
+    [Signature([ALTERNATIVE], united, coalesce, repeats=True)],
+    _help("coalesce(x, …)", "The first argument that is not NULL.", ["coalesce(NULL, 'none')"]),
+    translate=_alternatives_in_turn,
+    postgres=_alternatives,
+)
+
+
+def nullif(value: Any, other: Any) -> Any:
+    return None if equal(value, other) else value
+
+
+def _nullif(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
+    """Translate ``nullif``. It compares as ``=`` does, but a text that is no value of the type is just not equal."""
+    value, other = operands
+    was_lenient, builder.is_lenient = builder.is_lenient, True
+    both = comparands.meet(builder, (value, other))
+    builder.is_lenient = was_lenient
+    left = builder.name("t")
+    first = "" if both[0].code != value.code else f"({left} := {value.code})"
+    code = f"(None if {conditions.equality(builder, 'equal', both, first)} else {left if first else value.code})"
+    return Item(code, deepest(both, 6), united([value.type]))
+
+
+define(
+    "nullif",
+    [Signature([ALTERNATIVE, ALTERNATIVE], lambda arguments: arguments[0], nullif)],
+    _help(
+        "nullif(x, y)",
+        "NULL if both are equal, else x. `1 / nullif(value, 0)` divides without an error.",
+        ["nullif(0, 0)", "nullif(5, 0)"],
+    ),
+    translate=_nullif,
+    kernel="NULLIF",
+    postgres=_alternatives,
+)
+
+
+def greatest(*values: Any) -> Any:
+    """Return the largest value in the order of ORDER BY, ignoring NULLs."""
+    return max((v for v in values if v is not None), key=order_key, default=None)
+
+
+def _extreme(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
+    met = branches.checked(builder, comparands.meet_all(builder, operands))
+    compute = builder.bind(own_order.choosing(builder, builder.checked(function.call), met))
+    return branches.one_of(builder, f"{compute}({comparands.arguments(builder, met)})", deepest(met, 3), met)
+
+
+define(
+    "greatest",
+    [Signature([ALTERNATIVE], united, greatest, repeats=True)],
+    _help("greatest(x, …)", "The greatest argument. Ignores NULLs.", ["greatest(3, 7, NULL)"]),
+    translate=_extreme,
+    kernel="GREATEST",
+    postgres=_alternatives,
+)
+
+
+def least(*values: Any) -> Any:
+    """Return the smallest value in the order of ORDER BY, ignoring NULLs."""
+    return min((v for v in values if v is not None), key=order_key, default=None)
+
+
+define(
+    "least",
+    [Signature([ALTERNATIVE], united, least, repeats=True)],
+    _help("least(x, …)", "The least argument. Ignores NULLs.", ["least(3, 7, NULL)"]),
+    translate=_extreme,
+    kernel="LEAST",
+    postgres=_alternatives,
+)
+
+
+def typeof(value: Any) -> str:
+    """Return the name of a value's type, such as ``INTEGER``. For NULL, this is a name, too, not NULL."""
+    return type_of(value).name
+
+
+define(
+    "typeof",
+    [Signature([_ANYTHING], Type.TEXT, typeof)],
+    _help("typeof(x)", "The type of the value, as text.", ["typeof(0.5)", "typeof([1])"]),
+)
+
+
+def _type_in_sql(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
+    sql = operands[0].type.sql
+    return calls.plain(builder, function, operands) if sql is None else builder.constant(sql.title)
+
+
+define(
+    "pg_typeof",
+    [Signature([_ANYTHING], Type.TEXT, lambda value: "unknown" if value is None else OF_STORED[type_of(value)].title)],
+    _help("pg_typeof(x)", "PostgreSQL's name for the type of the value.", ["pg_typeof(0.5)"]),
+    translate=_type_in_sql,
+)
+define(
+    "num_nulls",
+    [Signature([_ANYTHING], Type.INTEGER, lambda *values: values.count(None), repeats=True)],
+    _help("num_nulls(x, …)", "Counts NULLs.", ["num_nulls(1, NULL)"]),
+)
+define(
+    "num_nonnulls",
+    [Signature([_ANYTHING], Type.INTEGER, lambda *values: len(values) - values.count(None), repeats=True)],
+    _help("num_nonnulls(x, …)", "Counts the arguments that are not NULL.", ["num_nonnulls(1, NULL)"]),
+)
+
+
+def _outside_groups(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
+    """Refuse a call of ``grouping``. The planner has replaced those that are allowed."""
+    raise errors.error(errors.GROUPING, "GROUPING is allowed only for the groups of GROUP BY")
+
+
+define(
+    "grouping",
+    [Signature([_ANYTHING], "int4", repeats=True)],
+    _help(
+        "grouping(x, …)",
+        "With ROLLUP, CUBE or GROUPING SETS: a bit for each argument, which is 1 if the row is not grouped by it.",
+    ),
+    translate=_outside_groups,
+)

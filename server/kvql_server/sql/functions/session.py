@@ -1,0 +1,150 @@
+"""Define PostgreSQL's functions about the session and the server. They read no data."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any, Final
+
+from kvql import __version__, errors
+from kvql.functions import Volatility
+from kvql.values import Json
+from kvql_server.request.context import Call
+from kvql_server.sql.expressions.library.functions import Help, define
+from kvql_server.sql.expressions.library.signatures import BIGINT, BOOLEAN, TEXT, Signature, or_null
+from kvql_server.sql.session_settings import DATABASE, VERSION, settings_of
+
+_help: Final = partial(Help, "session")
+PUBLIC: Final = "public"
+_define: Final = partial(define, takes_call=True, volatility=Volatility.STABLE)
+_define(
+    "current_database",
+    [Signature([], "name", lambda _: DATABASE)],
+    _help("current_database()", "The name of the only database.", ["current_database()"]),
+)
+_define(
+    "current_schema",
+    [Signature([], "name", lambda _: PUBLIC)],
+    _help("current_schema()", "The name of the schema of all tables.", ["current_schema()"]),
+)
+_define(
+    "current_schemas",
+    [Signature([BOOLEAN], "name[]", lambda _, implicit: Json.dump(["pg_catalog"] * implicit + [PUBLIC]))],
+    _help("current_schemas(with_catalog)", "The schemas in which names are searched.", ["current_schemas(TRUE)"]),
+)
+_define(
+    "pg_backend_pid",
+    [Signature([], "integer", lambda call: settings_of(call).process)],
+    _help("pg_backend_pid()", "The number of the session on the PostgreSQL port."),
+)
+_define(
+    "pg_client_encoding",
+    [Signature([], "name", lambda call: settings_of(call).get("client_encoding"))],
+    _help("pg_client_encoding()", "The encoding of the session.", ["pg_client_encoding()"]),
+)
+_define("pg_is_in_recovery", [Signature([], "boolean", lambda _: False)], _help("pg_is_in_recovery()", "Always FALSE."))
+_define(
+    "pg_my_temp_schema",
+    [Signature([], "oid", lambda _: 0)],
+    _help("pg_my_temp_schema()", "Always 0, because there is no schema for temporary tables."),
+)
+
+
+def unlock_all(call: Call) -> str:
+    if (locks := getattr(call.lane.group, "locks", None)) is not None:  # only the PostgreSQL port has them
+        locks.release_all()
+    return ""
+
+
+_define(
+    "pg_advisory_unlock_all",
+    [Signature([], "void", unlock_all)],
+    _help("pg_advisory_unlock_all()", "Releases the advisory locks of the session."),
+    volatility=Volatility.VOLATILE,
+)
+
+
+def _advisory(name: str, call: Call, *key: int) -> Any:
+    locks = getattr(call.lane.group, "locks", None)
+    if locks is None or not call.statement.HasField("select") or call.statement.mode:
+        raise errors.error(errors.NOT_SUPPORTED, f"{name} is supported only in a SELECT on the PostgreSQL port")
+    return locks.carry_out(name, call, key)
+
+
+def _define_advisory(name: str, result: str, text: str) -> None:
+    """Define a function for exclusive locks, and the same for shared ones."""
+    entry = _help(f"{name}(key [, key])", f"{text} With `_shared`, the lock admits other shared locks.")
+    for own in (name, f"{name}_shared"):
+        signature = Signature([BIGINT, BIGINT], result, partial(_advisory, own), optional=1)
+        _define(own, [signature], entry, volatility=Volatility.VOLATILE)
+
+
+_define_advisory("pg_advisory_lock", "void", "Waits for a lock of the session, on the PostgreSQL port.")
+_define_advisory("pg_advisory_xact_lock", "void", "Waits for a lock that ends with the transaction.")
+_define_advisory("pg_try_advisory_lock", "boolean", "Takes a lock of the session if it is free.")
+_define_advisory("pg_try_advisory_xact_lock", "boolean", "Takes a lock of the transaction if it is free.")
+_define_advisory("pg_advisory_unlock", "boolean", "Releases a lock of the session.")
+
+
+def notify(call: Call, channel: str | None, payload: str | None) -> str:
+    channels = getattr(call.lane.group, "channels", None)
+    if channels is None:
+        raise errors.error(errors.NOT_SUPPORTED, "pg_notify is supported only on the PostgreSQL port")
+    if call.lane.transaction is None and not call.statement.HasField("select"):  # it may be repeated after a conflict
+        raise errors.error(errors.NOT_SUPPORTED, "pg_notify in a statement that writes needs BEGIN and COMMIT")
+    channels.add("NOTIFY", channel or "", payload or "")
+    return ""
+
+
+_define(
+    "pg_notify",
+    [Signature([or_null(TEXT), or_null(TEXT)], "void", notify)],
+    _help("pg_notify(channel, text)", "Sends a notification, as NOTIFY does. It needs the PostgreSQL port."),
+    volatility=Volatility.VOLATILE,
+)
+
+
+def version(call: Call) -> str:
+    own = f"KVQL {__version__}"
+    return call.dialect.version_format.format(own=own, emulated=VERSION)
+
+
+_define(
+    "version",
+    [Signature([], "text", version)],
+    _help(
+        "version()",
+        "The version of KVQL. On the PostgreSQL port, it follows the version of PostgreSQL that clients can expect.",
+    ),
+)
+
+
+def current_setting(call: Call, name: str, may_be_missing: bool = False) -> str | None:
+    settings = settings_of(call)
+    return settings.values.get(name.lower()) if may_be_missing else settings.get(name)
+
+
+_define(
+    "current_setting",
+    [Signature([TEXT, BOOLEAN], "text", current_setting, optional=1)],
+    _help("current_setting(name [, may_be_missing])", "A setting of the session.", ["current_setting('search_path')"]),
+)
+
+
+def set_config(call: Call, name: str, text: str | None, is_local: bool) -> str:
+    settings = settings_of(call)
+    before, value = settings.values.get(name.lower()), settings.set(name, text, is_local=is_local)
+    # each dump of PostgreSQL sets the search path, and none that is accepted changes a result
+    if not settings.process and value != before and name.lower() != "search_path":
+        raise errors.error(errors.NOT_SUPPORTED, "set_config is supported only on the PostgreSQL port")
+    return value
+
+
+_define(
+    "set_config",
+    [Signature([TEXT, or_null(TEXT), BOOLEAN], "text", set_config)],
+    _help(
+        "set_config(name, text, is_local)",
+        "Changes a setting of the session, as SET does. It needs the PostgreSQL port.",
+    ),
+    volatility=Volatility.VOLATILE,
+)

@@ -1,0 +1,739 @@
+"""Define the functions for texts and bytes. Characters are code points, and positions count from 1."""
+
+from __future__ import annotations
+
+import binascii
+import math
+import re
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from kvql import errors
+from kvql.functions import Volatility
+from kvql.values import Type, display
+from kvql.values.texts import shorten
+from kvql_server.sql.expressions import calls, traps
+from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.library import casts
+from kvql_server.sql.expressions.library.functions import Help, Scalar, define
+from kvql_server.sql.expressions.library.lengths import check_length, text_length
+from kvql_server.sql.expressions.library.operators import joined
+from kvql_server.sql.expressions.library.signatures import (
+    BYTES,
+    INTEGER,
+    PATTERN,
+    TEXT,
+    VALUE,
+    Parameter,
+    Signature,
+    either,
+    or_null,
+)
+from kvql_server.sql.expressions.postgres import conversions
+from kvql_server.sql.expressions.postgres.calls import Plain
+from kvql_server.sql.expressions.postgres.conversions import INT4, computed, shown, sql_of
+from kvql_server.sql.functions import regexps
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.builder import Builder
+
+
+_help: Final = partial(Help, "texts")
+_AS_BYTES: Final = Parameter("text", {Type.TEXT: str.encode, Type.BYTES: None})
+define(
+    "length",
+    [Signature([either(TEXT, BYTES)], Type.INTEGER, len)],
+    _help(
+        "length(x)", "The number of characters of a text, or of bytes of BYTES.", ["length('Köln')", "length(x'1fff')"]
+    ),
+    aliases=["char_length", "character_length"],
+)
+define(
+    "octet_length",
+    [Signature([_AS_BYTES], Type.INTEGER, len)],
+    _help("octet_length(x)", "The number of bytes of a text in UTF-8, or of BYTES.", ["octet_length('Köln')"]),
+)
+define(
+    "starts_with",
+    [Signature([TEXT, TEXT], Type.BOOLEAN, str.startswith)],
+    _help(
+        "starts_with(text, start)",
+        "True if the text starts with `start`; the same as `^=`.",
+        ["starts_with('user:7', 'user:')"],
+    ),
+)
+
+# ── case ──────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def lower(text: str) -> str:
+    """Convert a text to lower case, each character separately, so that its length never changes. Σ always becomes σ,
+    and İ becomes i."""
+    return text.lower() if text.isascii() else text.replace("Σ", "σ").replace("İ", "i").lower()
+
+
+define(
+    "lower", [Signature([TEXT], Type.TEXT, lower)], _help("lower(text)", "The text in lower case.", ["lower('Ulm')"])
+)
+
+
+def upper(text: str) -> str:
+    """Convert a text to upper case, each character separately, so that its length never changes. ``ß`` stays as it is,
+    because it has no single capital."""
+    out = text.upper()
+    return out if len(out) == len(text) else "".join(map(_upper_character, text))
+
+
+define(
+    "upper", [Signature([TEXT], Type.TEXT, upper)], _help("upper(text)", "The text in upper case.", ["upper('Ulm')"])
+)
+
+
+def _upper_character(character: str) -> str:
+    for other in (character.upper(), character.title()):
+        if len(other) == 1:
+            return other
+    return character
+
+
+def initcap(text: str) -> str:
+    return re.sub(r"[^\W_]+", lambda word: upper(word[0][0]) + word[0][1:], lower(text))
+
+
+define(
+    "initcap",
+    [Signature([TEXT], Type.TEXT, initcap)],
+    _help(
+        "initcap(text)",
+        "The text with the first letter of each word in upper case, and the others in lower case.",
+        ["initcap('ann LEE')"],
+    ),
+)
+
+
+# ── parts ─────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+_STRIP_MAX: Final = 16
+"""The maximum number of characters to be removed from the ends of a text for which ``str.strip`` is used. It compares
+with each of them in turn, so for more characters a set is faster."""
+
+
+def _trimming(method: str) -> list[Signature]:
+    def trim(text: Any, characters: Any = " ") -> Any:
+        if len(characters) <= _STRIP_MAX:
+            return getattr(text, method)(characters)
+        unwanted, start, end = frozenset(characters), 0, len(text)
+        while method != "rstrip" and start < end and text[start] in unwanted:
+            start += 1
+        while method != "lstrip" and end > start and text[end - 1] in unwanted:
+            end -= 1
+        return text[start:end]
+
+    return [Signature([TEXT, TEXT], Type.TEXT, trim, optional=1), Signature([BYTES, BYTES], Type.BYTES, trim)]
+
+
+define(
+    "trim",
+    _trimming("strip"),
+    _help(
+        "trim(text [, characters])",
+        "The text without spaces (or those characters) at both ends.",
+        ["trim('  ulm ')", "trim('--ulm-', '-')"],
+    ),
+    aliases=["btrim"],
+)
+define(
+    "ltrim",
+    _trimming("lstrip"),
+    _help(
+        "ltrim(text [, characters])",
+        "The text without spaces (or those characters) at its start. Also written `trim(LEADING characters FROM "
+        "text)`.",
+        ["ltrim('007', '0')"],
+    ),
+)
+define(
+    "rtrim",
+    _trimming("rstrip"),
+    _help(
+        "rtrim(text [, characters])",
+        "The text without spaces (or those characters) at its end. Also written `trim(TRAILING characters FROM text)`.",
+        ["rtrim('docs//', '/')"],
+    ),
+)
+
+
+def substr(text: Any, start: int, count: int | None = None) -> Any:
+    """Return ``count`` characters or bytes from position ``start`` on. If ``start`` is less than 1, the positions
+    before 1 count, too: ``substr('abc', 0, 2)`` is ``'a'``."""
+    if count is None:
+        return text[max(start - 1, 0) :]
+    if count < 0:
+        error = errors.error(errors.INVALID, "negative substring length not allowed")
+        raise error.about(specific_sqlstate="22011")
+    return text[max(start - 1, 0) : max(start - 1 + count, 0)]
+
+
+define(
+    "substr",
+    [
+        Signature([TEXT, INTEGER, INTEGER], Type.TEXT, substr, optional=1),
+        Signature([BYTES, INTEGER, INTEGER], Type.BYTES, substr, optional=1),
+    ],
+    _help(
+        "substr(text, start [, count])",
+        "A piece of the text; the first character is number 1.",
+        ["substr('apples', 2, 3)"],
+    ),
+)
+define(
+    "substring",
+    [
+        Signature([TEXT, INTEGER, INTEGER], Type.TEXT, substr, optional=1),
+        Signature([BYTES, INTEGER, INTEGER], Type.BYTES, substr, optional=1),
+        Signature([TEXT, PATTERN], Type.TEXT, regexps.substring),
+    ],
+    _help(
+        "substring(text FROM start [FOR count])",
+        "The same as `substr`. With a regular expression after FROM, the first match, or its first group in "
+        "parentheses.",
+        ["substring('apples' FROM 2 FOR 3)", "substring('order 66' FROM '[0-9]+')"],
+    ),
+)
+define(
+    "left",
+    [Signature([TEXT, INTEGER], Type.TEXT, lambda text, count: text[:count])],
+    _help(
+        "left(text, n)",
+        "The first n characters. A negative n gives all but the last ones.",
+        ["left('apples', 3)", "left('apples', -1)"],
+    ),
+)
+define(
+    "right",
+    [Signature([TEXT, INTEGER], Type.TEXT, lambda text, count: text[-count:] if count else "")],
+    _help(
+        "right(text, n)", "The last n characters. A negative n gives all but the first ones.", ["right('apples', 2)"]
+    ),
+)
+define(
+    "reverse",
+    [Signature([TEXT], Type.TEXT, lambda text: text[::-1])],
+    _help("reverse(text)", "The characters in reverse order.", ["reverse('Ulm')"]),
+)
+define(
+    "strpos",
+    [Signature([TEXT, TEXT], Type.INTEGER, lambda text, part: text.find(part) + 1)],
+    _help("strpos(text, part)", "The same as `position(part IN text)`.", ["strpos('user:7', ':')"]),
+)
+
+
+def position(part: Any, text: Any) -> int:
+    return int(text.find(part) + 1)
+
+
+define(
+    "position",
+    [Signature([TEXT, TEXT], Type.INTEGER, position), Signature([BYTES, BYTES], Type.INTEGER, position)],
+    _help(
+        "position(part IN text)",
+        "The position at which the part first occurs, counted from 1; 0 if it does not occur.",
+        ["position('@' IN 'ann@example.com')"],
+    ),
+)
+
+
+def split_part(text: str, separator: str, number: int) -> str:
+    """Split a text at ``separator``, and return the part with this number. Parts count from 1, or from the end if the
+    number is negative. If the part does not exist, return ``''``."""
+    if number == 0:
+        raise errors.error(errors.INVALID, "field position must not be zero")
+    pieces = text.count(separator) + 1 if separator else 1
+    if number < 0:
+        number += pieces + 1
+    if not 1 <= number <= pieces:
+        return ""
+    # do not create a list of all parts, because there could be millions
+    start = 0
+    for _ in range(number - 1):
+        start = text.find(separator, start) + len(separator)
+    end = text.find(separator, start) if separator else -1
+    return text[start:] if end < 0 else text[start:end]
+
+
+define(
+    "split_part",
+    [Signature([TEXT, TEXT, INTEGER], Type.TEXT, split_part)],
+    _help(
+        "split_part(text, separator, n)",
+        "The n-th piece of the text, counted from 1; a negative n counts from the end. Empty if there is no such "
+        "piece.",
+        ["split_part('user:7:name', ':', 2)"],
+    ),
+)
+
+
+# ── new texts ─────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def replace(text: str, old: str, new: str) -> str:
+    """Replace every occurrence of ``old`` by ``new``, from left to right. If ``old`` is empty, nothing changes."""
+    if not old:
+        return text
+    grown = text_length(new) - text_length(old)
+    if grown > 0:
+        check_length(text_length(text) + text.count(old) * grown)
+    return text.replace(old, new)
+
+
+def _growth_by_replacing(constants: Sequence[Any]) -> float:
+    _, old, new = constants
+    if not isinstance(new, str):
+        return math.inf
+    return len(new) / len(old) if old and isinstance(old, str) else len(new)
+
+
+define(
+    "replace",
+    [Signature([TEXT, TEXT, TEXT], Type.TEXT, replace)],
+    _help("replace(text, from, to)", "The text with every `from` replaced.", ["replace('a-b-c', '-', '+')"]),
+    growth=_growth_by_replacing,
+)
+
+
+def translate(text: str, old: str, new: str) -> str:
+    table: dict[int, str] = {}
+    for at, character in enumerate(old):
+        table.setdefault(ord(character), new[at : at + 1])
+    return joined([text.translate(table)])
+
+
+define(
+    "translate",
+    [Signature([TEXT, TEXT, TEXT], Type.TEXT, translate)],
+    _help(
+        "translate(text, from, to)",
+        "Replaces each character of `from` by the character of `to` at the same position. If `to` is too short, it "
+        "removes the character.",
+        ["translate('1.234,5', ',.', '.')"],
+    ),
+)
+
+
+def overlay(text: str, new: str, start: int, count: int | None = None) -> str:
+    return joined([substr(text, 1, start - 1), new, substr(text, start + (len(new) if count is None else count))])
+
+
+define(
+    "overlay",
+    [Signature([TEXT, TEXT, INTEGER, INTEGER], Type.TEXT, overlay, optional=1)],
+    _help(
+        "overlay(text, new, start [, count])",
+        "The text with `count` characters from `start` on replaced. The default is the length of `new`.",
+        ["overlay('2026-01-02', '12', 6)"],
+    ),
+)
+
+
+def repeat(text: str, count: int) -> str:
+    check_length(text_length(text) * count)
+    return text * count
+
+
+def _growth_by_repeating(constants: Sequence[Any]) -> float:
+    return constants[1] if type(constants[1]) is int else math.inf
+
+
+define(
+    "repeat",
+    [Signature([TEXT, INTEGER], Type.TEXT, repeat)],
+    _help("repeat(text, n)", "The text n times.", ["repeat('ab', 3)"]),
+    growth=_growth_by_repeating,
+)
+
+
+def _padding(count: int, fill: str) -> str:
+    if count <= 0 or not fill:
+        return ""
+    return repeat(fill, count // len(fill)) + fill[: count % len(fill)]
+
+
+def lpad(text: str, length: int, fill: str = " ") -> str:
+    return joined([_padding(length - len(text), fill), text[: max(length, 0)]])
+
+
+def _growth_by_padding(constants: Sequence[Any]) -> float:
+    return 1 if type(constants[1]) is int and constants[1] <= 1_000 else math.inf
+
+
+define(
+    "lpad",
+    [Signature([TEXT, INTEGER, TEXT], Type.TEXT, lpad, optional=1)],
+    _help(
+        "lpad(text, length [, fill])",
+        "The text filled up to this length on the left, with spaces by default. A longer text is cut.",
+        ["lpad('7', 3, '0')"],
+    ),
+    growth=_growth_by_padding,
+)
+
+
+def rpad(text: str, length: int, fill: str = " ") -> str:
+    return joined([text[: max(length, 0)], _padding(length - len(text), fill)])
+
+
+define(
+    "rpad",
+    [Signature([TEXT, INTEGER, TEXT], Type.TEXT, rpad, optional=1)],
+    _help(
+        "rpad(text, length [, fill])",
+        "The text filled up to this length on the right, with spaces by default. A longer text is cut.",
+        ["rpad('Ulm', 6, '.')"],
+    ),
+    growth=_growth_by_padding,
+)
+
+
+def concat(*values: Any) -> str:
+    """Join values of any type in the form in which they are displayed. NULLs are left out."""
+    return joined([value for value in values if value is not None])
+
+
+def _with_texts(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
+    traps.as_text(builder, operands)
+    return calls.plain(builder, function, operands)
+
+
+def _of_texts(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    return plain([shown(builder, item) for item in operands])
+
+
+define(
+    "concat",
+    [Signature([or_null(VALUE)], Type.TEXT, concat, repeats=True)],
+    _help("concat(x, …)", "Joins all arguments to one text. Ignores NULLs.", ["concat('user:', 7, NULL)"]),
+    translate=_with_texts,
+    postgres=_of_texts,
+)
+
+
+def concat_ws(separator: str, *values: Any) -> str:
+    return joined([part for value in values if value is not None for part in (separator, value)][1:])
+
+
+define(
+    "concat_ws",
+    [Signature([TEXT, or_null(VALUE)], Type.TEXT, concat_ws, repeats=True)],
+    _help(
+        "concat_ws(separator, x, …)",
+        "Joins the arguments with the separator between them. Ignores NULLs after the separator.",
+        ["concat_ws(', ', 'Ulm', NULL, 89073)"],
+    ),
+    translate=_with_texts,
+    growth=len,
+    postgres=_of_texts,
+)
+
+
+_SPECIFIER: Final = re.compile(r"%(?:([0-9]{1,9})\$)?(-?)([0-9]{0,9})(.?)", re.DOTALL)
+
+
+def _identifier(value: Any) -> str:
+    if value is None:
+        raise errors.error(errors.INVALID, "null values cannot be formatted as an SQL identifier")
+    text = display(value)
+    return text if re.fullmatch("[a-z_][a-z0-9_]*", text) else '"' + text.replace('"', '""') + '"'
+
+
+_FORMS: Final[dict[str, Callable[[Any], str]]] = {
+    "s": concat,
+    "I": _identifier,
+    "L": lambda value: "NULL" if value is None else "'" + display(value).replace("'", "''") + "'",
+}
+
+
+RESERVED: Final = (
+    "all|and|any|array|as|asc|between|both|case|cast|check|collate|column|constraint|create|cross|default|desc|"
+    "distinct|do|else|end|except|exists|false|fetch|for|foreign|from|full|grant|group|having|in|inner|intersect|"
+    "interval|into|is|join|left|like|limit|not|null|offset|on|only|or|order|outer|position|primary|references|"
+    "returning|right|row|select|some|table|then|time|timestamp|to|true|union|unique|user|using|values|when|where|"
+    "window|with"
+)
+
+
+def quote_ident(name: str) -> str:
+    return f'"{name}"' if name in RESERVED.split("|") else joined([_identifier(name)])
+
+
+define(
+    "quote_ident",
+    [Signature([TEXT], Type.TEXT, quote_ident)],
+    _help("quote_ident(name)", "The name, in double quotes if a statement needs them.", ["quote_ident('Order')"]),
+    growth=2,
+)
+
+
+def quote_literal(value: Any) -> str:
+    text = _FORMS["L"](value)
+    return joined(["E", text.replace("\\", "\\\\")] if "\\" in text else [text])
+
+
+define(
+    "quote_literal",
+    [Signature([VALUE], Type.TEXT, quote_literal)],
+    _help("quote_literal(x)", "x as SQL text.", ["quote_literal(5)"]),
+    growth=2,
+    postgres=_of_texts,
+)
+define(
+    "quote_nullable",
+    [Signature([or_null(VALUE)], Type.TEXT, quote_literal)],
+    _help("quote_nullable(x)", "x as SQL text; the word NULL for NULL.", ["quote_nullable(NULL)"]),
+    growth=2,
+    postgres=_of_texts,
+)
+
+
+def format_(template: str, *values: Any) -> str:
+    used, length = 0, text_length(template)
+
+    def filled(specifier: re.Match[str]) -> str:
+        nonlocal used, length
+        if specifier[0] == "%%":
+            return "%"
+        number, to_left, width, form = specifier.groups()
+        if form not in _FORMS:
+            message = f"unrecognized format() type specifier {shorten(form)}"
+            raise errors.error(errors.INVALID, message, hint="write %s, %I or %L, or %% for a percent sign")
+        used = int(number) if number else used + 1
+        if not 1 <= used <= len(values):
+            raise errors.error(errors.INVALID, "too few arguments for format()")
+        text = _FORMS[form](values[used - 1])
+        text = (rpad if to_left else lpad)(text, max(int(width or 0), len(text)))
+        length += text_length(text)
+        check_length(length)
+        return text
+
+    return _SPECIFIER.sub(filled, template)
+
+
+define(
+    "format",
+    [Signature([TEXT, or_null(VALUE)], Type.TEXT, format_, optional=1, repeats=True)],
+    _help(
+        "format(template, x, …)",
+        "Inserts the arguments: `%s` as text, `%I` as a name, `%L` in single quotes. `%2$s` is the second "
+        "argument, `%5s` and `%-5s` have a width, and `%%` is a percent sign.",
+        ["format('%s has %s orders', 'Ann', 3)"],
+    ),
+    translate=_with_texts,
+    growth=math.inf,
+    postgres=_of_texts,
+)
+
+# ── codes ─────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+define(
+    "ascii",
+    [Signature([TEXT], Type.INTEGER, lambda text: ord(text[0]) if text else 0)],
+    _help("ascii(text)", "The code point of the first character; 0 for an empty text.", ["ascii('A')"]),
+)
+
+
+def _hex_of_int4(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    is_small = sql_of(operands[0]) is INT4
+    return (
+        computed(builder, lambda number: f"{number % 2**32:x}", conversions.TEXT, *operands)
+        if is_small
+        else plain(operands)
+    )
+
+
+define(
+    "to_hex",
+    [Signature([INTEGER], Type.TEXT, lambda number: format(number % 2**64, "x"))],
+    _help("to_hex(n)", "An integer in hexadecimal digits.", ["to_hex(255)"]),
+    postgres=_hex_of_int4,
+)
+
+
+def character(code: int) -> str:
+    if not 0 < code <= 0x10FFFF or 0xD800 <= code <= 0xDFFF:
+        raise errors.error(errors.INVALID, f"requested character not valid for encoding: {code}")
+    return chr(code)
+
+
+define(
+    "chr",
+    [Signature([INTEGER], Type.TEXT, character)],
+    _help("chr(n)", "The character with this code point.", ["chr(8364)"]),
+)
+define(
+    "char",
+    [
+        Signature(
+            [INTEGER], Type.TEXT, lambda *codes: "".join([character(c) if c else "\0" for c in codes]), repeats=True
+        )
+    ],
+    _help("char(code, …)", "The characters with these code points.", ["char(72, 105)"]),
+)
+define(
+    "host",
+    [Signature([TEXT], Type.TEXT, lambda address: casts.caster("inet")(address).partition("/")[0])],
+    _help("host(inet)", "An address without its mask.", ["host('192.0.2.1/24')"]),
+)
+define(
+    "bit_length",
+    [Signature([_AS_BYTES], Type.INTEGER, lambda data: 8 * len(data))],
+    _help("bit_length(x)", "The number of bits of a text in UTF-8, or of BYTES.", ["bit_length('Ulm')"]),
+)
+
+
+def unistr(text: str) -> str:
+    def unescaped(escape: re.Match[str]) -> str:
+        return "\\" if escape[1] == "\\" else chr(int(escape[1].lstrip("uU+"), 16))
+
+    try:
+        halves = re.sub(r"\\(\\|u?H{4}|\+H{6}|U00H{6}|)".replace("H", "[0-9a-fA-F]"), unescaped, text)
+        return halves.encode("utf-16", "surrogatepass").decode("utf-16")
+    except ValueError:
+        raise errors.error(errors.INVALID, "invalid Unicode escape", hint="write \\XXXX or \\+XXXXXX") from None
+
+
+define(
+    "unistr",
+    [Signature([TEXT], Type.TEXT, unistr)],
+    _help("unistr(text)", "Replaces Unicode escapes.", ["unistr('caf\\00e9')"]),
+)
+
+
+def get_byte(data: bytes, at: int) -> int:
+    if not 0 <= at < len(data):
+        raise errors.error(errors.INVALID, f"index {at} out of valid range, 0..{len(data) - 1}")
+    return data[at]
+
+
+define(
+    "get_byte",
+    [Signature([BYTES, INTEGER], Type.INTEGER, get_byte)],
+    _help("get_byte(bytes, n)", "One byte, counted from 0.", ["get_byte(x'1fff', 1)"]),
+)
+
+
+def md5(data: bytes) -> str:
+    import hashlib
+
+    return hashlib.md5(data, usedforsecurity=False).hexdigest()
+
+
+define(
+    "md5",
+    [Signature([_AS_BYTES], Type.TEXT, md5)],
+    _help("md5(x)", "The MD5 hash of a text or bytes, in hexadecimal digits.", ["md5('a')"]),
+)
+
+
+def _digest(name: str, data: bytes) -> bytes:
+    import hashlib
+
+    return hashlib.new(name, data).digest()
+
+
+for _bits in (224, 256, 384, 512):
+    _name = f"sha{_bits}"
+    define(
+        _name,
+        [Signature([_AS_BYTES], Type.BYTES, partial(_digest, _name))],
+        _help(
+            f"{_name}(x)",
+            f"The SHA-{_bits} hash of a text or bytes, as BYTES.",
+            [f"left(encode({_name}('a'), 'hex'), 8)"],
+        ),
+    )
+
+
+def random_uuid() -> str:
+    import uuid
+
+    return str(uuid.uuid4())
+
+
+define(
+    "gen_random_uuid",
+    [Signature([], Type.TEXT, random_uuid)],
+    _help("gen_random_uuid()", "A new random UUID, as text.", ["length(gen_random_uuid())"]),
+    aliases=["uuid_generate_v4"],
+    volatility=Volatility.VOLATILE,
+    postgres_type="uuid",
+)
+
+
+def _is_hex(encoding: str) -> bool:
+    if encoding.lower() not in ("hex", "base64"):
+        raise errors.error(errors.INVALID, f"unrecognized encoding: {shorten(encoding)}", hint="use 'hex' or 'base64'")
+    return encoding.lower() == "hex"
+
+
+def encode(data: bytes, encoding: str) -> str:
+    if encoding.lower() == "escape":
+        escapes = {byte: f"\\{byte:03o}" for byte in (0, *range(128, 256))} | {ord("\\"): "\\\\"}
+        return joined([data.decode("latin-1").translate(escapes)])
+    return joined([data.hex() if _is_hex(encoding) else binascii.b2a_base64(data, newline=False).decode()])
+
+
+define(
+    "encode",
+    [Signature([_AS_BYTES, TEXT], Type.TEXT, encode)],
+    _help(
+        "encode(bytes, encoding)",
+        "The bytes as a text in `'hex'` or `'base64'`, without line breaks.",
+        ["encode(x'1fff', 'base64')"],
+    ),
+    growth=4,
+)
+
+
+def decode(text: str, encoding: str) -> bytes:
+    if encoding.lower() == "escape":
+        from kvql.values.spellings import unescaped_bytes
+
+        return unescaped_bytes(text)
+    try:
+        if _is_hex(encoding):
+            return bytes.fromhex(text)
+        return binascii.a2b_base64(text.encode().translate(None, b" \t\r\n"), strict_mode=True) if text else b""
+    except ValueError:
+        raise errors.error(errors.INVALID, f"invalid {encoding.lower()} data: {shorten(text)}") from None
+
+
+define(
+    "decode",
+    [Signature([TEXT, TEXT], Type.BYTES, decode)],
+    _help(
+        "decode(text, encoding)",
+        "The bytes that a text in `'hex'` or `'base64'` stands for.",
+        ["decode('H/8=', 'base64')"],
+    ),
+)
+
+
+def convert_from(data: bytes, encoding: str) -> str:
+    if encoding.upper() not in ("UTF8", "UTF-8"):
+        raise errors.error(errors.INVALID, f"unrecognized encoding: {shorten(encoding)}", hint="use 'UTF8'")
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        raise errors.error(errors.INVALID, 'invalid byte sequence for encoding "UTF8"') from None
+
+
+define(
+    "convert_from",
+    [Signature([BYTES, TEXT], Type.TEXT, convert_from)],
+    _help("convert_from(bytes, 'UTF8')", "The text that the bytes encode.", ["convert_from(x'4bc3b66c6e', 'UTF8')"]),
+)
+define(
+    "convert_to",
+    [Signature([TEXT, TEXT], Type.BYTES, lambda text, encoding: convert_from(text.encode(), encoding).encode())],
+    _help("convert_to(text, 'UTF8')", "The bytes that encode the text.", ["convert_to('Köln', 'UTF8')"]),
+)

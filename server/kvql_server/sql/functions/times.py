@@ -1,0 +1,624 @@
+"""Define the functions for times and intervals. All of them compute in UTC, unless they are given a time zone."""
+
+from __future__ import annotations
+
+import math
+import re
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from fractions import Fraction
+from functools import partial
+from time import monotonic, sleep
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.functions import Volatility
+from kvql.values import Type, from_micros, interval_of, to_interval_micros, to_micros, utc, zones
+from kvql.values.intervals import DAY, HOUR, MINUTE, SECOND, divided, folded, interval_with, months_and_micros, parts_of
+from kvql.values.sql_types import SQL_TYPES
+from kvql.values.times import INFINITY, MINUS_INFINITY, days_in_month, difference, is_infinite
+from kvql_server.sql.expressions import calls, traps
+from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.library import casts, interval_parts, operators
+from kvql_server.sql.expressions.library.functions import Help, Scalar, define
+from kvql_server.sql.expressions.library.operand_types import OperandType, Origin, exactly
+from kvql_server.sql.expressions.library.signatures import (
+    FLOAT,
+    INTEGER,
+    INTERVAL,
+    TEXT,
+    TIME,
+    Parameter,
+    Signature,
+    either,
+)
+from kvql_server.sql.expressions.postgres import conversions
+from kvql_server.sql.expressions.postgres.calls import Plain
+from kvql_server.sql.expressions.postgres.conversions import (
+    DATE,
+    FLOAT8,
+    MOMENT,
+    TIMESTAMP,
+    cast,
+    common,
+    computed,
+    marked,
+    placed,
+    sql_of,
+)
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.builder import Builder
+
+
+_help: Final = partial(Help, "times")
+T = TypeVar("T")
+DATE_RESULT: Final = exactly(Type.TIMESTAMP).with_origin(Origin.DATE)
+FOLDED: Final = Parameter("interval", {Type.INTERVAL: folded})
+"""An interval in which every 24 hours count as a day."""
+_LOCAL: Final = exactly(Type.TIMESTAMP).with_origin(Origin.LOCAL)
+_SPELLINGS: Final = {"centuries": "century", "millennia": "millennium", "min": "minute", "sec": "second"}
+
+
+def _out_of_range() -> Error:
+    return errors.time_overflow("timestamp out of range")
+
+
+def _unit(units: Mapping[str, T], name: str, kind: str = "timestamp") -> T:
+    """Return the entry for a unit, which can also be written in the plural. An unknown unit raises error 22023."""
+    word = name[:17].lower()
+    found = units.get(_SPELLINGS.get(word) or word.removesuffix("s"))
+    if found is None:
+        shown = name if len(name) <= 16 else name[:13] + "..."
+        raise errors.error(errors.INVALID, f"{kind} units {shown!r} not recognized", hint=f"one of {', '.join(units)}")
+    return found
+
+
+# ── zones ─────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def at_zone(zone: str, time: datetime) -> datetime:
+    from kvql.values.zones import by_name, on_clocks_of
+
+    return on_clocks_of(by_name(zone), time)
+
+
+def at_offset(offset: timedelta, time: datetime) -> datetime:
+    return time if is_infinite(time) else from_micros(to_micros(time) + to_interval_micros(offset))
+
+
+def _checking_zone(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
+    return calls.plain(builder, function, traps.at_zone(builder, *operands))
+
+
+def as_time(builder: Builder, item: Item) -> Item:
+    """Return the argument of a function of times. A text or a date is a moment, and a time of day an interval."""
+    sql = sql_of(item)
+    if sql.name == "time":
+        return cast(builder, item, conversions.INTERVAL)
+    return cast(builder, item, MOMENT) if builder.rules.zone and (sql is DATE or Type.TEXT in item.types) else item
+
+
+def _at_zone(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    zone, time = operands
+    if sql_of(time).name == "time":
+        raise errors.error(errors.NOT_SUPPORTED, "time with time zone is not supported")
+    if sql_of(time).name != "timestamp":
+        if zone.types == {Type.TEXT}:
+            return computed(builder, zones.on_clocks_of, TIMESTAMP, zone, cast(builder, time, MOMENT))
+        return marked(plain([zone, as_time(builder, time)]), TIMESTAMP)
+    if sql_of(zone).name == "interval":
+        return computed(builder, lambda offset, clock: at_offset(-offset, clock), MOMENT, zone, time)
+    return computed(builder, zones.moment_of, MOMENT, cast(builder, zone, conversions.TEXT), time)
+
+
+def _in_other_zone(arguments: Sequence[OperandType]) -> OperandType:
+    """Return the type of AT TIME ZONE, which turns a local time into a moment, and a moment into a local time."""
+    return exactly(Type.TIMESTAMP) if arguments[-1].origin is Origin.LOCAL else _LOCAL
+
+
+define(
+    "timezone",
+    [Signature([TEXT, TIME], _in_other_zone, at_zone), Signature([INTERVAL, TIME], _in_other_zone, at_offset)],
+    _help(
+        "timezone(zone, time)",
+        "The time on the clocks of a zone, labelled UTC; the same as `time AT TIME ZONE zone`. The zone is a name "
+        "or an interval.",
+        ["TIMESTAMP '2026-01-02T03:04:05Z' AT TIME ZONE 'Asia/Tokyo'"],
+    ),
+    translate=_checking_zone,
+    postgres=_at_zone,
+)
+
+
+# ── the start of a period ─────────────────────────────────────────────────────────────────────────────────────────
+
+
+def _to_day(time: datetime) -> datetime:
+    return time if is_infinite(time) else time.replace(hour=0, minute=0, second=0, microsecond=0, fold=0)
+
+
+def _date_in_zone(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    return cast(builder, operands[0], DATE) if builder.rules.zone else marked(plain(operands), DATE)
+
+
+define(
+    "date",
+    [Signature([TIME], DATE_RESULT, _to_day)],
+    _help(
+        "date(time)", "The midnight before the time in UTC; the same as `time::date`.", ["date('2026-01-02T03:04:05Z')"]
+    ),
+    kernel="DATE",
+    postgres=_date_in_zone,
+)
+
+
+def _to_year(time: datetime, year: int) -> datetime:
+    if year < 1:
+        raise _out_of_range()
+    return _to_day(time).replace(year=year, month=1, day=1)
+
+
+_TRUNCATED: Final[dict[str, Callable[[datetime], datetime]]] = {
+    "microsecond": lambda time: time,
+    "millisecond": lambda time: time.replace(microsecond=time.microsecond // 1000 * 1000),
+    "second": lambda time: time.replace(microsecond=0),
+    "minute": lambda time: time.replace(second=0, microsecond=0),
+    "hour": lambda time: time.replace(minute=0, second=0, microsecond=0),
+    "day": _to_day,
+    "week": lambda time: _to_day(time) - timedelta(days=time.weekday()),
+    "month": lambda time: _to_day(time).replace(day=1),
+    "quarter": lambda time: _to_day(time).replace(month=(time.month - 1) // 3 * 3 + 1, day=1),
+    "year": lambda time: _to_year(time, time.year),
+    "decade": lambda time: _to_year(time, time.year // 10 * 10),
+    "century": lambda time: _to_year(time, (time.year - 1) // 100 * 100 + 1),
+    "millennium": lambda time: _to_year(time, (time.year - 1) // 1000 * 1000 + 1),
+}
+
+
+def date_trunc(unit: str, time: datetime, zone: str | None = None) -> datetime:
+    """Return the start of the hour, day, month or other unit that contains a time. A week starts on Monday, and a
+    century in its year 1."""
+    truncated = _TRUNCATED.get(unit) or _unit(_TRUNCATED, unit)
+    if is_infinite(time):
+        return time
+    if zone is None:
+        return truncated(time)
+    from kvql.values.zones import in_zone
+
+    return utc(truncated(in_zone(zone, time)))
+
+
+_LENGTHS: Final = {"microsecond": 1, "millisecond": 1_000, "second": SECOND, "minute": MINUTE, "hour": HOUR, "day": DAY}
+_MONTHS: Final = {"month": 1, "quarter": 3, "year": 12, "decade": 120, "century": 1200, "millennium": 12_000}
+
+
+def truncated_interval(unit: str, interval: timedelta) -> timedelta:
+    months, days, micros = parts_of(interval)
+    name = _unit({one: one for one in _LENGTHS | _MONTHS}, unit, "interval")
+    if name in _MONTHS:
+        return interval_with(months - divided(months, _MONTHS[name])[1], 0, 0)
+    return interval_with(months, days, 0 if name == "day" else micros - divided(micros, _LENGTHS[name])[1])
+
+
+def is_interval(item: Item) -> bool:
+    return sql_of(item).category == "T"
+
+
+def is_zoned(builder: Builder, item: Item) -> bool:
+    return bool(builder.rules.zone) and sql_of(item).name == "timestamptz"
+
+
+def _truncated_in_zone(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    unit, time, *rest = operands
+    time = as_time(builder, time)
+    if name == "date_trunc" and not rest and is_interval(time):
+        return computed(builder, truncated_interval, conversions.INTERVAL, cast(builder, unit, conversions.TEXT), time)
+    if name == "date_trunc" and not rest and is_zoned(builder, time):
+        rest = [builder.constant(builder.rules.zone)]
+    elif name == "date_bin":
+        rest = [placed(builder, rest[0], sql_of(time))]
+    item = plain([unit, time, *rest])
+    return (
+        item if Type.INTERVAL in time.types else marked(item, TIMESTAMP if sql_of(time).name == "timestamp" else MOMENT)
+    )
+
+
+def _local_if_given(arguments: Sequence[OperandType]) -> OperandType:
+    return _LOCAL if any(one.origin is Origin.LOCAL for one in arguments) else exactly(Type.TIMESTAMP)
+
+
+define(
+    "date_trunc",
+    [
+        Signature([TEXT, TIME, TEXT], _local_if_given, date_trunc, optional=1),
+        Signature([TEXT, FOLDED], Type.INTERVAL, truncated_interval),
+    ],
+    _help(
+        "date_trunc(unit, time [, zone])",
+        "The start of the time's `'second'`, `'minute'`, `'hour'`, `'day'`, `'week'` (a Monday), `'month'`, "
+        "`'quarter'` or `'year'`, in UTC or in the given time zone.",
+        [
+            "date_trunc('hour', TIMESTAMP '2026-01-02T03:04:05Z')",
+            "date_trunc('day', '2026-01-02T03:04:05Z', 'Europe/Berlin')",
+        ],
+    ),
+    kernel="DATE_TRUNC",
+    postgres=_truncated_in_zone,
+)
+
+
+def date_bin(stride: timedelta, time: datetime, origin: datetime) -> datetime:
+    months, micros = months_and_micros(stride)
+    if months:
+        message = "timestamps cannot be binned into intervals containing months or years"
+        raise errors.error(errors.INVALID, message, hint="use date_trunc('month', …)")
+    if micros <= 0:
+        raise errors.error(errors.INVALID, "stride must be greater than zero")
+    if is_infinite(time):
+        return time
+    return from_micros(to_micros(time) - to_interval_micros(difference(time, origin)) % micros)
+
+
+define(
+    "date_bin",
+    [Signature([INTERVAL, TIME, TIME], _local_if_given, date_bin)],
+    _help(
+        "date_bin(length, time, origin)",
+        "The start of the period that contains the time. The periods have this length, and one of them starts at "
+        "`origin`.",
+        ["date_bin(15m, '2026-01-02T03:44:05Z', '2026-01-01')"],
+    ),
+    kernel="DATE_BIN",
+    postgres=_truncated_in_zone,
+)
+
+
+# ── fields ────────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def _seconds(micros: int, places: int = 6) -> Decimal:
+    return Decimal(micros).scaleb(-places)
+
+
+def offset_of(time: datetime) -> int:
+    """Return the seconds by which the zone of a time is ahead of UTC."""
+    return int((time.utcoffset() or timedelta()).total_seconds())
+
+
+_OF_TIME: Final[dict[str, Callable[[datetime], int | Decimal]]] = {
+    "microsecond": lambda time: time.second * SECOND + time.microsecond,
+    "millisecond": lambda time: _seconds(time.second * SECOND + time.microsecond, 3),
+    "second": lambda time: _seconds(time.second * SECOND + time.microsecond),
+    "minute": lambda time: time.minute,
+    "hour": lambda time: time.hour,
+    "day": lambda time: time.day,
+    "dow": lambda time: time.isoweekday() % 7,
+    "isodow": lambda time: time.isoweekday(),
+    "doy": lambda time: time.timetuple().tm_yday,
+    "week": lambda time: time.isocalendar().week,
+    "month": lambda time: time.month,
+    "quarter": lambda time: (time.month + 2) // 3,
+    "year": lambda time: time.year,
+    "isoyear": lambda time: time.isocalendar().year,
+    "decade": lambda time: time.year // 10,
+    "century": lambda time: (time.year + 99) // 100,
+    "millennium": lambda time: (time.year + 999) // 1000,
+    "epoch": lambda time: _seconds(to_micros(time)),
+    "timezone": offset_of,
+    "timezone_hour": lambda time: divided(offset_of(time), 3600)[0],
+    "timezone_minute": lambda time: divided(offset_of(time), 3600)[1] // 60,
+}
+
+
+def interval_fields(interval: timedelta) -> dict[str, int | Decimal]:
+    """Return the fields of an interval by their names."""
+    months, day, micros = parts_of(interval)
+    years, month = divided(months, 12)
+    hour, rest = divided(micros, HOUR)
+    minute, rest = divided(rest, MINUTE)
+    return {
+        "microsecond": rest, "millisecond": _seconds(rest, 3), "second": _seconds(rest), "minute": minute,
+        "hour": hour, "day": day, "month": month, "quarter": divided(month, 3)[0] + 1, "year": years,
+        "decade": divided(years, 10)[0], "century": divided(years, 100)[0], "millennium": divided(years, 1000)[0],
+        "epoch": _seconds(micros + years * (365 * DAY + 6 * HOUR) + (month * 30 + day) * DAY),
+    }  # fmt: skip
+
+
+_RISING: Final = [_OF_TIME[unit] for unit in ("year", "isoyear", "decade", "century", "millennium", "epoch")]
+"""The fields that are infinite for an infinite time. The others, which repeat, are NULL."""
+
+
+def field_of(number: type[Decimal | float], unit: str, value: datetime | timedelta) -> Decimal | float | None:
+    """Return a field as a number of this type. An infinite one is always a float."""
+    if isinstance(value, timedelta):
+        return number(_unit(interval_fields(value), unit, "interval"))
+    take = _OF_TIME.get(unit) or _unit(_OF_TIME, unit)
+    if not is_infinite(value):
+        return number(take(value))
+    if take not in _RISING:
+        return None
+    return math.inf if value == INFINITY else -math.inf
+
+
+def _extracted(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    unit, time = operands
+    time = time if sql_of(time) is DATE else as_time(builder, time)
+    if is_interval(time):
+        number, sql = (Decimal, SQL_TYPES["numeric"]) if name == "extract" else (float, FLOAT8)
+        return computed(builder, partial(field_of, number), sql, cast(builder, unit, conversions.TEXT), time)
+    if is_zoned(builder, time):
+        time = computed(builder, partial(zones.in_zone, builder.rules.zone), MOMENT, time)
+    return plain([unit, time])
+
+
+define(
+    "extract",
+    [Signature([TEXT, either(FOLDED, TIME)], Type.DECIMAL, partial(field_of, Decimal))],
+    _help(
+        "extract(field FROM x)",
+        "A field of a time or an interval: `year`, `quarter`, `month`, `day`, `hour`, `minute`, `second`, "
+        "`milliseconds`, `microseconds`, `decade`, `century`, `millennium`, or `epoch` (seconds since 1970, or of "
+        "the whole interval). Times also have `week` and `isoyear` (ISO 8601), `doy`, `dow` (Sunday is 0) and "
+        "`isodow` (Sunday is 7).",
+        ["extract(year FROM DATE '2026-01-02')", "extract(epoch FROM 90m)"],
+    ),
+    kernel="EXTRACT",
+    postgres=_extracted,
+)
+define(
+    "date_part",
+    [Signature([TEXT, either(FOLDED, TIME)], Type.FLOAT, partial(field_of, float))],
+    _help("date_part(field, x)", "The same as `extract`, as a FLOAT.", ["date_part('hour', '2026-01-02T03:04:05Z')"]),
+    kernel="DATE_PART",
+    postgres=_extracted,
+)
+
+
+def age(late: datetime, early: datetime) -> timedelta:
+    """Return the difference of two times in months and days. A month that is not complete has the length of the month
+    of the earlier time."""
+    sign = 1
+    if difference(late, early) < timedelta():
+        sign, late, early = -1, early, late
+    months = (late.year - early.year) * 12 + late.month - early.month
+    micros = to_interval_micros((late - date_trunc("month", late)) - (early - date_trunc("month", early)))
+    if micros < 0:
+        months, micros = months - 1, micros + days_in_month(early.year, early.month) * DAY
+    return interval_of(sign * micros, sign * months)
+
+
+def _today(now: int) -> datetime:
+    return _to_day(from_micros(now))
+
+
+def _until_today(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
+    if len(operands) == 1:
+        operands = [builder.known(builder.constants.derive(_today, builder.constants.now)), *operands]
+    return calls.plain(builder, function, operands)
+
+
+def _age_in_zone(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    if not builder.rules.zone:
+        return plain(operands)
+    return plain([cast(builder, item, TIMESTAMP) for item in [builder.meaning("current_date"), *operands][-2:]])
+
+
+define(
+    "age",
+    [Signature([TIME, TIME], Type.INTERVAL, age), Signature([TIME], Type.INTERVAL, reads_clock=True)],
+    _help(
+        "age([time,] earlier)",
+        "The difference in years, months and days. The default for `time` is `current_date`.",
+        ["age(DATE '2026-03-05', DATE '1990-01-01')::text"],
+    ),
+    translate=_until_today,
+    postgres=_age_in_zone,
+)
+
+
+# ── new times ─────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def _micros(seconds: float) -> int:
+    try:
+        return round(Fraction(seconds) * SECOND)
+    except (ValueError, OverflowError):
+        raise _out_of_range() from None
+
+
+def _now(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
+    return builder.known(builder.constants.derive(from_micros, builder.constants.now))
+
+
+define(
+    "now",
+    [Signature([], Type.TIMESTAMP, reads_clock=True)],
+    _help("now()", "The present time, the same throughout a transaction.", ["now() = now()", "now() + 15m > now()"]),
+    aliases=["transaction_timestamp", "statement_timestamp", "clock_timestamp"],
+    volatility=Volatility.STABLE,
+    translate=_now,
+)
+
+
+def of_seconds(seconds: float) -> datetime:
+    if math.isinf(seconds):
+        return INFINITY if seconds > 0 else MINUS_INFINITY
+    return from_micros(_micros(seconds))
+
+
+def make_time(
+    year: int, month: int, day: int, hour: int = 0, minute: int = 0, seconds: float = 0, zone: str = "UTC"
+) -> datetime:
+    try:
+        if not 0 <= seconds <= 60:
+            raise ValueError
+        clock = datetime(year, month, day, hour, minute, tzinfo=UTC) + timedelta(microseconds=_micros(seconds))
+    except (ValueError, OverflowError):
+        shown = f"{year}-{month:02}-{day:02} {hour:02}:{minute:02}:{seconds:02g}"
+        error = errors.error(errors.INVALID, f"date/time field value out of range: {shown}")
+        raise error.about(specific_sqlstate=errors.TIME_OVERFLOW) from None
+    from kvql.values.zones import moment_of
+
+    return moment_of(zone, clock)
+
+
+def in_session_zone(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    item, zone = plain(operands), builder.rules.zone
+    if not zone or len(operands) not in (2, 6):
+        return item
+
+    def moment(clock: datetime, template: Any) -> datetime:
+        return clock if re.search("TZH|OF", str(template).upper()) else zones.moment_of(zone, clock)
+
+    return computed(builder, moment, MOMENT, item, builder.constant("") if len(operands) == 6 else operands[1])
+
+
+define(
+    "make_timestamptz",
+    [Signature([*[INTEGER] * 5, FLOAT, TEXT], Type.TIMESTAMP, make_time, optional=1)],
+    _help(
+        "make_timestamptz(year, month, day, hour, minute, seconds [, zone])",
+        "The time at which the clocks of a zone show these fields.",
+        ["make_timestamptz(2026, 7, 1, 12, 0, 0, 'Europe/Berlin')"],
+    ),
+    named_parameters=dict.fromkeys(("year", "month", "mday", "hour", "min", "sec", "timezone")),
+    postgres=in_session_zone,
+)
+define(
+    "make_timestamp",
+    [Signature([*[INTEGER] * 5, FLOAT], _LOCAL, make_time)],
+    _help(
+        "make_timestamp(year, month, day, hour, minute, seconds)",
+        "This time in UTC.",
+        ["make_timestamp(2026, 1, 2, 3, 4, 5.5)"],
+    ),
+    named_parameters=dict.fromkeys(("year", "month", "mday", "hour", "min", "sec")),
+)
+define(
+    "make_date",
+    [Signature([INTEGER, INTEGER, INTEGER], DATE_RESULT, make_time)],
+    _help("make_date(year, month, day)", "The midnight of this day in UTC.", ["make_date(2026, 1, 2)"]),
+    named_parameters=dict.fromkeys(("year", "month", "day")),
+)
+
+
+def make_interval(
+    years: int = 0, months: int = 0, weeks: int = 0, days: int = 0, hours: int = 0, minutes: int = 0, seconds: float = 0
+) -> timedelta:
+    return interval_with(years * 12 + months, weeks * 7 + days, hours * HOUR + minutes * MINUTE + _micros(seconds))
+
+
+def _of_parts(compute: Callable[..., Any], builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    """Keep the days and the time of an interval apart. KVQL's function checks the arguments."""
+    checked = plain(operands)
+    if name == "justify_days" and not is_interval(operands[0]):
+        return checked
+    return computed(builder, lambda _, *given: compute(*given), conversions.INTERVAL, checked, *operands)
+
+
+define(
+    "make_interval",
+    [Signature([*[INTEGER] * 6, FLOAT], Type.INTERVAL, lambda *parts: folded(make_interval(*parts)), optional=7)],
+    _help(
+        "make_interval(years, months, weeks, days, hours, minutes, seconds)",
+        "An interval. Arguments at the end can be left out.",
+        ["make_interval(0, 0, 1, 2)"],
+    ),
+    postgres=partial(_of_parts, make_interval),
+    named_parameters=dict.fromkeys(("years", "months", "weeks", "days", "hours", "mins", "secs"), 0),
+)
+define(
+    "make_time",
+    [Signature([INTEGER, INTEGER, FLOAT], "time", lambda *clock: casts.caster("time")(make_time(2000, 1, 1, *clock)))],
+    _help("make_time(hour, min, sec)", "A time of day.", ["make_time(9, 5, 0)"]),
+    named_parameters=dict.fromkeys(("hour", "min", "sec")),
+)
+define(
+    "isfinite",
+    [
+        Signature(
+            [either(INTERVAL, TIME)], Type.BOOLEAN, lambda value: type(value) is not datetime or not is_infinite(value)
+        )
+    ],
+    _help("isfinite(t)", "True: no time is infinite.", ["isfinite(1d)"]),
+)
+define(
+    "justify_hours",
+    [Signature([INTERVAL], Type.INTERVAL, folded)],
+    _help("justify_hours(interval)", "Turns 24 hours into a day.", ["justify_hours(27h)::text"]),
+)
+
+
+def justified(interval: timedelta) -> timedelta:
+    months, micros = divided(to_interval_micros(interval), 30 * DAY)
+    return interval_of(micros, months)
+
+
+define(
+    "justify_days",
+    [Signature([INTERVAL], Type.INTERVAL, justified)],
+    _help("justify_days(interval)", "Turns 30 days into a month.", ["justify_days(35d)::text"]),
+    postgres=partial(_of_parts, interval_parts.justify_days),
+)
+define(
+    "justify_interval",
+    [Signature([INTERVAL], Type.INTERVAL, justified)],
+    _help(
+        "justify_interval(interval)",
+        "Turns 24 hours into a day, and 30 days into a month.",
+        ["justify_interval(35d)::text"],
+    ),
+)
+
+
+def overlaps(*ends: Any) -> bool:
+    early, late = sorted(
+        sorted((start, operators.add(start, end) if isinstance(end, timedelta) else end))
+        for start, end in (ends[:2], ends[2:])
+    )
+    return bool(early[0] == late[0] or late[0] < early[1])
+
+
+def _periods(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
+    sql = common([item for item in operands if sql_of(item).category == "D"])
+    items = [placed(builder, item, sql) for item in operands]
+    on_a_day = partial(computed, builder, lambda clock: casts.caster("timestamp")(f"2000-01-01 {clock}"), TIMESTAMP)
+    return plain([on_a_day(item) if sql_of(item).name == "time" else item for item in items])
+
+
+define(
+    "overlaps",
+    [Signature([*[TIME, either(INTERVAL, TIME)] * 2], Type.BOOLEAN, overlaps)],
+    _help("overlaps(start, end, start, end)", "Whether two periods overlap.", ["overlaps(now(), 2d, now(), 1d)"]),
+    postgres=_periods,
+)
+
+
+def wait(call: Any, seconds: float) -> str:
+    """Wait, until the statement is cancelled at the latest. A server does this in the thread of the user."""
+    if call.work.yields and threading.current_thread() is threading.main_thread():
+        raise errors.error(errors.NOT_SUPPORTED, "pg_sleep is not supported here", hint="write SELECT pg_sleep(1)")
+    end = monotonic() + seconds
+    while (left := end - monotonic()) > 0:
+        call.work.check()
+        sleep(min(left, 0.02))
+    return ""
+
+
+def _in_a_thread(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
+    builder.extra += 10**9  # so costly that a thread computes each row
+    return calls.plain(builder, function, operands)
+
+
+define(
+    "pg_sleep",
+    [Signature([FLOAT], "void", wait)],
+    Help("session", "pg_sleep(seconds)", "Waits."),
+    volatility=Volatility.VOLATILE,
+    takes_call=True,
+    translate=_in_a_thread,
+)
