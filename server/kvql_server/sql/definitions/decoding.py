@@ -12,6 +12,7 @@ from kvql import ast, errors
 from kvql.printer.expressions import precedence
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
+from kvql_server.sql.expressions import decoding
 from kvql_server.sql.expressions.items import AS_WRITTEN, EVERY, HAS_ELSE, HAS_ESCAPE, HAS_OPERAND, INSENSITIVE, NEGATED
 from kvql_server.sql.expressions.library.arrays import is_array, items_of
 from kvql_server.sql.expressions.partial import decoded
@@ -28,7 +29,7 @@ _CHAINS: Final[dict[int, str]] = {
 
 def tree_of(stored: str) -> ast.Expression:
     """Return the syntax tree of a default, a CHECK, a generated column, or a part of an index."""
-    return reduced(tree_of(decoded(stored)), _tree)
+    return reduced(decoding.tree_of(decoded(stored)), _tree)
 
 
 def chained(left: ast.Expression, operator: str, right: ast.Expression) -> ast.Chain:
