@@ -104,14 +104,13 @@ def test_every_type_in_every_way(sides: Sides, zone: str) -> None:
             for at, name in enumerate(VALUES, number)
             if name.startswith(("date", "timestamp")) or ZONES[at % len(ZONES)] == zone
         ]
-        if way == "cascade" and "json" in sources:  # PostgreSQL cannot index json
-            sources.remove("json")
+        if way == "cascade":  # PostgreSQL has no foreign keys of json, nor of arrays with a length or precision
+            sources = [name for name in sources if name != "json" and not name.endswith(")[]")]
         good = [one for source in sources for one in chosen(sides, random, way, source, lambda error: not error)]
         assert len(good) >= len(sources) - 3
         for at in range(0, len(good), TOGETHER):
             wrong += sides.differences(way, good[at : at + TOGETHER])
-        # KVQL already refuses a default that does not fit when the type changes
-        for source in random.sample(sources, 3) if way != "type with default" else ():
+        for source in random.sample(sources, 3):
             for bad in chosen(sides, random, way, source, bool):
                 wrong += sides.differences(way, [bad])
     if wrong:

@@ -196,7 +196,7 @@ class Session(LaneSession):
             self._durable = revision
 
     def flagged(self, request: pb.Request) -> pb.Request:
-        request.postgres, request.time_zone = True, self.zone
+        request.postgres, request.time_zone = True, self.zone or "UTC"
         return request
 
     def call(self, work: Work) -> Call:

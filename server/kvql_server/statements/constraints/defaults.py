@@ -34,7 +34,7 @@ def is_word(expression: pb.Expression) -> bool:
     return column is not None and [part.lower() for part in column.parts] == ["default"]
 
 
-def encoded(expression: pb.Expression, now: int, field: Field, zone: str) -> str:
+def encoded(expression: pb.Expression, now: int, field: Field, zone: str, *, has_zone: bool) -> str:
     """Check a default that is declared at the time ``now`` in a ``zone``, and return it as the catalog stores it. For
     DEFAULT NULL, this is an empty text."""
     if count_steps(expression) <= _STEPS_MAX and expression.ByteSize() <= _BYTES_MAX:
@@ -43,16 +43,12 @@ def encoded(expression: pb.Expression, now: int, field: Field, zone: str) -> str
         if builder.rules.dialect.infers_literal_types:
             from kvql_server.sql.expressions.postgres.pinning import pinned
 
-            expression = pinned(builder, expression, field)
+            expression = pinned(builder, expression, field, has_zone=has_zone)
         text = sql.text(expression)
         if len(text) <= sql.TEXT_MAX:  # DESCRIBE and EXPORT need the whole text
             return "" if text == "NULL" else b64encode(expression.SerializeToString(deterministic=True)).decode()
     message = f"a default has at most {_STEPS_MAX} operators and operands, and {sql.TEXT_MAX:,} characters"
     raise errors.error(errors.TOO_COMPLEX, message)
-
-
-def shown(field: Field) -> str:
-    return sql.text(decoded(field.default))
 
 
 def declared_rules(field: Field, zone: str) -> Rules:

@@ -28,8 +28,13 @@ class _Row(NamedTuple):
 @lru_cache(maxsize=1024)
 def _compiled(table: str, expression: str, fields: tuple[Field, ...], rules: Rules, _thread: int) -> Callable[..., Any]:
     """Each thread needs a function of its own, because this remembers the last row that it has decoded."""
-    builder = Builder(Scope(table, fields), 0, _STEPS_MAX, rules=rules)
-    code = builder.program(decoded(expression), 0).code
+    scope, condition = Scope(table, fields), decoded(expression)
+    if rules.zone:  # a stored literal without an offset means UTC
+        from kvql_server.sql.expressions.postgres.pinning import pinned
+
+        condition = pinned(Builder(scope, 0, _STEPS_MAX, rules=Rules(rules.dialect)), condition, None, has_zone=True)
+    builder = Builder(scope, 0, _STEPS_MAX, rules=rules)
+    code = builder.program(condition, 0).code
     return builder.compiled(code)
 
 

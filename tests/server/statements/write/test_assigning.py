@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Any
 
+import psycopg
 import pytest
 
 from tests.server.frontends.postgres import port
+from tests.servers import Server
 
 LOCAL = "timestamp '2025-01-10 09:00'"
 TABLE = "CREATE TABLE t (x timestamptz)"
@@ -32,8 +36,14 @@ SCRIPTS = {
 
 
 @pytest.fixture(scope="module")
-def con() -> Iterator[Any]:
-    with port.started() as server, port.connect(server) as connection:
+def served() -> Iterator[Server]:
+    with port.started() as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def con(served: Server) -> Iterator[Any]:
+    with port.connect(served) as connection:
         connection.execute("SET TimeZone = 'America/New_York'")
         yield connection
 
@@ -44,6 +54,18 @@ def test_a_local_time_becomes_a_moment(con: Any, name: str) -> None:
         for statement in SCRIPTS[name]:
             con.execute(statement)
         assert con.execute("SELECT x FROM t").fetchall() == [(datetime(2025, 1, 10, 14, tzinfo=UTC),)]
+
+
+def test_a_script_has_no_zone_to_keep(served: Server, con: Any) -> None:
+    """Earlier releases stored such definitions, and a copy must not change them."""
+    script = """PRAGMA rules = postgres;
+        CREATE TABLE old (x timestamptz DEFAULT '2025-01-10 09:00' CHECK (x <= '2025-01-10 09:00'));
+        SHOW CREATE TABLE old"""
+    shell = [sys.executable, "-m", "kvql_shell.main", served.url, *served.options, "-c", script]
+    assert subprocess.check_output(shell, env=served.environment, text=True).count("'2025-01-10 09:00'") == 2
+    con.execute("INSERT INTO old VALUES ('2025-01-10 04:00')")
+    with pytest.raises(psycopg.errors.CheckViolation):
+        con.execute("INSERT INTO old VALUES ('2025-01-10 04:01')")
 
 
 def test_parameters_are_assigned_by_their_types(con: Any) -> None:

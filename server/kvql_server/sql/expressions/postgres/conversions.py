@@ -128,6 +128,9 @@ def cast(builder: Builder, item: Item, sql: SqlType) -> Item:
         item = item if is_number else _called(builder, f"{sql.name}in", item)
     elif sql.category == "S":
         item = as_text(builder, item)
+    elif (own.name, sql.name) == ("jsonb", "json"):  # the members keep the order of jsonb
+        text = computed(builder, record_of(own, builder.rules).text, TEXT, item)
+        return computed(builder, target.expression_cast, sql, text)
     elif sql.name in JSONS and own.name in JSONS:
         builder.is_special = True
         return marked(replace(item, is_given=False, parts=[]), sql)

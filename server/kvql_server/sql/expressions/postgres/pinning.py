@@ -19,17 +19,22 @@ from kvql_server.sql.expressions.postgres import conversions
 from kvql_server.sql.expressions.trees import Node
 
 
-def pinned(builder: Builder, expression: pb.Expression, field: Field | None = None) -> pb.Expression:
-    """Return an expression whose literals mean the same in every session. ``field`` is the column for its result."""
+def pinned(builder: Builder, expression: pb.Expression, field: Field | None, *, has_zone: bool) -> pb.Expression:
+    """Return an expression whose literals mean the same in every session. ``field`` is the column for its result.
+
+    Only sessions of the PostgreSQL port have a zone. Without ``has_zone``, moments stay as they are written, so that a
+    copy of a definition equals the original."""
     nodes, items = nodes_of(expression), dict[Node, Item]()
     result = builder.translate(nodes[-1], items=items)
     if field is not None:
         builder.for_field(result, field)
     literals = [node for node in nodes if node.op == pb.OP_CONSTANT]
-    return encoding.with_constants(expression, [_fixed_text(builder, items[one]) or one.value for one in literals])
+    return encoding.with_constants(
+        expression, [_fixed_text(builder, items[one], has_zone) or one.value for one in literals]
+    )
 
 
-def _fixed_text(builder: Builder, literal: Item) -> str | None:
+def _fixed_text(builder: Builder, literal: Item, has_zone: bool) -> str | None:
     """Return another text for a literal whose meaning depends on the session, or None."""
     if literal.known is None or literal.kind not in (str, Json):
         return None
@@ -37,7 +42,7 @@ def _fixed_text(builder: Builder, literal: Item) -> str | None:
     if sql is None or (sql.element or sql).category != "D":
         return None
     is_relative = literal.kind is str and conversions.is_relative(literal.known.value)
-    if (sql.element or sql).name != "timestamptz" and not is_relative:
+    if not (is_relative or (has_zone and (sql.element or sql).name == "timestamptz")):
         return None
     known = conversions.cast(builder, literal, sql).known
     return known and types.of(sql, Rules(builder.rules.dialect)).text(known.value)

@@ -94,7 +94,8 @@ async def with_default(schema: Schema, field: Field, default: pb.Expression) -> 
 
     def checked() -> Field:
         new = replace(field, sequence="", postgres=schema.dialect.postgres)
-        new = replace(new, default=defaults.encoded(default, schema.transaction.time, new, schema.zone))
+        encoded = defaults.encoded(default, schema.transaction.time, new, schema.zone, has_zone=schema.has_zone)
+        new = replace(new, default=encoded)
         check_default(schema, new)
         return new
 

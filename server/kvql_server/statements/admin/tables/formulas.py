@@ -16,7 +16,6 @@ from kvql_server.catalog.records import Field
 from kvql_server.request.time_slices import aside
 from kvql_server.sql.costing import costs, count_steps
 from kvql_server.sql.expressions import Builder, Scope, encoding
-from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.decoding import nodes_of, nodes_with, tree_of
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.assigning import assigned
@@ -65,7 +64,8 @@ async def stored(
     if schema.dialect.infers_literal_types and (field is not None or is_truth):
         from kvql_server.sql.expressions.postgres.pinning import pinned
 
-        expression = await aside(schema.call.work, costs([expression]), partial(pinned, builder, expression, field))
+        pin = partial(pinned, builder, expression, field, has_zone=schema.has_zone)
+        expression = await aside(schema.call.work, costs([expression]), pin)
     return renamed(encoded(expression), scope, "", "")
 
 
@@ -128,12 +128,6 @@ def renamed(formula: str, scope: Scope, old: str, new: str) -> str:
         return [part(name) for name in (new if path[0] == old else path[0], *path[1:])]
 
     return encoded(_with_columns(decoded(formula), parts))
-
-
-def shown(formula: str) -> str:
-    from kvql.printer.words import column
-
-    return sql.text(_with_columns(decoded(formula), lambda parts: [column(parts)]), most=10 * _BYTES_MAX)
 
 
 async def transform(schema: Schema, scope: Scope, using: pb.Expression, field: Field) -> Callable[[str, Any], Any]:

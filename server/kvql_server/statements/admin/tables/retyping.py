@@ -138,7 +138,8 @@ def _with_converted_default(schema: Schema, old: Field, new: Field) -> Field:
             failure = e
         else:
             return new
-    if target.category == "S":
+    if is_assignable(source, target):
+        failure.hint = "the default does not fit the new type; DROP DEFAULT first"
         raise failure
     message = f'default for column "{new.name}" cannot be cast automatically to type {target.title}'
     raise errors.error(errors.TYPE_MISMATCH, message, hint="DROP DEFAULT first")

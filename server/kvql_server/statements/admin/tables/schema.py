@@ -41,6 +41,7 @@ class Schema:
         self.transaction, self.call, self.catalog = transaction, call, call.access.catalog
         self.dialect = call.dialect
         self.zone = rules_of(call.statement).zone
+        self.has_zone = bool(call.statement.time_zone)
         self.notices: list[Notice] = []
 
     def result(self) -> Result:
