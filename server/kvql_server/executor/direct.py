@@ -22,13 +22,13 @@ from kvql_server.executor.executor import Executor
 from kvql_server.request.context import Lane, Work
 from kvql_server.request.errors import engine_error
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.direct import Reader, TransactionReader, reader_of
 from kvql_server.transaction.statement_writes import StatementWrites
 
 if TYPE_CHECKING:
     from kvql.compiler.templates import Template
     from kvql_server.engines.opening import Sharing
     from kvql_server.statements.prepared.kept import Statement
+    from kvql_server.transaction.direct import Reader, TransactionReader
 
 NO_SHIELD: Final = nullcontext()
 
@@ -36,7 +36,7 @@ NO_SHIELD: Final = nullcontext()
 class Newest:
     """Keeps a reader of the newest pairs, if the engine has them in this process."""
 
-    def __init__(self, executor: Executor, kind: type[Reader] = Reader) -> None:
+    def __init__(self, executor: Executor, kind: type[Reader] | None = None) -> None:
         self._executor = executor
         self._kind = kind
         self._renew: Callable[[Any, float], bool] = getattr(executor.engine, "renew", lambda direct, now_s: False)
@@ -52,13 +52,15 @@ class Newest:
             return None
         io = self._io
         if io is None or not self._renew(io.direct, now_s):
+            from kvql_server.transaction.direct import Reader
+
             engine = self._executor.engine
             with closing(engine.snapshot()) as snapshot:
                 direct = None if engine.failed else snapshot.direct(shield)
             if direct is None:
                 self._io = None
                 return None
-            io = self._io = self._kind(direct, LOCAL.name, self._executor.clock.now)
+            io = self._io = (self._kind or Reader)(direct, LOCAL.name, self._executor.clock.now)
             self._checked_at = -1
         if io.direct.revision != self._checked_at:
             self._check_catalog(io)
@@ -165,7 +167,7 @@ class InProcess(Newest):
         self._transaction = self._inner = None
         if transaction is None:
             result = self._run_alone(template, statement, values, shield, work)
-        elif io := reader_of(transaction, self._executor.clock.now, shield or NO_SHIELD, weighs=False):
+        elif io := self._reader_of(transaction, shield or NO_SHIELD):
             self._inner = io
             self._transaction = transaction
             if statement.counts and self._sharing is not None:
@@ -178,6 +180,11 @@ class InProcess(Newest):
                 result.rows = with_plain_intervals(cast("list[Any]", result.rows))
             self._count(template.command, work.begun_s)
         return result
+
+    def _reader_of(self, transaction: Transaction, shield: Any) -> TransactionReader | None:
+        from kvql_server.transaction.direct import reader_of
+
+        return reader_of(transaction, self._executor.clock.now, shield, weighs=False)
 
     def _run_alone(
         self, template: Template, statement: Statement, values: list[Any], shield: Any, work: Work
