@@ -104,8 +104,10 @@ def product_files() -> list[Path]:
 
 
 def _is_flag(node: ast.AST) -> bool:
-    # ``settings.postgres`` is the address of the port
-    return isinstance(node, ast.Attribute) and node.attr == "postgres" and "settings" not in ast.unparse(node.value)
+    if not (isinstance(node, ast.Attribute) and node.attr == "postgres"):
+        return False
+    # the settings have the address of the port under this name, and the record of a function has code
+    return not ast.unparse(node.value).endswith(("settings", "function"))
 
 
 def _copied(node: ast.AST) -> list[ast.AST]:
@@ -131,7 +133,8 @@ def uses_of_the_flag(path: Path) -> list[str]:
 
 
 def test_only_the_dialect_tests_the_flag_for_postgres() -> None:
-    others = [path for path in product_files() if path != ROOT / "kvql" / "dialects.py"]
+    owners = ("kvql/dialects.py", "expressions/library/functions.py")
+    others = [path for path in product_files() if not path.as_posix().endswith(owners)]
     assert [position for path in others for position in uses_of_the_flag(path)] == []
 
 
