@@ -5,6 +5,7 @@ While an expression is computed, an absent field has the value MISSING. In the r
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
 from decimal import Decimal
@@ -17,6 +18,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.names import quoted, short
 from kvql.values import INTEGER_MAX, INTEGER_MIN, Json, check_decimal, display
+from kvql.values.intervals import stored_text
 from kvql.values.times import is_infinite
 from kvql_server.sql.expressions.library.ordering import json_python, narrow_decoder
 
@@ -277,6 +279,17 @@ def json_object(pairs: Iterable[Any]) -> Json:
     """Return a JSON object from a flat sequence of names and values: name, value, name, value …"""
     flat = list(pairs)
     return Json.dump({name: plain(value) for name, value in zip(flat[::2], flat[1::2], strict=True)})
+
+
+def json_row(pairs: Iterable[Any]) -> Json:
+    """Do the same as ``json_object`` for the columns of a row. A value that JSON lacks becomes its stored text."""
+    return json_object(map(_as_stored, pairs))
+
+
+def _as_stored(value: Any) -> Any:
+    if isinstance(value, timedelta):
+        return stored_text(value)
+    return display(value) if type(value) is datetime or (type(value) is float and not math.isfinite(value)) else value
 
 
 def json_array(items: Iterable[Any]) -> Json:

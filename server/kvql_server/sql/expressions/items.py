@@ -20,6 +20,8 @@ from kvql_server.sql.expressions.library.readings import Types
 NEGATED, INSENSITIVE, DISTINCT, FILTER, HAS_OPERAND, HAS_ELSE, HAS_ESCAPE, PLACE = (1 << bit for bit in range(8))
 EVERY, DESCENDING, NULLS_FIRST, NULLS_LAST, WITHIN_GROUP = (1 << bit for bit in range(8, 13))
 AS_WRITTEN, OR_FIELD = 1 << 13, 1 << 14
+OF_ROW: Final = 1 << 15
+"""The planner sets this flag on the JSON object that stands for a whole row."""
 
 DEPTH_MAX: Final = 40
 """The maximum number of nested brackets in generated Python code. An operand that reaches it becomes a function of its

@@ -13,11 +13,12 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import Field
-from kvql_server.sql.expressions import branches, comparands, conditions, traps
+from kvql_server.sql.expressions import branches, comparands, conditions, fields, traps
 from kvql_server.sql.expressions.items import (
     AS_WRITTEN,
     HAS_ELSE,
     HAS_OPERAND,
+    OF_ROW,
     OR_FIELD,
     PIECE,
     WIDE,
@@ -229,7 +230,7 @@ def declared(builder: Builder, item: Item, field: Field) -> Item:
     if target in (Type.NULL, Type.TEXT, Type.INTEGER, Type.BOOLEAN, Type.JSON):
         item.type = own
         return item
-    convert = builder.bind(casts.caster(field.type, ()))
+    convert = builder.bind(casts.reader(target) if target is Type.FLOAT else casts.caster(field.type, ()))
     path = None if item.location is None or item.location[0] != "e.value" else item.location[1]
     return Item(f"{convert}({item.code})", item.depth + 1, own, raw=item.raw, declared=path)
 
@@ -303,9 +304,8 @@ def array_or_item(builder: Builder, field: Item, item: Item) -> Item:
 def json_object(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     if not all(o.kind is str for o in operands[::2]):
         raise malformed("the names of a JSON object must be texts")
-    return Item(
-        f"json_object(({builder.spread([o.code for o in operands])}))", deepest(operands, 2), exactly(Type.JSON)
-    )
+    build = builder.bind(fields.json_row) if step.flags & OF_ROW else "json_object"
+    return Item(f"{build}(({builder.spread([o.code for o in operands])}))", deepest(operands, 2), exactly(Type.JSON))
 
 
 def json_array(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:

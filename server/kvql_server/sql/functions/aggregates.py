@@ -108,6 +108,7 @@ define_aggregate(
         ["sum(value) FILTER (WHERE key.type = 'INTEGER')", "sum(DISTINCT value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     accumulator=sums.Sum,
+    accumulator_of_parts=sums.SumOfParts,
     kernel="Total",
 )
 define_aggregate(
@@ -119,6 +120,7 @@ define_aggregate(
         ["avg(value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     accumulator=sums.Average,
+    accumulator_of_parts=sums.AverageOfParts,
     kernel="Total",
 )
 
@@ -333,6 +335,7 @@ _define_sorted(
         ["percentile_cont(0.75) WITHIN GROUP (ORDER BY value) FILTER (WHERE key.type = 'INTEGER')"],
     ),
     accumulator=statistics.Continuous,
+    accumulator_of_parts=statistics.ContinuousOfParts,
     is_within_group=True,
     kernel="Percentile",
 )

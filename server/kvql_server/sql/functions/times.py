@@ -349,7 +349,11 @@ def _extracted(builder: Builder, name: str, operands: list[Item], plain: Plain) 
     time = time if sql_of(time) is DATE else as_time(builder, time)
     if is_interval(time):
         number, sql = (Decimal, SQL_TYPES["numeric"]) if name == "extract" else (float, FLOAT8)
-        return computed(builder, partial(field_of, number), sql, cast(builder, unit, conversions.TEXT), time)
+        plain([unit, time])
+        is_special = builder.is_special
+        item = computed(builder, partial(field_of, number), sql, cast(builder, unit, conversions.TEXT), time)
+        builder.is_special = is_special  # the kernel fits, because a vector has only folded intervals
+        return item
     if is_zoned(builder, time):
         time = computed(builder, partial(zones.in_zone, builder.rules.zone), MOMENT, time)
     return plain([unit, time])

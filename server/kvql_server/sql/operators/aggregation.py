@@ -39,6 +39,8 @@ class Call(NamedTuple):
     order: Sequence[SortKey]
     result: Slot
     node: Node
+    variant: functions.Aggregate | None = None
+    """The aggregate, if it differs from the one of this name."""
 
     @property
     def reads(self) -> list[Slot]:
@@ -46,7 +48,7 @@ class Call(NamedTuple):
 
     @property
     def aggregate(self) -> functions.Aggregate:
-        return functions.get(self.name, functions.Aggregate)
+        return self.variant or functions.get(self.name, functions.Aggregate)
 
     def start(self) -> Accumulator:
         """Return the state of an aggregate for one group."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from datetime import timedelta
 from decimal import Decimal
 from typing import Any, NamedTuple
@@ -358,7 +359,18 @@ def _call(flow: Flow, node: Node) -> Call:
         slots = [_as_plain(flow, slot) for slot in slots]
     if _chooses_by_order(node):
         slots[0] = flow.sortable(slots[0])
-    return Call(node.name, bool(node.step.flags & DISTINCT), slots, passes, _sort_keys(flow, order), result, node)
+    is_distinct, keys = bool(node.step.flags & DISTINCT), _sort_keys(flow, order)
+    return Call(node.name, is_distinct, slots, passes, keys, result, node, _for_intervals(flow, node, slots))
+
+
+def _for_intervals(flow: Flow, node: Node, arguments: Sequence[Slot]) -> functions.Aggregate | None:
+    """Return an aggregate that keeps the days and the time of intervals apart, if the call needs one."""
+    function = _function(node)
+    if flow.context.dialect.folds_intervals or not isinstance(function, functions.Aggregate):
+        return None
+    if function.accumulator_of_parts is None or arguments[0].type.only is not Type.INTERVAL:
+        return None
+    return replace(function, accumulator=function.accumulator_of_parts)
 
 
 def _as_plain(flow: Flow, slot: Slot) -> Slot:

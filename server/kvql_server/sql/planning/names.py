@@ -14,7 +14,7 @@ from kvql.errors import Error
 from kvql.names import CLOCKS, RESERVED, exact, listed, nearest, short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
-from kvql_server.sql.expressions.items import HAS_ELSE, HAS_OPERAND, NEGATED
+from kvql_server.sql.expressions.items import HAS_ELSE, HAS_OPERAND, NEGATED, OF_ROW
 from kvql_server.sql.expressions.library.operand_types import AS_JSON_TYPE, NULL_TYPE, OperandType, exactly, united
 from kvql_server.sql.expressions.scope import COLUMNS, Found, Scope
 from kvql_server.sql.expressions.trees import Node, Reference, Slot
@@ -96,7 +96,7 @@ class Member(ABC):
 
         def built(members: Sequence[Named]) -> Node:
             operands = [one for name, node in members for one in (nodes.constant(name), node)]
-            return nodes.operator(pb.OP_JSON_OBJECT, operands, arity=len(members))
+            return nodes.operator(pb.OP_JSON_OBJECT, operands, flags=OF_ROW, arity=len(members))
 
         if not self.has_documents:
             return built(columns)

@@ -26,6 +26,7 @@ from kvql_server.sql.expressions.library import arrays, casts, json_scalars, typ
 from kvql_server.sql.expressions.library.environment import OWN, Rules
 from kvql_server.sql.expressions.library.readings import ANY, OF_FIELD
 from kvql_server.sql.expressions.library.types.base import Conversion
+from kvql_server.sql.expressions.library.types.numbers import is_stored_nan
 
 _JSON: Final = ("json", "jsonb")
 _ONLY_NESTED: Final = "a field of this type holds an object or an array"
@@ -86,9 +87,10 @@ def of_member(field: Field, member: Any) -> Any:
 
 
 def assigned(field: Field, value: Any, rules: Rules = OWN) -> Any:
-    """Return the member that a row stores for a value. A text is read as a value of the field's type. NaN is NULL, as
-    in pandas, except under PostgreSQL's rules."""
-    if value is None or (type(value) is float and value != value and rules.dialect.nan_is_null):
+    """Return the member that a row stores for a value. A text is read as a value of the field's type. Under KVQL's
+    rules, NaN is NULL as in pandas, unless it was read from a column."""
+    is_missing = type(value) is float and value != value and rules.dialect.nan_is_null and not is_stored_nan(value)
+    if value is None or is_missing:
         if field.not_null:
             message = f"null value in column {field.name} violates not-null constraint"
             raise errors.error(errors.NOT_NULL, message).about(column=field.name)

@@ -233,6 +233,8 @@ class Aggregate(Function):
 
     accumulator: Callable[[str], Accumulator]
     """Makes the state for one group. It gets the name of the function."""
+    accumulator_of_parts: Callable[[str], Accumulator] | None = None
+    """Takes the place of ``accumulator`` for intervals, in a dialect that keeps their days and time apart."""
     keeps_order: bool = False
     """Whether the result depends on the order of the rows."""
     is_sorted: bool = False

@@ -13,7 +13,7 @@ from typing import Any, Final
 from kvql import errors
 from kvql.values import EXACT, display
 from kvql.values.json_text import length_of
-from kvql_server.sql.expressions.library import arrays, operators
+from kvql_server.sql.expressions.library import arrays, interval_parts, operators
 from kvql_server.sql.expressions.library.accumulators import Accumulator
 from kvql_server.sql.expressions.library.operators import NUMBERS, divide_decimal
 from kvql_server.sql.expressions.library.ordering import group_key, order_key
@@ -215,7 +215,19 @@ class Continuous(Discrete):
         low, high = (one if isinstance(one, timedelta) else float(one) for one in (low, high))
         if position.is_integer():
             return low
-        return operators.add(low, operators.multiply(operators.subtract(high, low), position % 1))
+        return self._between(low, high, position % 1)
+
+    def _between(self, low: Any, high: Any, fraction: float) -> Any:
+        return operators.add(low, operators.multiply(operators.subtract(high, low), fraction))
+
+
+class ContinuousOfParts(Continuous):
+    """Interpolates between intervals, with their days and time apart."""
+
+    __slots__ = ()
+
+    def _between(self, low: timedelta, high: timedelta, fraction: float) -> timedelta:
+        return interval_parts.add(low, interval_parts.multiply(interval_parts.subtract(high, low), fraction))
 
 
 class Median(Continuous):

@@ -10,7 +10,8 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.values import DECIMAL_DIGITS_MAX, check_decimal, interval_of
-from kvql.values.intervals import SplitInterval, months_and_micros, scaled_interval
+from kvql.values.intervals import DAY, SplitInterval, interval_with, parts_of, scaled_interval
+from kvql_server.sql.expressions.library import interval_parts
 from kvql_server.sql.expressions.library.accumulators import Accumulator, not_null
 from kvql_server.sql.expressions.library.operators import divide_decimal, no_operator
 
@@ -24,7 +25,7 @@ class Sum(Accumulator):
     """Computes the sum of values. The result is INTERVAL for INTERVAL values, FLOAT if any value is FLOAT, and
     otherwise DECIMAL."""
 
-    __slots__ = ("_count", "_decimals", "_floats", "_intervals", "_micros", "_months", "_whole")
+    __slots__ = ("_count", "_days", "_decimals", "_floats", "_intervals", "_micros", "_months", "_whole")
 
     def __init__(self, name: str) -> None:
         super().__init__(name)
@@ -32,6 +33,8 @@ class Sum(Accumulator):
         self._intervals = 0
         self._whole = 0
         self._micros = self._months = 0
+        self._days = 0
+        """The part of ``_micros`` that the intervals have as days."""
         self._decimals = Decimal(0)
         self._floats: _FloatSum | None = None
 
@@ -53,9 +56,10 @@ class Sum(Accumulator):
             self._floats = self._floats or _FloatSum()
             self._floats.add(values)
         else:
-            for months, micros in map(months_and_micros, values):
+            for months, days, micros in map(parts_of, values):
                 self._months += months
-                self._micros += micros
+                self._days += days
+                self._micros += days * DAY + micros
             self._intervals += len(values)
         self._count += len(values)
 
@@ -69,6 +73,10 @@ class Sum(Accumulator):
             self._floats.add_exact(total)
         else:
             self._micros, self._intervals = self._micros + int(total), self._intervals + count
+
+    def count_days(self, days: int) -> None:
+        """Record how many days the intervals of ``add_total`` have."""
+        self._days += days
 
     def result(self) -> Any:
         if not self._count:
@@ -112,6 +120,24 @@ class Average(Sum):
 
     def _decimal(self, total: Decimal) -> Decimal:
         return divide_decimal(total, Decimal(self._count))
+
+
+class SumOfParts(Sum):
+    """Keeps the days and the time of intervals apart."""
+
+    __slots__ = ()
+
+    def _interval(self) -> timedelta:
+        return interval_with(self._months, self._days, self._micros - self._days * DAY)
+
+
+class AverageOfParts(SumOfParts):
+    """Computes the average of intervals, with their days and time apart."""
+
+    __slots__ = ()
+
+    def _interval(self) -> timedelta:
+        return interval_parts.divide(super()._interval(), self._count)
 
 
 _PARTIALS_MAX: Final = 5

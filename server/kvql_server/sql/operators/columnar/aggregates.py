@@ -11,6 +11,7 @@ from typing import Any, ClassVar, Final, cast
 
 import numpy as np
 
+from kvql.values.intervals import DAY
 from kvql_server.engines.columns.growing import Array, Growing
 from kvql_server.request.context import Work
 from kvql_server.request.memory import Memory
@@ -133,6 +134,7 @@ class Total(Totals):
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self._counts, self._sums = Growing(np.int64), Sums()
+        self._days = Growing(np.int64)
         self._domain: int | None = None
 
     async def add(self, grouped: Grouped, batch: Batch) -> None:
@@ -141,6 +143,9 @@ class Total(Totals):
             self._domain, far = vector.domain, too_far(vector)
             await heavy(self.work, batch.size * (10 if vector.is_wide else 1), self._sums.add, grouped, vector, far)
             grouped.add_rows(self._counts, either(vector.empty, far))
+            if vector.domain == INTERVAL:
+                days = np.abs(vector.data) // DAY * np.sign(vector.data)
+                grouped.add(self._days, days if vector.empty is None else days * ~vector.empty)
             await self.add_by_rows(grouped, batch, either(vector.odd_rows, far))
         else:
             await self.add_by_rows(grouped, batch, _valued(vector))
@@ -174,6 +179,7 @@ class Total(Totals):
             accumulator = self.accumulator(group)
             assert isinstance(accumulator, Sum)
             accumulator.add_total(kind, total, int(counts[group]))
+            accumulator.count_days(int(self._days.pad(count)[group]))
         return patched(vector, groups, await documents.encoded(await self.results_of(groups), self.work))
 
 

@@ -235,11 +235,27 @@ class Numeric(Number):
 # ── floats ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+_STORED_NAN: Final = bytes.fromhex("7ff8000020000000")
+STORED_NAN: Final[float] = struct.unpack("!d", _STORED_NAN)[0]
+"""The NaN of a column. KVQL's rules store any other NaN as NULL. It differs from those in a bit that IEEE 754 leaves
+free, and that arithmetic, vectors and KVQL's protocol keep."""
+
+
+def is_stored_nan(value: float) -> bool:
+    return struct.pack("!d", abs(value)) == _STORED_NAN
+
+
 class Float(Packed):
     stored = Type.FLOAT
     bits: ClassVar[int]
     digits: ClassVar[int]
     """The number of decimal digits that are always exact."""
+
+    def pack(self, value: float) -> bytes:
+        return self.form.pack(value if value == value else math.nan)
+
+    def pack_all(self, values: Sequence[float]) -> list[bytes] | None:
+        return None if math.isnan(sum(values)) else super().pack_all(values)
 
     def parse(self, text: str) -> float:
         digits = text.strip()
@@ -273,6 +289,9 @@ class Float(Packed):
         if -4 <= number.adjusted() < self.digits:
             return f"{number:f}"
         return f"{number.scaleb(-number.adjusted()):f}e{number.adjusted():+03}"
+
+    def from_item(self, item: Any) -> Any:
+        return STORED_NAN if item == "NaN" else super().from_item(item)
 
     def exact(self, value: Any) -> Any:
         if type(value) in (int, Decimal) and Decimal(repr(float(value))) == value:
