@@ -149,6 +149,7 @@ FUNCTIONS: tuple[tuple[str, str, int, int | None, bool], ...] = (
     ('jsonb_populate_recordset', 'rows', 2, 2, False),
     ('jsonb_pretty', 'scalar', 1, 1, False),
     ('jsonb_set', 'scalar', 3, 4, False),
+    ('jsonb_set_lax', 'scalar', 3, 5, False),
     ('jsonb_strip_nulls', 'scalar', 1, 1, False),
     ('jsonb_to_record', 'rows', 1, 1, False),
     ('jsonb_to_recordset', 'rows', 1, 1, False),

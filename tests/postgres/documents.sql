@@ -89,7 +89,94 @@ SELECT ARRAY(SELECT j FROM docs WHERE id IN (0, 13, 40) ORDER BY id), ARRAY(SELE
 SELECT ARRAY['null', '"x"', NULL]::jsonb[], '{"null",NULL,"\"[1]\""}'::jsonb[], ARRAY['null'::jsonb]::json[]
 SELECT id FROM docs WHERE j = ANY ('{"null","\"5\""}') ORDER BY id
 
+-- other operators and clauses
+SELECT id, json_build_object('a', j, 'b', j->'a')::jsonb, json_build_array(j->'x')::jsonb FROM docs ORDER BY id
+SELECT json_agg(j->'a' ORDER BY id)::jsonb, json_object_agg(id, j ORDER BY id)::jsonb, jsonb_agg(j) FILTER (WHERE j = 'null') FROM docs
+SELECT jsonb_agg(d ORDER BY id), json_agg(d ORDER BY id)::jsonb FROM docs d
+SELECT to_jsonb(s) FROM (SELECT j->'a' AS a, j AS b, ARRAY[j] AS c FROM docs ORDER BY id) s
+SELECT id FROM docs WHERE (j->'a')::text = 'null' ORDER BY id
+SELECT id FROM docs WHERE j->'a' IN ('null', '5') ORDER BY id
+SELECT id FROM docs WHERE j #> '{b,a}' = 'null'::jsonb ORDER BY id
+SELECT id FROM docs WHERE j = to_jsonb('5'::text) OR j = to_jsonb(10) ORDER BY id
+SELECT id FROM docs WHERE j::text = '"[1]"' ORDER BY id
+SELECT id FROM docs WHERE (j, k) < ('true'::jsonb, 'null'::jsonb) ORDER BY id
+SELECT id FROM docs WHERE (j, k) IN (SELECT j, k FROM docs) ORDER BY id
+SELECT id FROM docs WHERE j < ANY (ARRAY['"x"'::jsonb, 'null']) ORDER BY id
+SELECT id FROM docs WHERE j <> ALL (ARRAY['"5"', 'null']::jsonb[]) ORDER BY id
+SELECT id FROM docs WHERE 'null' = j->'a' ORDER BY id
+SELECT id FROM docs WHERE '"x"' > j ORDER BY id
+SELECT id FROM docs WHERE '"x"' IN (j, k) ORDER BY id
+SELECT id FROM docs WHERE '"5"' IN (SELECT j) ORDER BY id
+SELECT id FROM docs WHERE j BETWEEN SYMMETRIC '10' AND '"x"' ORDER BY id
+SELECT a.id, b.id FROM docs a JOIN docs b ON a.j < b.k WHERE a.id < 3 ORDER BY 1, 2
+SELECT a.id, b.id FROM docs a FULL JOIN notes b USING (j) ORDER BY 1, 2
+SELECT j FROM docs a FULL JOIN notes b USING (j) WHERE a.id IS DISTINCT FROM 2 ORDER BY 1
+SELECT id, count(*) OVER (ORDER BY j), dense_rank() OVER (ORDER BY j DESC NULLS LAST) FROM docs ORDER BY id
+SELECT id FROM docs ORDER BY j FETCH FIRST 3 ROWS WITH TIES
+SELECT id FROM docs ORDER BY jsonb_build_array(j), id
+SELECT id FROM docs ORDER BY j || k, id
+SELECT id FROM docs ORDER BY to_jsonb(id::text) DESC
+SELECT id FROM docs ORDER BY jsonb_build_object('a', j), id
+SELECT id FROM docs ORDER BY (SELECT j), id
+SELECT array_agg(DISTINCT j->'a') FROM docs
+SELECT array_agg(j) OVER (ORDER BY id) FROM docs WHERE id < 3
+SELECT string_agg(j::text, ',' ORDER BY j, id) FROM docs
+SELECT j FROM notes UNION ALL SELECT NULL UNION ALL SELECT 'null' UNION ALL SELECT '"x"'
+SELECT NULL UNION ALL SELECT j FROM notes
+SELECT x, x IS NULL FROM unnest(ARRAY['null', '"[1]"', NULL]::jsonb[]) x
+SELECT x, y FROM unnest(ARRAY['null'::jsonb], ARRAY['"a"'::jsonb, 'null']) u(x, y)
+SELECT * FROM jsonb_populate_record(NULL::docs, '{"id": 1, "j": null, "k": "[1]"}')
+SELECT * FROM json_to_record('{"a": "[1]", "b": [null], "c": "x"}') AS x (a json, b jsonb[], c jsonb)
+SELECT x IS NULL, x FROM jsonb_extract_path('{"a": null}', 'a') x
+SELECT x FROM to_jsonb('[1]'::text) x
+SELECT x, x->'a' FROM jsonb_array_elements('[{"a": null}, null, "x"]') WITH ORDINALITY t(x, n)
+SELECT e->>0, e #>> '{}', e::text FROM jsonb_array_elements('[null, "x", 1]') e
+SELECT jsonb_typeof(NULL), jsonb_typeof('null'), json_typeof('null'), json_typeof('{"a":null}'::json->'a'), jsonb_typeof('{}'::jsonb->'a')
+SELECT md5(j::text), length(j::text), j::text LIKE 'n%' FROM docs ORDER BY id
+SELECT '{"a": 1}'::jsonb || 'null', 'null' || '[1]'::jsonb, 'null'::jsonb || 'null', '"a"'::jsonb || '"b"', NULL || 'null'::jsonb
+SELECT j || t FROM notes ORDER BY id
+SELECT '{"a": null, "b": 1}'::jsonb - ARRAY['a'], '[null, "null"]'::jsonb - 'null', '[null, 1]'::jsonb - 0, '{"a":1}'::jsonb - '{a}'::text[], '{"a":1}'::jsonb - NULL::text
+SELECT '{"a":1}'::jsonb - 0
+SELECT '"a"'::jsonb - 0
+SELECT jsonb_object('{a,NULL}'), jsonb_object('{a}', '{null}'), to_jsonb(ARRAY['null', NULL]), to_jsonb('null'::text) = 'null'
+SELECT jsonb_path_query_array('{"a": null}', '$.a ? (@ == $x)', '{"x": null}'), jsonb_path_exists(to_jsonb('[1]'::text), '$[0] ? (@ == 1)')
+SELECT jsonb_path_query_first(j, 'strict $.a', '{}', true), jsonb_path_query_array(j, 'strict $.a', '{}', true) FROM docs ORDER BY id
+SELECT jsonb_path_query(j, '$.a', '{}', true) FROM docs ORDER BY id
+SELECT jsonb_array_length('null')
+SELECT json_array_length('"[1]"')
+SELECT jsonb_array_length('[null]'), json_array_length(NULL)
+SELECT jsonb_object_keys('null')
+SELECT 'null'::json::text, ' null '::json, 'null'::text::json IS NULL, 'null'::varchar::jsonb, 'NULL'::jsonb
+SELECT 5::text::jsonb, '"5"'::jsonb #>> '{}', ('"5"'::jsonb #>> '{}')::jsonb, ('"[1]"'::jsonb->>0)::jsonb
+SELECT num_nonnulls('null'::jsonb), 'null'::jsonb IS DISTINCT FROM NULL, 'null'::jsonb ISNULL, 'null'::jsonb NOTNULL
+SELECT array_cat(ja, ja), array_replace(ja, 'null', '1'), array_prepend('null', ja), array_positions(ja, NULL), array_fill('null'::jsonb, '{2}'), ja && ARRAY['null'::jsonb], ja = ja FROM notes ORDER BY id
+SELECT 'null'::jsonb || ja, ja || '[1]'::jsonb, ja || NULL::jsonb, ja[1]->0 FROM notes ORDER BY id
+SELECT column_default FROM information_schema.columns WHERE table_name = 'notes' AND column_name = 'j'
+SELECT jsonb_set_lax('{"a": 1}', '{a}', NULL), jsonb_set_lax('{"a": 1}', '{a}', NULL, true, 'delete_key'), jsonb_set_lax('{"a": 1}', '{a}', 'null', true, 'delete_key'), jsonb_set_lax('{"a": 1}', '{a}', NULL, null_value_treatment => 'return_target')
+SELECT (jsonb_each('{"a": null, "b": "[1]"}')).value, (jsonb_each('{"a": null, "b": "[1]"}')).key
+SELECT (ROW(j, 1)).f1 FROM docs WHERE id IN (13, 40)
+
 -- writes
+UPDATE notes SET ja = ARRAY[j, p::jsonb, j->'x'] RETURNING ja
+UPDATE notes SET ja = '{"null","\"x\""}' RETURNING ja
+UPDATE notes SET ja = ARRAY['null', '"[1]"']::jsonb[] RETURNING ja
+UPDATE notes SET t = ja RETURNING t
+UPDATE docs SET j = coalesce(j, 'null'), k = nullif(k, 'null') RETURNING *
+UPDATE docs SET j = CASE WHEN id < 3 THEN 'null' WHEN id < 9 THEN '"[1]"' ELSE j END RETURNING *
+UPDATE docs SET k = 'null' WHERE j <> '5' RETURNING id
+UPDATE docs SET k = 'null' WHERE NOT j = '"5"' RETURNING id
+DELETE FROM docs WHERE j NOT IN ('5', 'true', '"x"') RETURNING id
+DELETE FROM docs WHERE '5'::jsonb <> '"5"'::jsonb AND id = 1 RETURNING id
+UPDATE docs SET j['a'] = '{"b": null}', k = '"x"' WHERE id = 22 RETURNING j
+UPDATE docs SET j[(id % 2)::text] = '"x"' WHERE id = 22 RETURNING j
+INSERT INTO docs VALUES (50, 'x')
+INSERT INTO docs VALUES (50, '')
+INSERT INTO docs SELECT g + 50, 'null', to_jsonb('[' || g || ']') FROM generate_series(1, 60) g; SELECT * FROM docs ORDER BY id
+INSERT INTO docs SELECT * FROM (VALUES (50, 'null'::jsonb), (51, '"[1]"')) v RETURNING *
+INSERT INTO docs SELECT * FROM unnest(ARRAY[50, 51], ARRAY['null', '"[1]"']::jsonb[]) RETURNING *
+INSERT INTO docs VALUES (1, 'null') ON CONFLICT (id) DO UPDATE SET j = coalesce(EXCLUDED.j, '1') WHERE EXCLUDED.j IS NOT NULL RETURNING *
+INSERT INTO docs VALUES (1, '"[1]"') ON CONFLICT (id) DO UPDATE SET j = docs.j || EXCLUDED.j RETURNING *
+INSERT INTO notes (id, j) VALUES (4, '5.0')
 UPDATE docs SET j = j->'a'; SELECT id, j, j IS NULL FROM docs ORDER BY id
 UPDATE docs SET k = j, j = k; SELECT * FROM docs ORDER BY id
 UPDATE docs SET id = id + 100; SELECT * FROM docs ORDER BY id
@@ -145,3 +232,8 @@ CREATE TABLE keyed (j jsonb PRIMARY KEY); INSERT INTO keyed VALUES ('null'), ('"
 CREATE TABLE keyed (j jsonb PRIMARY KEY); INSERT INTO keyed VALUES ('null'), ('"null"'); SELECT j FROM keyed WHERE j = 'null'
 CREATE TABLE child (j jsonb REFERENCES notes (j)); INSERT INTO child VALUES ('null')
 CREATE TABLE child (j jsonb REFERENCES notes (j) ON UPDATE CASCADE); INSERT INTO child VALUES ('5'), ('[1]'); UPDATE notes SET j = 'null' WHERE id = 3; UPDATE notes SET j = '"[2]"' WHERE id = 2; SELECT j FROM child ORDER BY j
+ALTER TABLE notes ALTER ja TYPE text[]; SELECT ja FROM notes ORDER BY id
+ALTER TABLE notes ALTER ja TYPE jsonb USING to_jsonb(ja); SELECT ja FROM notes ORDER BY id
+ALTER TABLE docs ALTER j TYPE jsonb[] USING ARRAY[j]; SELECT j FROM docs ORDER BY id
+ALTER TABLE docs ALTER j TYPE integer USING j::integer
+CREATE TABLE c (j jsonb DEFAULT '{"a": null}'::jsonb->'a', n int); INSERT INTO c (n) VALUES (1) RETURNING j

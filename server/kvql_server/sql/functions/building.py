@@ -32,6 +32,7 @@ from kvql_server.sql.expressions.library.signatures import (
     BOOLEAN,
     DOCUMENT,
     JSON,
+    TEXT,
     TEXTS,
     VALUE,
     Signature,
@@ -280,6 +281,37 @@ _JSONB_SET: Final = define(
     postgres=_changed_json,
 )
 define_json(_JSONB_SET)
+
+
+def with_value_lax(value: Any, path: Json, new: Any, creates: bool = True, treatment: str = "use_json_null") -> Any:
+    if new is not None or treatment == "use_json_null":
+        return with_value(value, path, new, creates)
+    if treatment == "delete_key":
+        return without_path(value, path)
+    if treatment == "return_target":
+        return value
+    if treatment == "raise_exception":
+        raise errors.error("22004", "JSON value must not be null")
+    message = 'null_value_treatment must be "delete_key", "return_target", "use_json_null", or "raise_exception"'
+    raise errors.error(errors.INVALID, message)
+
+
+define(
+    "jsonb_set_lax",
+    [Signature([DOCUMENT, TEXTS, or_null(DOCUMENT), BOOLEAN, TEXT], JSONB_RESULT, with_value_lax, optional=2)],
+    _help(
+        "jsonb_set_lax(x, path, new [, create [, treatment]])",
+        "The same as `jsonb_set`, but `treatment` says what a NULL as `new` means: `'use_json_null'` (the default), "
+        "`'delete_key'`, `'return_target'` or `'raise_exception'`.",
+        ["jsonb_set_lax({\"a\": 1, \"b\": 2}, '{a}', NULL, true, 'delete_key')"],
+    ),
+    growth=2,
+    named_parameters={
+        **dict.fromkeys(("jsonb_in", "path", "replacement")),
+        "create_if_missing": True,
+        "null_value_treatment": "use_json_null",
+    },
+)
 
 
 def with_inserted(value: Any, path: Json, new: Any, after: bool = False) -> Json:

@@ -16,7 +16,7 @@ from kvql_server.sql.expressions.items import DISTINCT, FILTER
 from kvql_server.sql.expressions.library import functions, json_scalars
 from kvql_server.sql.expressions.library.arrays import object_of, piece_of
 from kvql_server.sql.expressions.library.functions import RowFunction, Rows
-from kvql_server.sql.expressions.library.operand_types import of_type
+from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, of_type
 from kvql_server.sql.expressions.trees import ROWS, SUBQUERY, Node, Slot, blamed, rebuilt, walk
 from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.evaluation import Evaluator
@@ -99,6 +99,16 @@ class Flow:
         is_largest = nulls_first is None and self.context.dialect.nulls_are_largest
         return SortKey(self.sortable(slot), descending, descending if is_largest else nulls_first)
 
+    def sort_keys(self, slot: Slot, descending: bool, nulls_first: bool | None) -> list[SortKey]:
+        """Return keys with the order of ``sort_key``. For ``jsonb``, two keys are much faster than one."""
+        parts = [slot]
+        if slot.type.is_json and own_order.sortable(slot.type, self.context.builder.rules):
+            converted = partial(self.context.nodes.converted, slot)
+            parts = self.slots([converted(json_scalars.rank, "rank"), converted(json_scalars.within_rank, "value")])
+            for part in parts:
+                part.type = FIELD_TYPE
+        return [self.sort_key(part, descending, nulls_first) for part in parts]
+
     def sortable(self, slot: Slot) -> Slot:
         """Return a slot that is sorted as the type of this one demands. For most types, it is the same slot."""
         convert = own_order.sortable(slot.type, self.context.builder.rules)
@@ -175,7 +185,8 @@ def _of_records(rows: Rows, columns: Sequence[str]) -> Rows:
         for row in rows.call(*arguments) or ():
             yield object_of(dict(zip(columns, map(piece_of, row), strict=True)))
 
-    return Rows(rows.name, records, [of_type(named("record"))])
+    fields = tuple([one.sql or named("any") for one in rows.types])
+    return Rows(rows.name, records, [of_type(named("record")._replace(fields=fields))])
 
 
 def share(conditions: Sequence[Node]) -> float:

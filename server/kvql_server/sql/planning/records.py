@@ -88,5 +88,8 @@ def records(flow: Flow, call: Node, source: pb.Source) -> Producer:
 
     arguments = flow.slots(call.children)
     is_json = context.dialect.has_json_scalars and arguments[0].type.is_json
-    slots = [context.slot(of_type(sql) if cast else AS_JSON_TYPE) for sql, cast in zip(types, casters, strict=True)]
+    slots = [
+        context.slot(of_type(sql) if cast else AS_JSON_TYPE.with_sql(sql))
+        for sql, cast in zip(types, casters, strict=True)
+    ]
     return Producer(rows, arguments, slots, call)

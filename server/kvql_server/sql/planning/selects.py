@@ -104,13 +104,14 @@ def _sort(flow: Flow, clauses: Clauses, slots: Sequence[Slot], ties: Sequence[So
     scan = flow.last.stream()[0]
     if isinstance(scan, Scan) and list(slots) == [scan.keys] and _read_by_key(flow, scan, orders[0].descending):
         return
-    keys = [flow.sort_key(slot, one.descending, one.nulls_first) for slot, one in zip(slots, orders, strict=True)]
+    each = [flow.sort_keys(slot, one.descending, one.nulls_first) for slot, one in zip(slots, orders, strict=True)]
+    keys = [key for some in each for key in some]
     count = command.limit + command.offset if has_limit and command.HasField("limit") else 0
     sort = Sort(flow.last, [*keys, *ties], count or None, reverses_ties=not clauses.is_grouped and scan.has_pairs)
     sort.command = command if count else None
     flow.last = sort
     if isinstance(scan, Scan):
-        _use_index(scan, sort, [one.node for one in orders])
+        _use_index(scan, sort, [one.node for one, some in zip(orders, each, strict=True) for _ in some])
     if flow.context.explains:
         shown = ", ".join([flow.context.text([one.node]) + _direction(one) for one in orders])
         sort.detail = f"{count} by {shown}" if count else shown

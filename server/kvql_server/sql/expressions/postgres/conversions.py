@@ -135,7 +135,10 @@ def cast(builder: Builder, item: Item, sql: SqlType) -> Item:
         builder.is_special = True
         return marked(replace(item, is_given=False, parts=[]), sql)
     elif item.type.is_json and sql.category in "BN":
-        return computed(builder, lambda value: target.cast(json_scalars.for_cast(sql, value)), sql, item)
+        was_special = builder.is_special
+        item = computed(builder, lambda value: target.cast(json_scalars.for_cast(sql, value)), sql, item)
+        builder.is_special = was_special or target.narrows or sql.category == "B"  # the kernels take only numbers
+        return item
     elif item.type.is_json and sql.stored is not Type.NULL:
         item = as_plain(builder, item)
         builder.is_special = True
@@ -225,8 +228,8 @@ def alike(builder: Builder, items: Sequence[Item], what: str) -> tuple[list[Item
         raise errors.error(errors.TYPE_MISMATCH, f"{what} types {clash[0]} and {clash[1]} cannot be matched")
     sql = common(items)
     sql = sql.sized(()) if any(map(is_quoted, items)) else sql
-    if sql.name not in JSONS:
-        items = [as_plain(builder, item) for item in items]
+    if sql.name not in JSONS and any(item.type.is_json for item in items):
+        return [as_plain(builder, item) for item in items], JSONB
     return [placed(builder, item, sql) for item in items], sql
 
 

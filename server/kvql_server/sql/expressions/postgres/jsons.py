@@ -9,12 +9,22 @@ from typing import TYPE_CHECKING, Any
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.values import Type
+from kvql.values import Json, Type
+from kvql.values.json_text import is_json_null
 from kvql.values.sql_types import SQL_TYPES, SqlType
 from kvql_server.sql.expressions import calls, comparands, fields
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library import arrays, casts, json_scalars, operators
-from kvql_server.sql.expressions.postgres.conversions import INT4, JSONB, cast, computed, is_quoted, marked, sql_of
+from kvql_server.sql.expressions.postgres.conversions import (
+    INT4,
+    JSONB,
+    JSONS,
+    cast,
+    computed,
+    is_quoted,
+    marked,
+    sql_of,
+)
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
@@ -40,6 +50,11 @@ def literal(builder: Builder, item: Item) -> Item:
     """Read a quoted literal beside JSON. One that is not JSON stays a text, as in ``value -> 'name' = 'ann'``."""
     is_json = is_quoted(item) and item.known is not None and builder.constants.derive(_is_json, item.known).value
     return cast(builder, item, JSONB) if is_json else item
+
+
+def is_null(builder: Builder, item: Item) -> bool:
+    """Return whether an operand is the constant ``'null'::jsonb``."""
+    return item.known is not None and item.kind is Json and builder.constants.derive(is_json_null, item.known).value
 
 
 def _is_json(text: str) -> bool:
@@ -91,6 +106,16 @@ def _item(value: Any, step: Any) -> Any:
     return json_scalars.at_position(value, step)
 
 
+def field_of_record(builder: Builder, record: SqlType, name: str, field: Item) -> Item:
+    """Give ``(jsonb_each(x)).value`` or ``(ROW(x)).f1`` its type if this is JSON."""
+    types = {f"f{at}": sql for at, sql in enumerate(record.fields, 1)}
+    sql = types.get("f2" if name == "value" else name)
+    if sql is None or sql.name not in JSONS:
+        return field
+    builder.needs_rows = True
+    return marked(comparands.with_json_null(builder, field) if name == "value" else field, sql)
+
+
 def first_of_path(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     """Translate ``jsonb_path_query_first``."""
     items = builder.folded(calls.call(builder, "jsonb_path_query_array", operands), operands)
@@ -112,10 +137,11 @@ def removes(value: Item, part: Item) -> bool:
 
 
 def without(value: Any, part: Any) -> Any:
-    """Compute ``-``. Beside a number, a scalar has the meaning that it has in KVQL."""
+    """Compute ``-``. Unlike in PostgreSQL, a number can be subtracted from a JSON number, or from null."""
     if not json_scalars.is_nested(value):
-        if type(part) in operators.NUMBERS:
-            return operators.subtract(json_scalars.without_null(value), part)
+        number = json_scalars.without_null(value)
+        if type(part) in operators.NUMBERS and (number is None or type(number) in operators.NUMBERS):
+            return operators.subtract(number, part)
         raise errors.error(errors.INVALID, "cannot delete from scalar")
     if type(part) is int and not arrays.is_array(value):
         raise errors.error(errors.INVALID, "cannot delete from object using integer index")

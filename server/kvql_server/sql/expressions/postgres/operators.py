@@ -13,7 +13,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, zones
 from kvql.values.sql_types import SQL_TYPES, VECTORS, SqlType, named, spelling
 from kvql.values.times import difference
-from kvql_server.sql.expressions import conditions
+from kvql_server.sql.expressions import comparands, conditions
 from kvql_server.sql.expressions.calls import call
 from kvql_server.sql.expressions.items import AS_WRITTEN, HAS_ELSE, HAS_OPERAND, OR_FIELD, Item
 from kvql_server.sql.expressions.library import arrays, casts, functions, interval_parts, operand_types, operators
@@ -87,6 +87,8 @@ def translated(builder: Builder, step: pb.Step, name: str, operands: list[Item],
         is_one_character = spelling(name).removesuffix("[]") in ("char", "character")
         sizes = [one.value for one in operands[1:]] or ([1] if is_one_character else [])
         item, used = cast(builder, operands[0], named(name, sizes)), operands
+    elif step.op == pb.OP_FIELD:
+        item = jsons.field_of_record(builder, sql_of(operands[0]), name, own(operands))
     else:
         item = _RULES[step.op](builder, step, operands, own) if step.op in _RULES and operands else own(operands)
     changed = {at: new for at, (new, old) in enumerate(zip(used, operands, strict=False)) if new is not old}
@@ -110,6 +112,9 @@ def _no_operator(left: str, sign: str, right: str) -> Error:
 def _compared(builder: Builder, operands: list[Item], sign: str = "=") -> list[Item]:
     if (clash := clashing(operands)) and not any(item.names_key for item in operands):
         raise _no_operator(clash[0], sign, clash[1])
+    if any(item.raw for item in operands) and any(jsons.is_null(builder, item) for item in operands):
+        builder.needs_rows = True  # as under KVQL's rules, this constant also finds the null in a field of a document
+        return [comparands.with_json_null(builder, item) for item in operands]
     sql = common(operands)
     if sql.name in JSONS and not any(item.type.is_json for item in operands):
         return operands  # KVQL's own rules read a quoted literal beside a document
@@ -193,8 +198,7 @@ def _case(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -
 def _sign(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
     if step.op == pb.OP_NEGATE and sql_of(operands[0]).category == "T":
         return computed(builder, interval_parts.negate, INTERVAL, *operands)
-    operands = [as_plain(builder, item) for item in operands]
-    return marked(plain(operands), sql_of(operands[0]).sized(()))
+    return marked(plain([as_plain(builder, item) for item in operands]), sql_of(operands[0]).sized(()))
 
 
 def _beside(sql: SqlType, sign: str) -> SqlType:
