@@ -1,0 +1,99 @@
+"""Read the statements of a script, by the rules that its PRAGMA or its kind of dump asks for."""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, BinaryIO, Final
+
+from kvql import errors
+from kvql.errors import Error
+from kvql.files.positions import FIRST, Positions
+from kvql.parser import Parsed, read_columns, read_statements
+from kvql.parser.scripts import Reading
+from kvql.span import Position, Span
+
+if TYPE_CHECKING:
+    from kvql.parser import Columns
+
+DEPTH_MAX: Final = 16
+"""The maximum number of files that read each other with SOURCE."""
+
+
+@dataclass(slots=True)
+class Text:
+    """A script, which can be read once. Error messages contain its ``name``, if it has one, and the line.
+
+    ``position`` returns how many bytes of the text were read. It is None for a pipe, which cannot be read again. With
+    ``pipelined``, statements are sent before earlier results have arrived.
+    """
+
+    chunks: Iterator[str]
+    name: str | None = None
+    pipelined: bool = False
+    position: Callable[[], int] | None = None
+    first: Position = FIRST
+    """The position of the first character in the file."""
+    reading: Reading = field(default_factory=Reading)
+    """``reading.rules`` names the rules of the statement that was read last."""
+    parsed: Sequence[Parsed] | None = None
+    """The statements, if they were read beforehand."""
+    positions: Positions = field(init=False)
+    """Converts the offsets of statements to lines. Ask in ascending order; ``release`` frees the text before one."""
+
+    def __post_init__(self) -> None:
+        self.positions = Positions(self.chunks, self.first)
+
+    def statements(self) -> Iterator[Parsed]:
+        """Yield each statement or its syntax error. If the rest cannot be read, the last item has that error.
+
+        A change of the rules is a ``UseRules``, whose text is empty if the script does not contain it.
+        """
+        return (item for item in self.read(columnar=False) if isinstance(item, Parsed))
+
+    def read(self, *, columnar: bool) -> Iterator[Parsed | Columns]:
+        """Yield what ``statements`` yields. With ``columnar``, a series of plain PUTs is one item, which is faster."""
+        if self.parsed is not None:
+            yield from self.parsed
+            return
+        item: Parsed | Columns | None = None
+        try:
+            for item in (read_columns if columnar else read_statements)(self.positions, self.reading):
+                yield item
+        except Error as e:
+            end = 0 if item is None else item.span.end
+            yield Parsed(None, e, Span(end, end), "")
+
+    def beside(self, name: str) -> str:
+        """Return the path of a file that this script names."""
+        return os.path.join(os.path.dirname(self.name or ""), os.path.expanduser(name))
+
+
+def open_file(name: str) -> AbstractContextManager[Text]:
+    """Return a ``with`` block that opens a script. Raise 58P01 now if the file cannot be read."""
+    if os.path.isdir(name):
+        raise errors.error(errors.NO_SUCH_FILE, f"{name} is a folder, not a file with statements")
+    if not os.path.exists(name):
+        raise errors.error(errors.NO_SUCH_FILE, f"{name}: no such file")
+    if not os.access(name, os.R_OK):
+        raise errors.error(errors.NO_SUCH_FILE, f"{name}: permission denied")
+    return _opened(name)
+
+
+@contextmanager
+def _opened(name: str) -> Iterator[Text]:
+    from kvql.files.text import script
+
+    with open(name, "rb") as file:
+        yield Text(script(file), name, pipelined=True, position=file.tell if is_regular(file) else None)
+
+
+def is_regular(file: BinaryIO) -> bool:
+    """Return whether a stream is a regular file, and not a pipe or a terminal."""
+    try:
+        return stat.S_ISREG(os.fstat(file.fileno()).st_mode)
+    except OSError:  # the stream has no file descriptor, for example in tests
+        return False
