@@ -257,6 +257,7 @@ def connect(
     read_only: bool = False,
     sync: str = "always",
     limits: Mapping[str, Any] | None = None,
+    declared_types: bool = False,
 ) -> _Opening:
     """Connect with ``async with kvql.aio.connect(url) as con`` or ``con = await kvql.aio.connect(url)``.
 
@@ -284,7 +285,8 @@ def connect(
                 timeout=timeout,
                 limits=limits,
             )
-        return Connection(Shared(transport, folder), transport.namespace, autocommit=autocommit)
+        shared = Shared(transport, folder, declared_types=declared_types)
+        return Connection(shared, transport.namespace, autocommit=autocommit)
 
     return _Opening(opening)
 

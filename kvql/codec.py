@@ -18,7 +18,7 @@ from zlib import crc32
 from kvql import errors
 from kvql.changes import Changes, of_table
 from kvql.errors import Error
-from kvql.result import Notice
+from kvql.result import Notice, ResultColumn, column_of
 from kvql.span import Span
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, check_decimal, from_micros, interval_of, to_interval_micros, to_micros
@@ -236,6 +236,20 @@ def _decode_mixed(values: pb.Values, kinds: set[int]) -> Iterator[Any]:
         if payload is reader:
             raise _malformed("fewer payloads than types")
         yield payload if reader[1] is None else reader[1](payload)
+
+
+def encode_header(columns: Sequence[ResultColumn]) -> pb.RowsHeader:
+    declared = [column.declared for column in columns]
+    return pb.RowsHeader(
+        names=[column.name for column in columns],
+        types=bytes([CODE_OF_TYPE[column.type] for column in columns]),
+        declared=declared if any(declared) else (),
+    )
+
+
+def decode_header(header: pb.RowsHeader) -> tuple[ResultColumn, ...]:
+    declared = header.declared or [""] * len(header.names)
+    return tuple(map(column_of, header.names, map(TYPE_OF_CODE.get, header.types), declared))
 
 
 def decode_rows(rows: pb.Rows) -> list[tuple[Any, ...]]:

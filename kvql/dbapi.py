@@ -66,6 +66,7 @@ def connect(
     read_only: bool = False,
     sync: str = "always",
     limits: Mapping[str, Any] | None = None,
+    declared_types: bool = False,
 ) -> Connection:
     """Connect to a server (``kvql://ann@localhost:7443/shop``), or open a folder or ``:memory:`` in this process.
 
@@ -85,5 +86,6 @@ def connect(
         read_only=read_only,
         sync=sync,
         limits=limits,
+        declared_types=declared_types,
     )
     return Connection(client, autocommit=autocommit or parse_target(target).kind == "redis")

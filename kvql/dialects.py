@@ -88,6 +88,8 @@ class Dialect:
     """CREATE OR REPLACE VIEW can change the type of a column, unless another view reads it."""
     prints_standard_sql: bool = False
     """A printed definition avoids KVQL's own syntax where it can, because PostgreSQL itself may read it."""
+    copies_keys: bool = True
+    """``COPY table TO`` writes the key of each pair, even if the table has a primary key."""
     has_row_security_setting: bool = False
     """With ``row_security = off``, a query fails if rights hide rows from it."""
 
@@ -141,6 +143,7 @@ class _Postgres(Dialect):
     numbers_integer_keys = False
     replaces_view_types = False
     prints_standard_sql = True
+    copies_keys = False
     has_row_security_setting = True
 
     suggests_undo = False

@@ -18,6 +18,32 @@ class ResultColumn(NamedTuple):
     name: str
     type: Type | None = None
 
+    @property
+    def declared(self) -> str:
+        """The type of SQL that the column was declared with or cast to, such as ``date``, or an empty text."""
+        return ""
+
+
+class _DeclaredColumn(ResultColumn):
+    """Programs unpack a column into two values and compare it with such tuples, so ``declared`` is no third one."""
+
+    _declared = ""
+
+    @property
+    def declared(self) -> str:
+        return self._declared
+
+    def __repr__(self) -> str:
+        return repr(ResultColumn(*self))
+
+
+def column_of(name: str, kind: Type | None, declared: str) -> ResultColumn:
+    if not declared:
+        return ResultColumn(name, kind)
+    column = _DeclaredColumn(name, kind)
+    column._declared = declared
+    return column
+
 
 class Notice(NamedTuple):
     """A message to the user that is not an error. ``sqlstate`` is 00000, or the code of a warning."""

@@ -129,7 +129,7 @@ class AsyncCursor:
         self._result = result
         rows = result.rows
         if type(rows) is list:
-            self._rows = as_python(rows)
+            self._rows = self._converted(rows)
         elif isinstance(rows, AsyncRows):
             self._stream, self._statement = rows, statement
             # end a cycle of references, so that the statement stops as soon as nobody uses the cursor
@@ -139,6 +139,13 @@ class AsyncCursor:
             from kvql.client import bare_names
 
             bare_names.warn(result.notices, statement)
+
+    def _converted(self, rows: list[Row]) -> list[Row]:
+        if not self.connection._client.declared_types:
+            return as_python(rows)
+        from kvql.values.dates import as_dates
+
+        return list(as_dates([column.declared for column in self.columns or ()], as_python(rows)))
 
     async def executemany(
         self, statement: str | ast.Statement, rows: Iterable[Given], *, timeout: float | None = None
@@ -254,7 +261,7 @@ class AsyncCursor:
         if rows:
             self._stream = stream
             self._before += len(self._rows)
-            self._rows, self._index = as_python(rows), 0
+            self._rows, self._index = self._converted(rows), 0
         elif self._statement is not None:
             from kvql.client import bare_names
 

@@ -59,3 +59,5 @@ class Export(Node):
     format: Name | None = None
     options: tuple[Option, ...] = ()
     query: Select | None = None
+    is_copy: bool = False
+    """Whether it is written ``COPY table TO``, which can leave out the key."""

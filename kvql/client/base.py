@@ -38,6 +38,8 @@ class BaseClient:
         self.is_local = self._repeat is not None
         self.files: str | None = None
         """The folder whose files statements may use. If it is None, they can use none."""
+        self.declared_types = False
+        """Whether cursors and exports give the values of DATE columns as dates, and not as their midnights."""
 
     # ── state ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -75,11 +77,14 @@ class BaseClient:
     def exports(self, wanted: bool) -> None:
         self._lane.exports = wanted
 
-    def _follow(self, dialect: Dialect) -> Dialect:
-        """Set the dialect of the next requests, and return the one before. Only for KVQL's shell."""
-        before = self._lane.dialect
+    @property
+    def dialect(self) -> Dialect:
+        """The rules of the next requests. A text is always parsed by KVQL's rules, so pass syntax trees."""
+        return self._lane.dialect
+
+    @dialect.setter
+    def dialect(self, dialect: Dialect) -> None:
         self._lane.dialect = dialect
-        return before
 
     def on_commit(self, function: OnCommit | None) -> None:
         """Call ``function`` after each commit of a statement with BATCHES, to show its progress. None ends this."""

@@ -16,6 +16,7 @@ from kvql.client.lane import TransactionState, deadline_ms, located
 from kvql.client.rows import AsyncRows, Rows
 from kvql.compiler import Given
 from kvql.compiler.statements import has_files, transfers
+from kvql.dialects import KVQL
 from kvql.errors import Error
 from kvql.files import statements
 from kvql.files.host import Folder, Host, Session
@@ -126,6 +127,8 @@ class _Bridge(Session):
         self._client, self._loop = client, loop
         self.is_cancelled = False
         self.namespace, self.tells_expiry, self.exports = client.namespace, False, False
+        self.declared_types = client.declared_types
+        self.dialect = client.dialect
 
     @property
     def transaction_state(self) -> TransactionState:
@@ -149,10 +152,12 @@ class _Bridge(Session):
     ) -> Result:
         client, before = self._client, self._client.namespace
         client.namespace, client.tells_expiry, client.exports = self.namespace, self.tells_expiry, self.exports
+        client.dialect = self.dialect
         try:
             result = self._wait(client.run(statement, parameters, timeout, source))
         finally:
             client.namespace, client.tells_expiry, client.exports = before, False, False
+            client.dialect = KVQL
         if isinstance(rows := result.rows, AsyncRows):
             result.rows = Rows(lambda: self._wait(rows.more()), lambda: self._close(rows))
         return result

@@ -28,6 +28,7 @@ def connect(
     read_only: bool = False,
     sync: str = "always",
     limits: Mapping[str, Any] | None = None,
+    declared_types: bool = False,
 ) -> Client:
     """Connect to a server, or open a folder or ``:memory:``. See ``kvql.transport.target`` for the forms of ``target``.
 
@@ -42,6 +43,8 @@ def connect(
     - ``sync``: when the commits to a folder reach the disk: ``always`` before they are confirmed, at an ``interval`` of
       a second, or with a ``checkpoint``. With the last two, no other program can open the folder.
     - ``limits``: for a store in this process, such as ``{"memory_bytes": "1GB", "statement_timeout_s": 30}``.
+    - ``declared_types``: cursors return a ``date`` for a DATE column, and EXPORT writes ``2026-01-05``. Otherwise the
+      value is its midnight in UTC. COPY of a table with a primary key leaves out the column ``key``.
 
     Raises 08001 if it cannot connect or does not trust the certificate, 28P01 if the login fails, and 0A000 if the
     package for stores in this process is not installed. Opening a folder may raise further errors.
@@ -63,6 +66,7 @@ def connect(
             limits=limits,
         )
     client.files = folder
+    client.declared_types = declared_types
     return client
 
 

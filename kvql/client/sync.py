@@ -89,6 +89,7 @@ class Client(BaseClient):
         connect = self._transport.sibling
         made = Client(step(connect()), step) if self._drive is step else self._with_loop(connect)
         made.namespace, made.files = self.namespace, self.files
+        made.declared_types = self.declared_types
         return made
 
     # ── statements ────────────────────────────────────────────────────────────────────────────────────────────────

@@ -33,8 +33,9 @@ class Shared:
     A lane is a series of requests that run in order.
     """
 
-    def __init__(self, transport: Transport, files: str | None = None) -> None:
+    def __init__(self, transport: Transport, files: str | None = None, *, declared_types: bool = False) -> None:
         self.files = files
+        self.declared_types = declared_types
         self.transport = transport
         self.texts = Texts()
         self.slots = asyncio.Semaphore(STATEMENTS_MAX)
@@ -72,6 +73,7 @@ class AsyncClient(BaseClient):
         super().__init__(shared.transport, Lane(shared.take_lane(), namespace), shared.texts)
         self._shared = shared
         self._has_lane, self.files = True, shared.files
+        self.declared_types = shared.declared_types
 
     @property
     def is_ready(self) -> bool:

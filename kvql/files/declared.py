@@ -8,10 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple
 
 from kvql import ast
-from kvql.compiler import Given, Parameters
 from kvql.dialects import KVQL, POSTGRES, Dialect
 from kvql.files.host import Session
 from kvql.parser import parse
@@ -35,9 +34,12 @@ class Step(NamedTuple):
     dialect: Dialect = KVQL
 
     def run(self, session: Session) -> Result:
-        parameters = Parameters()
-        parameters.dialect = self.dialect
-        return session.run(self.statement, cast(Given, parameters))
+        before = session.dialect
+        session.dialect = self.dialect
+        try:
+            return session.run(self.statement)
+        finally:
+            session.dialect = before
 
 
 @dataclass(frozen=True, slots=True)

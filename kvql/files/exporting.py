@@ -5,9 +5,8 @@ from __future__ import annotations
 import json
 import os
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from functools import partial
 from itertools import chain, islice
 from typing import Any, Final, TextIO
 
@@ -19,11 +18,12 @@ from kvql.files.host import Host, Report, namespaces, with_pairs
 from kvql.files.nulls import with_nulls
 from kvql.files.results import DIALECTS, text_file
 from kvql.files.spool import Batch, Spool, batches
-from kvql.names import KEY, VALUE, counted, listed, short
-from kvql.result import Notice, Result
-from kvql.values import Type
+from kvql.names import KEY, VALUE, counted, listed, part, short
+from kvql.result import Notice, Result, ResultColumn
+from kvql.values import Type, dates
 
 _OPTIONS: Final = ("delimiter", "header", "sheet", "escape_formulas")
+_PAIR: Final = (ResultColumn(KEY, Type.TEXT), ResultColumn(VALUE))
 _FIRST: Final = "main"
 _PAGE_ROWS: Final = 1000
 _EXACT: Final = "to copy the pairs exactly, export to a file whose name ends in .kvql"
@@ -103,13 +103,19 @@ class _Export:
         if name.text and host.session.foreign is None and statement.query is None:
             self._definition = Definition.of_namespace(host.session, name, source)
         fields = self._definition.fields.items()
+        has_dates = host.session.declared_types and form != formats.KVQL
+        self._dates = [name for name, kind in fields if has_dates and kind.split(" ")[0] in (dates.DATE, dates.DATES)]
         self._intervals = [column for column, kind in fields if kind.split(" ")[0].lower() == "interval"]
 
     def write(self, path: str, destination: Destination) -> None:
-        chosen = self._options
-        is_rows = self._form != formats.KVQL and (self._definition.view or self._definition.hides_pair)
+        chosen, definition = self._options, self._definition
+        is_rows = self._form != formats.KVQL and (definition.view or definition.hides_pair or self._omits_key)
         if is_rows or self._statement.query or self._form == formats.XLSX or chosen.delimiter or chosen.header is False:
             self._write_rows(path)
+            return
+        if definition.fields and self._form == formats.PARQUET:
+            self._write_rows(path)
+            self._note_losses([])
             return
         if self._form == formats.KVQL:
             with self._query() as rows, text_file(path) as file:
@@ -126,6 +132,12 @@ class _Export:
             self._note_losses(
                 [] if is_told else changes(self._host, path, self._form, self._options, spool, self._types)
             )
+
+    @property
+    def _omits_key(self) -> bool:
+        session = self._host.session
+        has_key = any(text.startswith("PRIMARY KEY") for text in self._definition.table.constraints.values())
+        return has_key and self._statement.is_copy and (session.declared_types or not session.dialect.copies_keys)
 
     # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -190,6 +202,8 @@ class _Export:
         return json_columns.as_cell if self._form in (*DIALECTS, formats.XLSX) else json_columns.unambiguous
 
     def _respelt(self, page: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
+        if self._dates:
+            page = [(key, dates.in_row(row, self._dates), end) for key, row, end in page]
         columns = self._definition.json_columns
         spell = self._spelling
         return [(key, json_columns.respelt(row, columns, spell), end) for key, row, end in page] if columns else page
@@ -212,20 +226,37 @@ class _Export:
 
     def _write_rows(self, path: str) -> None:
         """Write the result of the statement's query, or else the pairs with a column for each field."""
-        own = self._statement.query
-        definition = self._definition
-        columns: list[ast.Expression] = [ast.Column((KEY,)), ast.Star(VALUE)]
-        if definition.view or definition.hides_pair:
-            columns = [ast.Star()]
-        if is_respelt := bool(definition.json_columns or self._intervals) and not definition.view:
-            columns.append(definition.pair[1])
+        own, definition = self._statement.query, self._definition
+        if definition.fields and not definition.view:
+            self._write_table(path)
+            return
+        columns: list[ast.Expression] = [ast.Star()] if definition.view else [ast.Column((KEY,)), ast.Star(VALUE)]
         with self._result(own or self._select(*columns), self._source if own else None, tells_expiry=False) as result:
-            names = [column.name for column in result.columns or ()]
-            rows: Iterator[tuple[Any, ...]] = chain.from_iterable(self._pages(result.rows))
-            if is_respelt:
-                names.pop()
-                rows = map(partial(self._respelt_cells, names), rows)
-            self.notices += results.write(path, self._form, self._options, names, rows)
+            self._write_result(path, result.columns or (), chain.from_iterable(self._pages(result.rows)))
+
+    def _write_table(self, path: str) -> None:
+        """Write the declared columns. The query also reads the time of expiry, and the stored row if cells need it."""
+        session, definition = self._host.session, self._definition
+        names = [*definition.fields] if definition.hides_pair or self._omits_key else [KEY, *definition.fields]
+        is_respelt = bool(definition.json_columns or self._intervals)
+        further = [ast.Column((KEY, "expires_at")), *[definition.pair[1]] * is_respelt]
+
+        def cells(row: tuple[Any, ...]) -> tuple[Any, ...]:
+            self._expiring += row[len(names)] is not None
+            return self._respelt_cells(names, row) if is_respelt else row[: len(names)]
+
+        query = self._select(*[ast.Column((part(name),)) for name in names], *further)
+        session.exports = True
+        try:
+            with self._result(query, None, tells_expiry=False) as result:
+                rows = map(cells, chain.from_iterable(self._pages(result.rows)))
+                self._write_result(path, (result.columns or ())[: len(names)], rows)
+        finally:
+            session.exports = False
+
+    def _write_result(self, path: str, columns: Sequence[ResultColumn], rows: Iterator[tuple[Any, ...]]) -> None:
+        declared_types = self._host.session.declared_types
+        self.notices += results.write(path, self._form, self._options, columns, rows, declared_types=declared_types)
 
     def _write_script(self, pages: Iterator[list[tuple[Any, ...]]], file: TextIO) -> None:
         from kvql.files.writers.script import pair
@@ -239,14 +270,16 @@ class _Export:
         """Write any format but kvql. Return true if a notice already says how the values change."""
         rows = (row for batch in pairs for row in zip(batch.keys, batch.values, strict=True))
         if self._form not in DIALECTS:
-            self.notices += (notices := results.write(path, self._form, self._options, (KEY, VALUE), rows))
+            self.notices += (notices := results.write(path, self._form, self._options, _PAIR, rows))
             return bool(notices)
         with text_file(path) as file:
             from kvql.files.writers.fields import TableWriter
 
             # the program behind a pipe relies on the columns key and value
             escapes, may_flatten = self._options.escape_formulas, not destination.is_pipe
-            table = TableWriter(file, DIALECTS[self._form], escapes=escapes, may_flatten=may_flatten)
+            table = TableWriter(
+                file, DIALECTS[self._form], self._definition.fields, escapes=escapes, may_flatten=may_flatten
+            )
             table.write(pairs, spool)
         self._types = table.types
         if table.formulas.count:

@@ -11,6 +11,7 @@ from typing import Any, BinaryIO, Final, NamedTuple, Protocol, TypeVar
 from kvql import ast, errors
 from kvql.compiler import Given, Parameters
 from kvql.compiler.parameters import text_of
+from kvql.dialects import Dialect
 from kvql.errors import Error
 from kvql.names import counted, listed
 from kvql.node import replaced
@@ -28,6 +29,8 @@ class Session(Protocol):
     namespace: str
     tells_expiry: bool
     exports: bool
+    declared_types: bool
+    dialect: Dialect
 
     @property
     def transaction_state(self) -> str: ...

@@ -20,6 +20,16 @@ class Machine(NamedTuple):
     scale: int | None
 
 
+class Column(NamedTuple):
+    """A column to write. With ``is_list``, ``kind`` is that of its items."""
+
+    name: str
+    kind: str
+    precision: int = 0
+    scale: int = 0
+    is_list: bool = False
+
+
 class ParquetFile(Protocol):
     """A file that is open for reading. Its methods return columns, in which decimals, JSON and times are text."""
 
@@ -43,7 +53,7 @@ class _Package(Protocol):
 
     def opened(self, path: str) -> ParquetFile: ...
 
-    def write(self, spool: str, path: str, columns: Sequence[tuple[str, str, int]], longest: int) -> None: ...
+    def write(self, spool: str, path: str, columns: Sequence[Column], longest: int) -> None: ...
 
 
 def chosen_package() -> _Package:

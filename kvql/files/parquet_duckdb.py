@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import duckdb
 
-from kvql.files.parquet import Machine
+from kvql.files.parquet import Column, Machine
 from kvql.names import in_quotes
 
 ERRORS: Final = (duckdb.Error,)
@@ -32,11 +32,16 @@ Times are read as text, because Python has no infinite ones and none before the 
 """
 _COLUMNS: Final = {
     "integer": "BIGINT",
-    "decimal": "DECIMAL(38, {})",
+    "integer16": "SMALLINT",
+    "integer32": "INTEGER",
+    "decimal": "DECIMAL({0.precision}, {0.scale})",
     "float": "DOUBLE",
     "boolean": "BOOLEAN",
     "bytes": "BLOB",
     "timestamp": "TIMESTAMPTZ",
+    "local timestamp": "TIMESTAMP",
+    "date": "DATE",
+    "time": "TIME",
     "json": "JSON",
     "text": "VARCHAR",
 }
@@ -100,15 +105,18 @@ class _File:
 opened: Final = _File
 
 
-def write(spool: str, path: str, columns: Sequence[tuple[str, str, int]], longest: int) -> None:
-    """Write the rows of the JSON Lines file ``spool``, whose members ``c0``, ``c1`` … are texts. A column has a name,
-    a type, and the digits after the point. ``longest`` is the length of the longest line."""
-    items = [
-        (f"unhex(c{at}[3:-2])" if kind == "bytes" else f"c{at}::{_COLUMNS[kind].format(fraction)}")
-        + f" AS {in_quotes(name)}"
-        for at, (name, kind, fraction) in enumerate(columns)
-    ]
+def write(spool: str, path: str, columns: Sequence[Column], longest: int) -> None:
+    """Write the rows of the JSON Lines file ``spool``, whose members ``c0``, ``c1`` … are texts.
+    ``longest`` is the length of the longest line."""
+    items = [f"{_converted(f'c{at}', column)} AS {in_quotes(column.name)}" for at, column in enumerate(columns)]
     target, texts = os.path.abspath(path).replace("'", "''"), [f"c{at}: 'VARCHAR'" for at in range(len(columns))]
     source = f"read_json(?, format = 'newline_delimited', columns = {{{', '.join(texts)}}}, maximum_object_size = ?)"
     copy = f"COPY (SELECT {', '.join(items)} FROM {source}) TO '{target}' (FORMAT parquet)"
     _connect().execute(copy, [_exact(spool), max(1 << 20, 4 * longest)])
+
+
+def _converted(text: str, column: Column) -> str:
+    if column.kind == "bytes":
+        return f"unhex({text}[3:-2])"
+    kind = _COLUMNS[column.kind].format(column)
+    return f"{text}::JSON::{kind}[]" if column.is_list else f"{text}::{kind}"

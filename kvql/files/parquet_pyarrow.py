@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
+from datetime import date, time
 from itertools import accumulate, islice
 from typing import Any, Final
 
@@ -15,7 +17,7 @@ import pyarrow.json as pj
 import pyarrow.parquet as pq
 from pyarrow import types
 
-from kvql.files.parquet import Machine
+from kvql.files.parquet import Column, Machine
 from kvql.values import as_json
 
 if int(pa.__version__.partition(".")[0]) < 21:
@@ -41,10 +43,15 @@ _TYPES: Final = (
 """For the types of Arrow: the type in KVQL."""
 _COLUMNS: Final = {
     "integer": pa.int64(),
+    "integer16": pa.int16(),
+    "integer32": pa.int32(),
     "float": pa.float64(),
     "boolean": pa.bool_(),
     "bytes": pa.binary(),
     "timestamp": pa.timestamp("us", "UTC"),
+    "local timestamp": pa.timestamp("us"),
+    "date": pa.date32(),
+    "time": pa.time64("us"),
     "json": _JSON,
     "text": pa.string(),
 }
@@ -177,9 +184,9 @@ def _escaped(value: bytes) -> str:
     return re.sub(rb"[^ !#-&(-\[\]-~]", lambda match: b"\\x%02X" % ord(match[0]), value).decode()
 
 
-def write(spool: str, path: str, columns: Sequence[tuple[str, str, int]], longest: int) -> None:
+def write(spool: str, path: str, columns: Sequence[Column], longest: int) -> None:
     """Do the same as ``parquet_duckdb.write``."""
-    schema = pa.schema([(name, _COLUMNS.get(kind, pa.decimal128(38, digits))) for name, kind, digits in columns])
+    schema = pa.schema([(column.name, _type_of(column)) for column in columns])
     texts = pj.ParseOptions(explicit_schema=pa.schema([(f"c{at}", pa.string()) for at in range(len(columns))]))
     with open(spool, "rb") as file, pq.ParquetWriter(os.path.abspath(path), schema) as writer:
         while lines := file.readlines(_GROUP_BYTES):
@@ -189,7 +196,25 @@ def write(spool: str, path: str, columns: Sequence[tuple[str, str, int]], longes
             writer.write_table(pa.table(list(map(_converted, given, schema.types)), schema=schema))
 
 
+def _type_of(column: Column) -> Any:
+    kind = pa.decimal128(column.precision, column.scale) if column.kind == "decimal" else _COLUMNS[column.kind]
+    return pa.list_(kind) if column.is_list else kind
+
+
 def _converted(texts: Any, kind: Any) -> Any:
+    if types.is_list(kind):
+        lists = [text and json.loads(text) for text in texts.to_pylist()]
+        return (
+            pa.array(lists, pa.list_(pa.string())).cast(kind)
+            if kind.value_type == pa.date32()
+            else pa.array(lists, kind)
+        )
+    if types.is_time(kind):
+        return pa.array([text and time.fromisoformat(text) for text in texts.to_pylist()], kind)
+    if types.is_date(kind):
+        return pa.array([text and _day_number(text) for text in texts.to_pylist()], pa.int32()).cast(kind)
+    if types.is_timestamp(kind) and kind.tz is None:
+        return _converted(texts, _COLUMNS["timestamp"]).cast(kind)
     if kind == pa.binary():
         return pa.array([text and bytes.fromhex(text[2:-1]) for text in texts.to_pylist()], kind)
     if types.is_timestamp(kind) and pc.any(pc.ends_with(texts, pattern="infinity")).as_py():
@@ -198,3 +223,10 @@ def _converted(texts: Any, kind: Any) -> Any:
         numbers = map(_INFINITIES.get, cells, finite.cast(pa.int64()).to_pylist())
         return pa.array(numbers, pa.int64()).cast(kind)
     return texts.cast(kind)
+
+
+def _day_number(text: str) -> int:
+    """Return the days since 1970. The infinities get the numbers that DuckDB has for them."""
+    if text in _INFINITIES:
+        return 2**31 - 1 if text == "infinity" else 1 - 2**31
+    return (date.fromisoformat(text[:10]) - date(1970, 1, 1)).days

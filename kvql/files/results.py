@@ -8,7 +8,8 @@ from typing import Final, TextIO
 from kvql.files import formats
 from kvql.files.options import Options
 from kvql.files.writers import Row, delimited, objects
-from kvql.result import Notice
+from kvql.result import Notice, ResultColumn
+from kvql.values import dates
 
 DIALECTS: Final = {formats.CSV: delimited.CSV, formats.TSV: delimited.QUOTED_TSV}
 OPTIONS: Final = {
@@ -20,16 +21,33 @@ BINARY: Final = (formats.PARQUET, formats.XLSX)
 UNESCAPED: Final = "IMPORT removes it; to write none, add WITH (escape_formulas = false)"
 
 
-def write(path: str, form: str, chosen: Options, names: Sequence[str], rows: Iterable[Row]) -> list[Notice]:
-    """Write rows in any format but kvql, and return the notices about them."""
+def write(
+    path: str,
+    form: str,
+    chosen: Options,
+    columns: Sequence[ResultColumn],
+    rows: Iterable[Row],
+    *,
+    declared_types: bool = False,
+) -> list[Notice]:
+    """Write rows in any format but kvql, and return the notices about them.
+
+    With ``declared_types``, the formats of text have dates without their midnights. The others always have.
+    """
+    names = [column.name for column in columns]
+    declared = [column.declared for column in columns]
     if form == formats.XLSX:
         from kvql.files.writers import workbook
 
-        return workbook.write(path, names, rows, chosen.sheet, header=chosen.header is not False)
+        return workbook.write(
+            path, names, dates.as_dates(declared, rows), chosen.sheet, header=chosen.header is not False
+        )
     if form == formats.PARQUET:
         from kvql.files.writers import parquet
 
-        return parquet.write(path, list(_different(names)), rows)
+        return parquet.write(path, list(_different(names)), columns, rows)
+    if declared_types:
+        rows = dates.as_texts(declared, rows)
     with text_file(path) as file:
         if form not in DIALECTS:
             objects.write(names, rows, file.write, lines=form == formats.JSONL)

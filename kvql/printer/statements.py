@@ -9,6 +9,7 @@ from kvql.ast import Expression, Name, Operand
 from kvql.printer import definitions, queries
 from kvql.printer.expressions import expression, json
 from kvql.printer.words import name, namespace, operand, path, short_value, word
+from kvql.values import quote
 
 
 def statement(node: ast.Statement) -> str:
@@ -222,6 +223,8 @@ def _session(node: ast.Session | ast.Import) -> str:
         case ast.Watch(namespace=target, where=where, from_revision=revision):
             text = "WATCH" + ("" if target is None else f" {namespace(target)}") + _clause("WHERE", where)
             return text + (" WITH INITIAL" if node.with_initial else "") + _clause("FROM REVISION", revision)
+        case ast.Export(path=path, namespace=ast.Name() as table, is_copy=True):
+            return f"COPY {namespace(table)} TO {operand(path)}{_copy_options(node)}"
         case ast.Export(path=path, namespace=target, where=where, format=form):
             text = "EXPORT" + ("" if target is None else f" {namespace(target)}") + _clause("WHERE", where)
             text += "" if node.query is None else f" ({queries.select(node.query)})"
@@ -243,6 +246,18 @@ def _format(node: Name | None) -> str:
 
 
 # ── namespaces, users, rights ─────────────────────────────────────────────────────────────────────────────────────
+
+
+def _copy_options(node: ast.Export) -> str:
+    parts = [f"FORMAT {quote(node.format.text)}"] if node.format else []
+    for option in node.options:
+        is_on = option.value == ast.Literal(True)
+        parts.append(option.name.text if is_on else f"{option.name.text} = {_copy_value(option.value)}")
+    return f" ({', '.join(parts)})" if parts else ""
+
+
+def _copy_value(node: Expression) -> str:
+    return node.parts[0] if isinstance(node, ast.Column) else expression(node)
 
 
 def _options(nodes: tuple[ast.Option, ...]) -> str:

@@ -10,7 +10,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
-from kvql.codec import TYPE_OF_CODE, decode_changes, decode_error, decode_notices, decode_rows
+from kvql.codec import decode_changes, decode_error, decode_header, decode_notices, decode_rows
 from kvql.commands import COMMANDS
 from kvql.errors import Error
 from kvql.result import Result, ResultColumn
@@ -253,5 +253,4 @@ def columns_of(header: pb.RowsHeader) -> tuple[ResultColumn, ...]:
 
 @functools.lru_cache(64)
 def _columns_of(encoded: bytes) -> tuple[ResultColumn, ...]:
-    header = pb.RowsHeader.FromString(encoded)
-    return tuple(map(ResultColumn, header.names, map(TYPE_OF_CODE.get, header.types)))
+    return decode_header(pb.RowsHeader.FromString(encoded))

@@ -3795,19 +3795,27 @@ class RowsHeader(_message.Message):
 
     NAMES_FIELD_NUMBER: _builtins.int
     TYPES_FIELD_NUMBER: _builtins.int
+    DECLARED_FIELD_NUMBER: _builtins.int
     types: _builtins.bytes
     """The ValueType of each column: TRUE for BOOLEAN, NULL if the rows may have different types."""
     @_builtins.property
     def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def declared(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The type of SQL that each column was declared with or cast to, as PostgreSQL prints it: `date`, `numeric(8,2)`. It is
+        an empty text for other columns. The list is empty if no column has one, and with older servers.
+        """
+
     def __init__(
         self,
         *,
         names: _abc.Iterable[_builtins.str] | None = ...,
         types: _builtins.bytes = ...,
+        declared: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names", "types", b"types"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["declared", b"declared", "names", b"names", "types", b"types"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -81,6 +81,7 @@ class Arguments:
     form: str | None = None
     no_header: bool = False
     escape_formulas: bool = False
+    declared_types: bool = False
     set: list[str] = field(default_factory=list)
     limit: list[str] = field(default_factory=list)
     carry_on: bool = False
@@ -195,6 +196,7 @@ def _statements(parser: _Parser) -> None:
     )
     add("--no-header", action="store_true", help="omit the names of the columns (table, csv, tsv)")
     add("--escape-formulas", action="store_true", help="keep spreadsheets from running texts (csv, tsv)")
+    add("--declared-types", action="store_true", help="write dates without midnight in all formats and exports")
     add("--set", action="append", metavar="NAME=VALUE", help="set the parameter :NAME; may be repeated")
     add("--read-only", action="store_true", help="open the folder TARGET without changing any file")
     add("--continue", dest="carry_on", action="store_true", help="continue after errors")

@@ -193,7 +193,7 @@ def _execute(connection: Any, text: str, parameters: dict[str, Any] | None) -> B
             block.rows, block.errors = out.getvalue(), notices.getvalue()
             return block
         cursor = connection.execute(text, parameters)
-        columns = None if cursor.description is None else tuple(ResultColumn(d[0]) for d in cursor.description)
+        columns = cursor.columns
         rows = () if columns is None else map(_as_stored, cursor)
         result = Result(columns=columns, rows=rows, row_count=cursor.rowcount, notices=cursor.notices)
         if cursor._result is not None:  # the shell shows the number of commits, which a cursor does not

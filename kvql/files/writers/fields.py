@@ -48,12 +48,18 @@ def column_of(field: str) -> str:
 
 
 class TableWriter:
-    """Writes the pairs of one export. With ``escapes``, it counts in ``formulas`` the texts that it escapes."""
+    """Writes the pairs of one export. With ``escapes``, it counts in ``formulas`` the texts that it escapes.
 
-    def __init__(self, file: TextIO, dialect: Dialect, *, escapes: bool, may_flatten: bool) -> None:
+    A file without rows gets the ``declared`` columns.
+    """
+
+    def __init__(
+        self, file: TextIO, dialect: Dialect, declared: Iterable[str], *, escapes: bool, may_flatten: bool
+    ) -> None:
         self.formulas = Formulas(escapes=True)
         self._file, self._writer = file, Writer(dialect, self.formulas if escapes else None)
         self._fields: dict[str, None] = {}
+        self._declared = tuple(declared)
         self._objects = self._others = 0
         self._may_flatten = may_flatten
         self._decode_alike: Callable[[str], list[Any]] | None = None
@@ -82,6 +88,8 @@ class TableWriter:
     # ── finding the columns ───────────────────────────────────────────────────────────────────────────────────────
 
     def _layout(self) -> _Layout:
+        if self._may_flatten and self._declared and not (self._objects or self._others):
+            return _Layout(False, self._declared)
         has_columns = self._may_flatten and self._fields and self._objects > self._others
         return _Layout(self._others > 0, tuple(self._fields)) if has_columns else _Layout()
 

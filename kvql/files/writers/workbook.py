@@ -10,7 +10,7 @@ import math
 import re
 import zipfile
 from collections.abc import Iterable, Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from itertools import chain
 from typing import Any, Final
@@ -35,10 +35,12 @@ _RELATION: Final = f"{_SCHEMAS}/officeDocument/2006/relationships"
 _TYPE: Final = "application/vnd.openxmlformats-officedocument.spreadsheetml"
 _PARTS: Final = {"workbook": "sheet.main", "worksheets/sheet1": "worksheet", "styles": "styles"}
 _STYLES: Final = (
-    f'<styleSheet {_MAIN}><numFmts count="1"><numFmt numFmtId="164" formatCode="yyyy-mm-dd hh:mm:ss"/></numFmts>'
+    f'<styleSheet {_MAIN}><numFmts count="2"><numFmt numFmtId="164" formatCode="yyyy-mm-dd hh:mm:ss"/>'
+    '<numFmt numFmtId="165" formatCode="yyyy-mm-dd"/></numFmts>'
     '<fonts count="1"><font><sz val="11"/></font></fonts><fills count="2"><fill><patternFill patternType="none"/>'
     '</fill><fill><patternFill patternType="gray125"/></fill></fills><borders count="1"><border/></borders>'
-    '<cellStyleXfs count="1"><xf/></cellStyleXfs><cellXfs count="2"><xf/><xf numFmtId="164" applyNumberFormat="1"/>'
+    '<cellStyleXfs count="1"><xf/></cellStyleXfs><cellXfs count="3"><xf/><xf numFmtId="164" applyNumberFormat="1"/>'
+    '<xf numFmtId="165" applyNumberFormat="1"/>'
     '</cellXfs><cellStyles count="1"><cellStyle name="Normal" xfId="0" builtinId="0"/></cellStyles></styleSheet>'
 )
 
@@ -95,14 +97,16 @@ def _cell(value: Any) -> str | None:
     if kind is Decimal:
         # a quotient has more digits, and is rounded as a spreadsheet would round its own
         return f"><v>{value:f}</v>" if not value or -300 < value.adjusted() < _DIGITS else None
+    if kind is date and value >= _FIRST_DAY.date():
+        return f' s="2"><v>{(value - _DAY_0.date()).days}</v>'
     if kind is datetime and value >= _FIRST_DAY and not value.microsecond % 1000:
         return f' s="1"><v>{(value - _DAY_0) / timedelta(days=1)!r}</v>'
     return None
 
 
 def _text(value: Any, column: str, changed: dict[str, None]) -> str:
-    text = value if type(value) is str else display(value)
-    if type(value) in (int, float, Decimal, datetime):
+    text = str(value) if type(value) in (str, date) else display(value)
+    if type(value) in (int, float, Decimal, date, datetime):
         changed[column] = None
     if len(text) > _LENGTH_MAX // 2 and len(text.encode("utf-16-le")) > 2 * _LENGTH_MAX:
         raise _too_large(f"a cell has at most {_LENGTH_MAX:,} characters, but one of {short(quoted(column))} has more")

@@ -206,7 +206,7 @@ def revoke(
 def copy(source: Name | ast.Select, path: ast.Operand, options: tuple[ast.Option, ...], *, span: Span) -> ast.Export:
     form, options = without_format(options)
     if isinstance(source, Name):
-        return ast.Export(path, source, None, form, options, span=span)
+        return ast.Export(path, source, None, form, options, is_copy=True, span=span)
     return ast.Export(path, None, None, form, options, source, span=span)
 
 

@@ -30,19 +30,19 @@ import msgspec
 from kvql import errors
 from kvql.changes import summed
 from kvql.codec import (
-    CODE_OF_TYPE,
-    TYPE_OF_CODE,
     decode_changes,
     decode_error,
+    decode_header,
     decode_notices,
     decode_rows,
     encode_changes,
     encode_error,
+    encode_header,
     encode_notices,
     encode_rows,
 )
 from kvql.errors import Error
-from kvql.result import Result, ResultColumn
+from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Put
 from kvql_server.engines.management import ManagedEngine
@@ -223,8 +223,7 @@ class Key:
         reply = pb.Response()
         if result.columns is not None:
             assert isinstance(result.rows, list)
-            reply.rows_header.names.extend(column.name for column in result.columns)
-            reply.rows_header.types = bytes(CODE_OF_TYPE[column.type] for column in result.columns)
+            reply.rows_header.CopyFrom(encode_header(result.columns))
             rows = encode_rows(result.rows, len(result.columns))
             if rows.ByteSize() <= self._bytes_max:
                 reply.rows.CopyFrom(rows)
@@ -345,10 +344,7 @@ def _result(state: _State, revision: int) -> Result:
                 "large to be stored with the key",
                 hint="read the data again",
             )
-        header = response.rows_header
-        result.columns = tuple(
-            ResultColumn(name, TYPE_OF_CODE.get(code)) for name, code in zip(header.names, header.types, strict=True)
-        )
+        result.columns = decode_header(response.rows_header)
         result.rows = decode_rows(response.rows)
     result.notices = decode_notices(response.done.notices)
     result.failed = response.done.failed

@@ -13,7 +13,7 @@ from kvql_shell.display.output import Escaped, Output
 from kvql_shell.display.pager import Pager, default_pager
 from kvql_shell.display.results import Recent, footer, screen_columns
 from kvql_shell.exits import Misuse
-from kvql_shell.render import PEOPLE, Format, screen, write_rows
+from kvql_shell.render import PEOPLE, Format, Row, screen, write_rows
 from kvql_shell.render.excerpt import Excerpt, write_whole
 
 
@@ -44,12 +44,22 @@ def last(output: Output, argument: str, file_to_write: Callable[[str], str]) -> 
         saved = result_file.opened(path, output)
         try:
             with saved.out:
-                write_rows(form, *columns_of(recent.names, recent.kept, form), saved.out, saved.style, recent.foot)
+                write_rows(
+                    form,
+                    *columns_of(recent.names, _rows(recent, form, output), form),
+                    saved.out,
+                    saved.style,
+                    recent.foot,
+                )
         except OSError as e:
             raise Misuse(f"{path}: {e.strerror}") from None
         output.out.write(f"{counted(recent.count, 'row')} written to {screen.safe(path)}\n")
         if (formulas := saved.style.formulas) is not None and formulas.count:
             output.notice(formulas.notice())
+
+
+def _rows(recent: Recent, form: Format, output: Output) -> list[Row]:
+    return list(output.shown(recent.declared, recent.kept, form))
 
 
 def _show(recent: Recent, form: Format, output: Output) -> None:
@@ -58,11 +68,11 @@ def _show(recent: Recent, form: Format, output: Output) -> None:
     try:
         with Pager(output.out, command) as pager:
             if columns and form in PEOPLE:
-                write_whole(form, recent.names, recent.kept, pager.write, output.style, columns)
+                write_whole(form, recent.names, _rows(recent, form, output), pager.write, output.style, columns)
                 pager.write(footer(recent, Excerpt("", len(recent.kept)), columns, hints=False))
             else:
                 out = cast(TextIO, Escaped(cast(TextIO, pager)) if columns else pager)
-                names, rows = columns_of(recent.names, recent.kept, form)
+                names, rows = columns_of(recent.names, _rows(recent, form, output), form)
                 write_rows(form, names, rows, out, output.style, recent.foot)
     except KeyboardInterrupt:  # there is no pager, and the user has seen enough
         output.out.write("\n")

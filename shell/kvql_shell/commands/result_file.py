@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+from dataclasses import replace
 from importlib import import_module
 from pathlib import PurePath
 from typing import IO, Any, Final
@@ -43,7 +44,9 @@ def opened(path: str, output: Output, *, stays_open: bool = False) -> Output:
         raise Misuse(f"{path}: {e.strerror}") from None
     out = io.TextIOWrapper(file, encoding="utf-8", errors="backslashreplace", newline="")
     form, style = format_of(path) or output.form, Style(header=output.style.header, formulas=Formulas(escapes=True))
-    return Output(out, output.err, form, style, output.color_errors, output.messages, terminal=output)
+    return replace(
+        output, out=out, form=form, style=style, pager=None, results=None, terminal=output, has_told_formulas=False
+    )
 
 
 class _Packed(io.BufferedIOBase):

@@ -17,7 +17,7 @@ from kvql.result import Notice, Result
 from kvql.span import Position
 from kvql.values.texts import shorten
 from kvql.visible import safe_data
-from kvql_shell.render import PEOPLE, Format, Style, screen, write_rows
+from kvql_shell.render import PEOPLE, Format, Row, Style, screen, write_rows
 from kvql_shell.render.messages import changes, footer, message
 
 if TYPE_CHECKING:
@@ -54,6 +54,8 @@ class Output:
     terminal: Output | None = None
     """Gets the messages if ``out`` is a file that the command ``\\o`` has opened."""
     has_told_formulas: bool = False
+    declared_types: bool = False
+    """Whether the formats for programs show dates as those for people do."""
 
     @classmethod
     def standard(
@@ -82,6 +84,14 @@ class Output:
         out = out or self.out
         return cast(TextIO, Escaped(out) if self.form not in PEOPLE and self.out.isatty() else out)
 
+    def shown(self, declared: Sequence[str], rows: Iterable[Row], form: Format) -> Iterable[Row]:
+        """Return rows as a format shows them. ``declared`` has the declared type of each column."""
+        if not any(declared) or not (self.declared_types or form in PEOPLE):
+            return rows
+        from kvql.values.dates import as_texts
+
+        return as_texts(declared, rows)
+
     def refusal(self, statement: ast.Statement) -> Error | None:
         """Return an error if the output format cannot show the result of ``statement``. Call this before it runs."""
         if self.form not in (Format.JSON, Format.JSONL):
@@ -106,18 +116,21 @@ class Output:
         documents = Documents()
         if result.columns is not None:
             names = [column.name for column in result.columns]
+            declared = [column.declared for column in result.columns]
             rows, foot = watch(result.rows), footer(statement)
             if self.results is not None:
                 stops = may_stop and isinstance(statement, _QUERIES)
-                self.results.show(self, names, rows, foot, may_stop=stops)
+                self.results.show(self, names, rows, foot, may_stop=stops, declared=declared)
                 if stops and (close := getattr(result.rows, "close", None)):
                     close()
             elif self.pager:
                 from kvql_shell.display.pager import Pager
 
                 with Pager(self.out, self.pager) as pager:
+                    rows = self.shown(declared, rows, self.form)
                     write_rows(self.form, names, rows, self.stream(pager), self.style, foot)
             else:
+                rows = self.shown(declared, rows, self.form)
                 if self.form is Format.CSV and isinstance(statement, _QUERIES):
                     rows = documents.watch(names, rows)
                 count = write_rows(self.form, names, rows, self.stream(), self.style, foot)

@@ -40,8 +40,9 @@ class Recent:
     ``foot`` is the text of the last line, with ``{rows}`` for the number of rows.
     """
 
-    def __init__(self, names: Sequence[str], foot: str, rows: Iterable[Row]) -> None:
+    def __init__(self, names: Sequence[str], foot: str, rows: Iterable[Row], declared: Sequence[str] = ()) -> None:
         self.names = names
+        self.declared = declared
         self.foot = foot
         self.kept: list[Row] = []
         self.count = 0
@@ -80,7 +81,16 @@ class Results:
     def __init__(self) -> None:
         self.recent: Recent | None = None
 
-    def show(self, output: Output, names: Sequence[str], rows: Iterable[Row], foot: str, *, may_stop: bool) -> None:
+    def show(
+        self,
+        output: Output,
+        names: Sequence[str],
+        rows: Iterable[Row],
+        foot: str,
+        *,
+        may_stop: bool,
+        declared: Sequence[str] = (),
+    ) -> None:
         """Write the part of a result that fits on the screen, or open the pager that the user has configured.
 
         Read all rows, to count them. But if ``may_stop`` is true, read no more than can be kept.
@@ -88,20 +98,21 @@ class Results:
         from kvql_shell.display.pager import Pager
         from kvql_shell.render.excerpt import ROWS_MAX, Excerpt, excerpt, write_whole
 
-        recent = self.recent = Recent(names, foot, rows)
+        recent = self.recent = Recent(names, foot, rows, declared)
+        rows = output.shown(declared, recent, output.form)
         columns = screen_columns(output.out)
         if columns is None or output.form not in PEOPLE:
             with Pager(output.out, output.pager) as pager:
-                write_rows(output.form, names, recent, output.stream(pager), output.style, foot)
+                write_rows(output.form, names, rows, output.stream(pager), output.style, foot)
             return
         if output.pager:
             with Pager(output.out, output.pager) as pager:
-                write_whole(output.form, names, recent, pager.write, output.style, columns)
+                write_whole(output.form, names, rows, pager.write, output.style, columns)
                 pager.write(footer(recent, Excerpt("", recent.count), columns))
             _read_rest(recent, may_stop)
             return
         rows_max = min(ROWS_MAX, max((screen_size(output.out) or USUAL_SIZE).lines - _OTHER_LINES, _ROWS_MIN))
-        shown = excerpt(output.form, names, list(islice(recent, rows_max)), output.style, columns)
+        shown = excerpt(output.form, names, list(islice(rows, rows_max)), output.style, columns)
         output.out.write(shown.text)
         output.out.flush()
         _read_rest(recent, may_stop)

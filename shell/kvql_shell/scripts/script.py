@@ -137,16 +137,17 @@ class Runner:
         run = self._pipelined if text.pipelined else self._one_by_one
         text.reading.may_be_dump &= text.name is not None
         text.reading.merges = not self.carry_on
-        before = self.client._follow(KVQL)
+        before = self.client.dialect
+        self.client.dialect = KVQL
         try:
             run(text, Positions(text.chunks, text.first), interrupt)
         finally:
-            self.client._follow(before)
+            self.client.dialect = before
 
     def _of_dump(self, statement: ast.Statement, source: str, text: Text, positions: Positions, start: int) -> bool:
         """Carry out a change of the rules, or say that a statement is left out. Return False for all others."""
         if isinstance(statement, ast.UseRules):
-            self.client._follow(POSTGRES if statement.name == "postgres" else KVQL)
+            self.client.dialect = POSTGRES if statement.name == "postgres" else KVQL
         elif isinstance(statement, ast.Skipped):
             self.progress.clear()
             where = f"{text.name}:{positions.at(start).line}: " if text.name else ""

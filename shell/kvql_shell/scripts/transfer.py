@@ -43,6 +43,7 @@ def watched(client: Client, output: Output, interrupt: Interrupt) -> Iterator[Ho
 @contextmanager
 def _host(runner: Runner, text: Text, interrupt: Interrupt) -> Iterator[Host]:
     runner.progress.clear()
+    runner.client.declared_types = runner.output.declared_types
 
     def ask(question: str) -> bool:
         with interrupt.lifted():

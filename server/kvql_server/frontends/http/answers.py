@@ -20,6 +20,7 @@ from kvql.errors import Error
 from kvql.files.writers import delimited
 from kvql.result import Result, ResultColumn
 from kvql.values import as_json
+from kvql.values.dates import as_texts
 from kvql_server.executor import Pages, Work
 from kvql_server.frontends.http import values
 from kvql_server.frontends.http.listener import Connection
@@ -88,8 +89,16 @@ class Answer:
     """Whether the content itself shows that the answer is whole."""
 
     def __init__(
-        self, send: Send, caller: Caller, request: Request, *, is_exact: bool, tells_changes: bool = False
+        self,
+        send: Send,
+        caller: Caller,
+        request: Request,
+        *,
+        is_exact: bool,
+        tells_changes: bool = False,
+        declared_types: bool = False,
     ) -> None:
+        self._declared_types = declared_types
         self._tells_changes = tells_changes
         self._send, self._caller, self._is_exact = send, caller, is_exact
         self._connection, scope = Connection.of(request), request.scope
@@ -140,9 +149,10 @@ class Results(Answer):
             await self._write(self._head(result.columns))
             self._results += 1
             if result.columns is not None:
+                declared = [column.declared for column in result.columns] if self._declared_types else []
                 async for page in pages_of(result):
                     async for rows in _pieces(page, self._caller.work):
-                        await self._write(self._rows(rows, is_first=not count))
+                        await self._write(self._rows(list(as_texts(declared, rows)), is_first=not count))
                         count += len(rows)
         finally:
             if isinstance(result.rows, Pages):

@@ -18,6 +18,7 @@ import msgspec
 from kvql import ast, errors
 from kvql.codec import decode_error, decode_notices, decode_rows, encode_error, encode_notices, encode_rows
 from kvql.compiler import Given, compile_statement
+from kvql.dialects import KVQL
 from kvql.errors import Error
 from kvql.files.host import Folder, Host, Session
 from kvql.files.importing import import_file
@@ -58,7 +59,8 @@ def _send(kind: int, message: bytes) -> None:
 class _Session(Session):
     """A session whose statements the parent process carries out."""
 
-    tells_expiry = exports = False
+    tells_expiry = exports = declared_types = False
+    dialect = KVQL
     foreign = None
     transaction_state = "none"
 
@@ -74,6 +76,7 @@ class _Session(Session):
     ) -> Result:
         request = compile_statement(parse(statement)[0] if isinstance(statement, str) else statement, parameters)
         request.namespace = self.namespace
+        request.postgres = self.dialect.postgres
         _send(REQUEST, request.SerializeToString())
         response = pb.Response.FromString(_receive())
         if isinstance(statement, ast.Begin | ast.Commit | ast.Rollback):

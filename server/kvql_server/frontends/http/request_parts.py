@@ -51,6 +51,7 @@ class Query(msgspec.Struct, forbid_unknown_fields=True):
     format: Literal["json", "ndjson", "csv"] | None = None
     timeout_ms: Annotated[int, msgspec.Meta(ge=0, lt=2**32)] = 0
     changes: bool = False
+    declared_types: bool = False
 
     def request(self) -> pb.Request:
         request = pb.Request(namespace=self.namespace or "", text=pb.TextCommand(text=self.query))

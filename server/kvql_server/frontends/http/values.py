@@ -16,6 +16,7 @@ import msgspec
 
 from kvql import errors
 from kvql.values import Json, as_json, display, from_python, interval_of, to_interval_micros, type_of
+from kvql.values.dates import DateText
 from kvql.values.texts import shorten
 from kvql.values.times import timestamp_or_infinity
 
@@ -40,6 +41,8 @@ def exact(value: Any) -> str:
         return encode_basestring(value)
     if kind is Json:
         return f'{{"$json":{encode_basestring(value.text)}}}'
+    if kind is DateText:
+        return f'{{"$timestamp":"{value}"}}'
     if value is None or kind is bool or (kind is int and -_SAFE < value < _SAFE):
         return as_json(value)
     text = (

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
-from kvql.codec import CODE_OF_TYPE, encode_changes, encode_error, encode_notices, encode_rows
+from kvql.codec import encode_changes, encode_error, encode_header, encode_notices, encode_rows
 from kvql.errors import Error
 from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
@@ -31,18 +31,18 @@ LARGE_BYTES: Final = 65_536
 COPIES: Final = 3
 """The number of copies of an answer in memory while it is sent: the message, its encoded bytes, and the buffers of
 gRPC."""
-_headers: dict[tuple[ResultColumn, ...], pb.RowsHeader] = {}
+_headers: dict[tuple[object, ...], pb.RowsHeader] = {}
 
 
 def header(columns: tuple[ResultColumn, ...]) -> pb.RowsHeader:
     """Return the message with the names and types of the columns. Up to 64 such messages are kept in memory and used
     again, because most results have the same columns."""
-    found = _headers.get(columns)
+    key = columns, *[column.declared for column in columns]
+    found = _headers.get(key)
     if found is None:
-        types = bytes([CODE_OF_TYPE[column.type] for column in columns])
-        found = pb.RowsHeader(names=[column.name for column in columns], types=types)
+        found = encode_header(columns)
         if len(_headers) < 64:
-            _headers[columns] = found
+            _headers[key] = found
     return found
 
 

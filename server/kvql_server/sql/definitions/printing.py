@@ -17,6 +17,7 @@ from kvql.errors import Error
 from kvql.names import KEY, VALUE, part, quoted
 from kvql.parser import parse
 from kvql.printer import unparse, words
+from kvql.printer.expressions import type_text
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import literal
 from kvql.values.sql_types import SqlType, named
@@ -46,6 +47,11 @@ def dialect_of_view(view: View) -> Dialect:
     return dialect_of(pb.Request.FromString(b64decode(view.query)))
 
 
+def spelt_type(field: Field) -> str:
+    """Return the type of a column with the name that its declaration has used."""
+    return type_text(ast.TypeName(field.type, field.arguments))
+
+
 class Printer:
     """Prints the definitions of one namespace. If a text may have another meaning for the reader, a comment in it
     says so, and ``doubts`` gets the same sentence."""
@@ -73,11 +79,7 @@ class Printer:
     # ── columns ───────────────────────────────────────────────────────────────────────────────────────────────
 
     def type(self, field: Field) -> str:
-        if self.reader.is_standard:
-            return named(field.type, field.arguments).written
-        name, array, _ = field.type.partition("[]")
-        arguments = f"({', '.join(map(str, field.arguments))})" if field.arguments else ""
-        return name + arguments + array
+        return named(field.type, field.arguments).written if self.reader.is_standard else spelt_type(field)
 
     def default(self, field: Field) -> str | None:
         """Return the default of a column, or the expression of a generated one."""

@@ -19,7 +19,7 @@ from kvql.values import Type, display, from_micros, sql_types, timestamp_text
 from kvql_server.catalog.records import ON_NULL, Field, Index, Namespace, Sequence
 from kvql_server.request.context import Call
 from kvql_server.sql.definitions.creation import Creation, sequence_options
-from kvql_server.sql.definitions.printing import Printer, dialect_of_view
+from kvql_server.sql.definitions.printing import Printer, dialect_of_view, spelt_type
 from kvql_server.sql.history import retention
 from kvql_server.statements.admin import sample
 from kvql_server.statements.admin.tables import constraints, sequences
@@ -63,9 +63,10 @@ async def describe(transaction: Transaction, call: Call) -> Result:
     command = call.request.describe
     name = call.namespace(command.namespace)
     record = await call.access.existing(transaction, call.principal, name)
-    printer, tables = Printer(name, record, call.dialect), await _tables(transaction, call, record)
+    printer = Printer(name, record, KVQL if command.as_declared else call.dialect)
+    tables = await _tables(transaction, call, record)
     rows: list[Row] = [("owner", None, record.owner)]
-    rows += [("field", one.name, printer.type(one) + " NOT NULL" * one.not_null) for one in record.fields]
+    rows += [("field", one.name, spelt_type(one) + " NOT NULL" * one.not_null) for one in record.fields]
     rows += [("default", one.name, printer.default(one) or "") for one in record.fields if one.default]
     if record.view is not None:
         rows.append(("view", None, printer.view(tables)))

@@ -98,7 +98,7 @@ def views_of(planner: Planner, call: Call) -> list[tuple[str, Namespace]]:
 
 
 def columns_of(plan: Plan) -> tuple[ResultColumn, ...]:
-    return tuple([ResultColumn(name, slot.type.only) for name, slot in zip(plan.names, plan.slots, strict=True)])
+    return tuple([slot.type.column(name) for name, slot in zip(plan.names, plan.slots, strict=True)])
 
 
 class Last(list[tuple[Any, ...]]):

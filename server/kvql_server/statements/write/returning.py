@@ -76,7 +76,7 @@ class Returning:
         if call.request.tell_expiry and expiry.is_missing(names):
             items.append(self.builder.program(encoding.column(expiry.PARTS), base))
             names.append(expiry.COLUMN.name)
-        self.columns = tuple(ResultColumn(n, i.type.only) for n, i in zip(names, items, strict=True))
+        self.columns = tuple(i.type.column(n) for n, i in zip(names, items, strict=True))
         self.row = cells(self.builder, items)
         if record.keyed and record.primary_key and "key" in self.builder.columns and not self.builder.given:
             from kvql_server.sql.reading.row_keys import key_of

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from enum import IntEnum, auto
 from typing import Final
 
+from kvql.result import ResultColumn, column_of
 from kvql.values import Type
 from kvql.values.sql_types import BY_OID, OF_STORED, SQL_TYPES, SqlType
 from kvql_server.sql.expressions.library.types import class_of
@@ -82,6 +83,11 @@ class OperandType:
             return SQL_TYPES["date" if self.origin is Origin.DATE else "timestamp"]
         is_number = bool(stored) and stored - FRACTIONS <= {Type.INTEGER}
         return OF_STORED[max(stored)] if len(stored) == 1 or is_number else None
+
+    def column(self, name: str) -> ResultColumn:
+        """Return the column of a result that has this type."""
+        sql = self.sql if self.origin is Origin.DATE else self.declared
+        return column_of(name, self.only, "" if sql is None or sql.stored is Type.NULL else sql.written)
 
     @property
     def is_as_json(self) -> bool:

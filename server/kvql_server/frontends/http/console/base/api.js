@@ -143,6 +143,7 @@ export async function query(text, { params, namespace, signal, onRows, most = RO
     values: "exact",
     format: "ndjson",
     changes: true,
+    declared_types: true,
   });
   const results = [];
   let open = null;
