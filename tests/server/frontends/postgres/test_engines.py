@@ -8,6 +8,7 @@ import pytest
 
 from tests.cluster.members import EtcdCluster
 from tests.cluster.test_takeover import Pair
+from tests.server.frontends.postgres import test_json_values
 from tests.server.frontends.postgres.port import POSTGRES, connect
 from tests.server.frontends.postgres.test_statements import ENDLESS, fails, firsts, load
 from tests.servers import TwoServers, wait_until
@@ -32,6 +33,14 @@ def count_together(one, other):
     assert firsts(one, "SELECT n FROM t") == [30] and len(firsts(one, "FETCH feed")) == 1
 
 
+def keep_json(one, other):
+    test_json_values.fill(one)
+    one.execute("UPDATE docs SET note = 'x'")
+    assert test_json_values.stored(other) == test_json_values.TEXTS
+    with fails("23505"):
+        other.execute("INSERT INTO docs VALUES (20, 'null')")
+
+
 def test_a_server_that_stands_by_forwards_and_takes_over(tmp_path):
     def answers():
         with contextlib.suppress(psycopg.OperationalError), connect(pair.other) as con:
@@ -42,6 +51,7 @@ def test_a_server_that_stands_by_forwards_and_takes_over(tmp_path):
         stack.callback((pair := Pair(etcd, tmp_path, *POSTGRES)).stop)
         with connect(pair.other) as one, connect(pair.other, sslmode="disable") as other:
             count_together(one, other)
+            keep_json(one, other)
         pair.leader.kill()
         wait_until(answers)
 
@@ -51,6 +61,7 @@ def test_two_servers_on_mongodb(mongodb, tmp_path):
     try:
         with connect(both) as one, connect(both) as other:
             count_together(one, other)
+            keep_json(one, other)
             with fails("0A000"):
                 one.execute("LISTEN news")
     finally:

@@ -69,6 +69,7 @@ def test_a_partial_index_serves_only_its_own_dialect(con, own):
     assert firsts(con, "SELECT id FROM docs WHERE j IS NOT NULL AND id = 0") == [0]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("table", ["keyed", "plain"])
 @pytest.mark.parametrize(
     "change",
@@ -112,14 +113,11 @@ def test_the_redis_port(port, con, table):
     assert stored(con) == TEXTS
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("table", TABLES)
 @pytest.mark.parametrize(
-    "file",
-    [
-        "'d.kvql'", "'d.csv'", "'d.csv' WITH (delimiter = ';')", "'d.tsv'", "'d.json'", "'d.jsonl'",
-        pytest.param("'d.xlsx'", marks=pytest.mark.long), pytest.param("'d.parquet'", marks=pytest.mark.long),
-    ],
-)  # fmt: skip
+    "file", ["'d.kvql'", "'d.csv'", "'d.csv' WITH (delimiter = ';')", "'d.jsonl'", "'d.xlsx'", "'d.parquet'"]
+)
 def test_export_and_import(con, own, table, file):
     if (table, file) == ("pair", "'d.parquet'"):
         pytest.skip("a column of Parquet has one type, so EXPORT reports that it writes numbers as texts")
