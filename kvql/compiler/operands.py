@@ -13,6 +13,8 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, from_python, type_of
 
 AGGREGATES: Final = frozenset({"count", "sum", "avg", "min", "max", "string_agg"})
+"""The aggregates that make a SELECT without columns read the current namespace. Released programs rely on the others
+reading one row, so this is not the list of all aggregates."""
 WITH_FILES: Final = "to allow it for the files of one folder, connect with files=FOLDER, and run it alone with execute"
 
 

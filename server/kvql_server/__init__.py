@@ -6,16 +6,16 @@ LATER = """
     kvql_server.request.scheduler kvql_server.sql.describing.seen kvql_server.sql.expressions.library.patterns
     kvql_server.sql.expressions.postgres kvql_server.sql.expressions.postgres.conversions
     kvql_server.sql.expressions.postgres.operators kvql_server.sql.functions.aggregates
-    kvql_server.sql.functions.general kvql_server.sql.functions.jsonpath kvql_server.sql.functions.numbers
-    kvql_server.sql.functions.rows kvql_server.sql.functions.sequences kvql_server.sql.functions.session
-    kvql_server.sql.functions.templates kvql_server.sql.functions.windows kvql_server.sql.operators.bounds
-    kvql_server.sql.operators.grouping_sets kvql_server.sql.operators.inputs kvql_server.sql.operators.spilling
-    kvql_server.sql.operators.summary kvql_server.sql.planning.extremes kvql_server.sql.planning.literals
-    kvql_server.sql.planning.narrowing kvql_server.sql.planning.records kvql_server.sql.planning.stars
-    kvql_server.sql.reading.formulas kvql_server.sql.schemas kvql_server.statements.admin.access_lists
-    kvql_server.statements.admin.check_access kvql_server.statements.admin.describing
-    kvql_server.statements.admin.indexes kvql_server.statements.admin.namespaces kvql_server.statements.admin.sample
-    kvql_server.statements.admin.tables kvql_server.statements.admin.tables.altering
+    kvql_server.sql.functions.encodings kvql_server.sql.functions.general kvql_server.sql.functions.jsonpath
+    kvql_server.sql.functions.numbers kvql_server.sql.functions.rows kvql_server.sql.functions.sequences
+    kvql_server.sql.functions.session kvql_server.sql.functions.templates kvql_server.sql.functions.windows
+    kvql_server.sql.operators.bounds kvql_server.sql.operators.grouping_sets kvql_server.sql.operators.inputs
+    kvql_server.sql.operators.spilling kvql_server.sql.operators.summary kvql_server.sql.planning.extremes
+    kvql_server.sql.planning.literals kvql_server.sql.planning.narrowing kvql_server.sql.planning.records
+    kvql_server.sql.planning.stars kvql_server.sql.reading.formulas kvql_server.sql.schemas
+    kvql_server.statements.admin.access_lists kvql_server.statements.admin.check_access
+    kvql_server.statements.admin.describing kvql_server.statements.admin.indexes kvql_server.statements.admin.namespaces
+    kvql_server.statements.admin.sample kvql_server.statements.admin.tables kvql_server.statements.admin.tables.altering
     kvql_server.statements.admin.tables.columns kvql_server.statements.admin.tables.constraints
     kvql_server.statements.admin.tables.creating kvql_server.statements.admin.tables.dropping
     kvql_server.statements.admin.tables.formulas kvql_server.statements.admin.tables.likeness

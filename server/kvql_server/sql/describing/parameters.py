@@ -141,7 +141,8 @@ def _wanted(node: Node, operands: Operands) -> Operands:
 def _is_choice(node: Node) -> bool:
     """Return whether a node is a call whose result is one of its arguments."""
     function = functions.find(node.name) if node.op == pb.OP_CALL and node.name.isidentifier() else None
-    return function is not None and all(one is ALTERNATIVE for one in function.signatures[0].parameters or [None])
+    parameters = function.signatures[0].parameters if function else ()
+    return bool(parameters) and all(one is ALTERNATIVE for one in parameters)
 
 
 def _arguments(call: Node, operands: Operands) -> Operands:
@@ -156,8 +157,10 @@ def _arguments(call: Node, operands: Operands) -> Operands:
     alike = _common([sql for sql, parameter in zip(operands, parameters, strict=False) if parameter.is_alike])
     element = next((one.element for one in operands if one and one.element_oid), None)
     polymorphic = {"any": None, "anyelement": element, "anyarray": (element or TEXT).array}
+    # if no argument has a type, only the choice of a signature gives one
+    follows_others = alike is not None or len(possible) == 1
     return [
-        alike if one.is_alike and alike else polymorphic[one.sql] if one.sql in polymorphic else named(one.sql)
+        alike if one.is_alike and follows_others else polymorphic[one.sql] if one.sql in polymorphic else named(one.sql)
         for one in parameters
     ]
 

@@ -116,7 +116,7 @@ def _of_arrays(builder: Builder, name: str, operands: list[Item], plain: Plain) 
         return plain(operands)
     wide = operand_types.common([of_type(one) for one in found if one is not UNKNOWN]) or sql
     sql = wide if casts.needs_zone(sql, wide, builder.rules) else sql
-    items = [placed(builder, item, sql.element if is_item else sql) for is_item, item in places]
+    items = [placed(builder, item, (sql.element or sql) if is_item else sql) for is_item, item in places]
     items = [jsons.as_item(builder, item) for item in items]
     rest = operands[len(items) :]
     if sql.name in VECTORS and name == "array_slice":

@@ -85,10 +85,6 @@ define(
 )
 
 
-def type_name(value: Any) -> str:
-    return json_scalars.kind_of(value)
-
-
 def _telling_null(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
     """Translate ``jsonb_typeof``, which alone shows the difference between JSON's null and an absent value."""
     [operand] = calls.prepared(builder, function, operands)
@@ -102,7 +98,7 @@ def _telling_null(builder: Builder, function: Scalar, operands: list[Item]) -> I
 
 define(
     "jsonb_typeof",
-    [Signature([DOCUMENT], Type.TEXT, type_name)],
+    [Signature([DOCUMENT], Type.TEXT, json_scalars.kind_of)],
     _help(
         "jsonb_typeof(x)",
         "`object`, `array`, `string`, `number` or `boolean`. For a field, it is `null` if the field contains "
@@ -187,7 +183,7 @@ def member_at(function: Scalar, value: Any, *path: Any) -> Any:
         return found
     if value is None or None in path:
         return fields.MISSING
-    return _found(value, items_in(path[0]) if not function.signatures[0].repeats else path)
+    return _found(value, path if function.signatures[0].repeats else items_in(path[0]))
 
 
 def _maybe_missing(builder: Builder, function: Scalar, operands: list[Item]) -> Item:
@@ -346,6 +342,8 @@ PATH_NAMES: Final = {"target": None, "path": None, "vars": Json("{}"), "silent":
 def path_items(value: Any, path: str, variables: Json | None = None, is_silent: bool = False) -> list[Any] | None:
     from kvql_server.sql.functions.jsonpath import found  # it is large, and few statements need it
 
+    if variables is not None and not json_scalars.is_nested(variables):
+        raise errors.error(errors.INVALID, '"vars" argument is not an object')
     return found(value, path, variables, is_silent)
 
 

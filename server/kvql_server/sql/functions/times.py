@@ -81,9 +81,7 @@ def _unit(units: Mapping[str, T], name: str, kind: str = "timestamp") -> T:
 
 
 def at_zone(zone: str, time: datetime) -> datetime:
-    from kvql.values.zones import by_name, on_clocks_of
-
-    return on_clocks_of(by_name(zone), time)
+    return zones.on_clocks_of(zones.by_name(zone), time)
 
 
 def at_offset(offset: timedelta, time: datetime) -> datetime:
@@ -187,9 +185,7 @@ def date_trunc(unit: str, time: datetime, zone: str | None = None) -> datetime:
         return time
     if zone is None:
         return truncated(time)
-    from kvql.values.zones import in_zone
-
-    return utc(truncated(in_zone(zone, time)))
+    return utc(truncated(zones.in_zone(zone, time)))
 
 
 _LENGTHS: Final = {"microsecond": 1, "millisecond": 1_000, "second": SECOND, "minute": MINUTE, "hour": HOUR, "day": DAY}
@@ -465,9 +461,7 @@ def make_time(
         shown = f"{year}-{month:02}-{day:02} {hour:02}:{minute:02}:{seconds:02g}"
         error = errors.error(errors.INVALID, f"date/time field value out of range: {shown}")
         raise error.about(specific_sqlstate=errors.TIME_OVERFLOW) from None
-    from kvql.values.zones import moment_of
-
-    return moment_of(zone, clock)
+    return zones.moment_of(zone, clock)
 
 
 def in_session_zone(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
@@ -548,7 +542,7 @@ define(
             [either(INTERVAL, TIME)], Type.BOOLEAN, lambda value: type(value) is not datetime or not is_infinite(value)
         )
     ],
-    _help("isfinite(t)", "True: no time is infinite.", ["isfinite(1d)"]),
+    _help("isfinite(t)", "False for the times `infinity` and `-infinity`.", ["isfinite(1d)"]),
 )
 define(
     "justify_hours",

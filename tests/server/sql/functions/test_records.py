@@ -1,6 +1,7 @@
 """Indexes, the catalog, kernels and the client's table follow from the records of the functions."""
 
 import pytest
+from kvql.values.json_text import JSON_NULL, Json
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.functions import Scalar
 from kvql_server.sql.operators.columnar import aggregates
@@ -131,6 +132,11 @@ def test_the_records_are_consistent():
             assert isinstance(calls.of_function(function.name), calls.CallKernel), function.name
         elif function.kind is Kind.AGGREGATE and function.kernel:
             assert function.kernel in aggregates.KERNELS
+
+
+def test_the_variables_of_a_path_cannot_be_null():
+    with pytest.raises(kvql.DataError, match="not an object"):
+        functions.get("jsonb_path_exists", Scalar).call(Json("[1]"), "$[*] ? (@ > $a)", JSON_NULL)
 
 
 def test_a_function_with_open_columns_needs_their_list(con):

@@ -36,6 +36,7 @@ MODULES: Final = (
     "functions.rows",
     "functions.windows",
     "functions.templates",
+    "functions.encodings",
     "functions.regexps",
     "functions.sequences",
     "functions.session",
@@ -118,13 +119,11 @@ class Function:
 
     def fitting(self, arguments: Sequence[OperandType]) -> list[Signature]:
         """Return the signatures that a call with arguments of these types can use."""
+        possible = [(one, taken) for one in self.signatures if (taken := one.taking(len(arguments))) is not None]
         found = []
-        for signature in self.signatures:
-            parameters = signature.taking(len(arguments))
-            if parameters is None:
-                continue
+        for signature, parameters in possible:
             given = [(one.stored, parameter.accepts) for one, parameter in zip(arguments, parameters, strict=True)]
-            if len(self.signatures) > 1 and any(types and types.isdisjoint(accepted) for types, accepted in given):
+            if len(possible) > 1 and any(types and types.isdisjoint(accepted) for types, accepted in given):
                 continue
             found.append(signature)
             if all(types and types <= accepted.keys() for types, accepted in given):

@@ -11,6 +11,7 @@ import numpy as np
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
+from kvql.values.intervals import DAY
 from kvql.values.sql_types import named
 from kvql_server.request.context import Work
 from kvql_server.sql.expressions.items import EVERY, INSENSITIVE, NEGATED
@@ -245,7 +246,7 @@ def timed(function: Callable[..., Answer], at: int) -> Kernel:
     return _with_times(pure(function), lambda _: [at])
 
 
-DATE_OF: Final = timed(lambda time: times.floored(time, times.DAY), 0)
+DATE_OF: Final = timed(lambda time: times.floored(time, DAY), 0)
 _OPERATORS: Final[dict[int, Kernel]] = {
     pb.OP_ADD: _shift(1, numbers.add),
     pb.OP_SUBTRACT: _shift(-1, numbers.subtract),
