@@ -1,7 +1,6 @@
 """Indexes, the catalog, kernels and the client's table follow from the records of the functions."""
 
 import pytest
-from kvql.values.json_text import JSON_NULL, Json
 from kvql_server.sql.expressions.library import functions
 from kvql_server.sql.expressions.library.functions import Scalar
 from kvql_server.sql.operators.columnar import aggregates
@@ -11,6 +10,7 @@ import kvql
 from kvql import errors
 from kvql import functions as client
 from kvql.functions import Kind, Volatility
+from kvql.values.json_text import JSON_NULL, Json
 
 NAMED = [one for one in functions.every() if one.name.isidentifier()]
 
