@@ -7,9 +7,9 @@ code, and what is known about its value before any row is read, such as its type
 column or field a name means.
 
 The module ``conditions`` translates comparisons and logic, ``calls`` functions, and ``values`` all other operators.
-The module ``comparands`` converts the constants of comparisons, and ``fields`` reads fields of JSON values.
-The module ``generated`` creates functions from the Python code, which process many pairs at once.
-These functions call those in ``runtime`` and ``library``.
+``result_types`` has the rules for their types. The module ``comparands`` converts the constants of comparisons, and
+``fields`` reads fields of JSON values. ``writer`` collects the Python code, and ``generated`` creates functions from
+it, which process many pairs at once. These functions call those in ``runtime`` and ``library``.
 """
 
 from kvql_server.sql.expressions.builder import Builder

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from decimal import Decimal
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from kvql.errors import Error
 from kvql.values import Type
-from kvql_server.sql.expressions import comparands, doubts, own_order
+from kvql_server.sql.expressions import comparands, doubts, own_order, result_types
 from kvql_server.sql.expressions.items import Item
 from kvql_server.sql.expressions.library import arrays, casts, readings
-from kvql_server.sql.expressions.library.operand_types import FRACTIONS, JSON_NULL_TYPE, OperandType, Origin, united
+from kvql_server.sql.expressions.library.operand_types import JSON_NULL_TYPE, OperandType, Origin, united
 from kvql_server.sql.expressions.library.readings import Quoted
 
 if TYPE_CHECKING:
@@ -54,21 +55,26 @@ def converted(builder: Builder, items: Sequence[Item]) -> list[Item]:
     types = wanted.stored
     if not types or (Type.TEXT in types and Type.JSON not in types):
         return [*items]
-    derive = builder.constants.derive
-    if not derive(partial(_are_read, wanted), *texts).value:
+    if not builder.constants.derive(partial(_are_read, wanted), *texts).value:
         return [*items]
-    out = [
-        comparands.converted(builder, item, partial(_read, beside=wanted)) if _is_text(item) else item for item in items
-    ]
-    is_open = Type.TEXT in types and not (wanted.is_as_json or wanted.is_member or wanted.is_sql_array)
-    for old, new in zip(items, out, strict=True):
-        if new is not old and old.known is not None:
-            new.is_given = new.kind is str and Type.TEXT in types and not wanted.is_member
-            if new.kind is type(None):
-                new.type = JSON_NULL_TYPE
-            elif is_open and derive(_is_blank, old.known).value:
-                new.type = new.type.with_origin(Origin.BLANK)
-    return out
+    return [_as_alternative(builder, item, wanted) for item in items]
+
+
+def _as_alternative(builder: Builder, item: Item, wanted: OperandType) -> Item:
+    """Convert an operand if it is a text constant that spells a value of the wanted type."""
+    if not _is_text(item) or item.known is None:
+        return item
+    new = comparands.converted(builder, item, partial(_read, beside=wanted))
+    if new is item:
+        return item
+    may_be_text = Type.TEXT in wanted.stored and not wanted.is_member
+    is_open = may_be_text and not (wanted.is_as_json or wanted.is_sql_array)
+    own = new.type
+    if new.kind is type(None):
+        own = JSON_NULL_TYPE
+    elif is_open and builder.constants.derive(_is_blank, item.known).value:
+        own = own.with_origin(Origin.BLANK)
+    return replace(new, type=own, is_given=new.kind is str and may_be_text)
 
 
 def prepared(builder: Builder, items: Sequence[Item]) -> Sequence[Item]:
@@ -82,16 +88,13 @@ def checked(builder: Builder, items: Sequence[Item]) -> Sequence[Item]:
 
 
 def one_of(builder: Builder, code: str, depth: int, results: Sequence[Item]) -> Item:
-    """Return an operand whose value is that of one of ``results``. If one always has a fraction, integers get its type,
-    so that a division does not depend on the branch."""
+    """Return an operand whose value is that of one of ``results``."""
     either = own_order.of_alternatives(builder, results) or united([result.type for result in results])
     if results[-1].type.origin is Origin.JSON_NULL:
         either = either.with_origin(Origin.JSON_ITEM)
     item = Item(code, depth, either, is_glued=any(result.is_glued for result in results))
-    fractions = [result.types for result in results if result.types and result.types <= FRACTIONS]
-    if not fractions or Type.INTEGER not in either.stored:
-        return item
-    return widened(builder, item, Type.FLOAT if {Type.FLOAT} in fractions else Type.DECIMAL)
+    target = result_types.widening([result.type for result in results])
+    return item if target is None else widened(builder, item, target)
 
 
 def widened(builder: Builder, item: Item, target: Type) -> Item:

@@ -1,12 +1,14 @@
 """Translate expressions to Python code.
 
+``translate`` passes once over a tree, from the leaves to the root. It gives each node an ``Item`` with its type and its
+code. The type follows from those of the children (see ``result_types``), and never changes afterwards.
+
 The generated code contains no text of a request: names are looked up in fixed tables, constants are bound to variables,
 and the rest comes from templates. So expressions of the same form have the same code, which Python compiles only once
 (see ``execution``).
 
 In the generated code, ``k`` is the key of a pair, and ``e`` is its entry (its value and metadata). Some statements read
-two entries of a pair, such as OLD and NEW. They are ``e`` and ``o``; ``Scope.qualifiers`` says which is which. A deeply
-nested operand becomes a function of its own, because Python's compiler allows only a limited depth.
+two entries of a pair, such as OLD and NEW. They are ``e`` and ``o``; ``Scope.qualifiers`` says which is which.
 """
 
 from __future__ import annotations
@@ -29,28 +31,15 @@ from kvql.values.sql_types import SQL_TYPES, SqlType, named, spelling
 from kvql_server.catalog.records import Field
 from kvql_server.request.context import Call
 from kvql_server.sql.costing import count_steps
-from kvql_server.sql.expressions import calls, conditions, own_order, quantifiers, runtime, traps, values
+from kvql_server.sql.expressions import calls, conditions, own_order, quantifiers, result_types, traps, values
 from kvql_server.sql.expressions.constants import Constants, Known
 from kvql_server.sql.expressions.decoding import nodes_of
-from kvql_server.sql.expressions.execution import execute
 from kvql_server.sql.expressions.fields import MISSING, Decoder, FieldPath, present
-from kvql_server.sql.expressions.items import (
-    AS_WRITTEN,
-    CALLS_MAX,
-    DEPTH_MAX,
-    DISTINCT,
-    FILTER,
-    PIECE,
-    SOURCE_MAX,
-    Item,
-    malformed,
-)
+from kvql_server.sql.expressions.items import AS_WRITTEN, CALLS_MAX, DISTINCT, FILTER, Item, malformed
 from kvql_server.sql.expressions.library import functions, glue, operators
 from kvql_server.sql.expressions.library.environment import OWN, Rules, rules_of
 from kvql_server.sql.expressions.library.operand_types import (
-    ANY_TYPE,
     FIELD_TYPE,
-    JSON_NULL_TYPE,
     VALUE_TYPE,
     OperandType,
     Origin,
@@ -62,14 +51,13 @@ from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.scope import ARRAY, Columns, Found, Scope, source_of
 from kvql_server.sql.expressions.trees import QUERIES, Node, Reference, Slot, blamed, mark_negated, of_slot, reduced
 from kvql_server.sql.expressions.weights import COMPARISONS, is_heavy, long
+from kvql_server.sql.expressions.writer import CodeWriter
 
 Handler = Callable[["Builder", pb.Step, list[Item]], Item]
 
 _CONDITIONS: Final = frozenset({"WHERE", "HAVING", "ON CONFLICT"})
 """The clauses whose expression must be BOOLEAN. If the same wrong expression is also in another clause, the error
 points to the clause that needs BOOLEAN."""
-_KEPT_STEPS: Final = 1_000
-"""The maximum number of operators and operands in a statement whose compiled Python code is kept in a cache."""
 _PATHS_LOOKED_AROUND: Final = 50
 """The maximum number of absent JSON fields in a statement for which similar names are collected. A notice suggests
 these names."""
@@ -78,9 +66,6 @@ _FOLDED_BYTES_MAX: Final = 16 * 1024 * 1024
 computed only once, before any row is read."""
 _PREPARED_BYTES_MAX: Final = 16 * 1024
 """The same for a statement that is being prepared, which no thread does."""
-_LONG_CALLS: Final = ("like", "match", "concat", "concat_all", "glue", "matches", "json_object", "json_array")
-"""The functions that can take long if their arguments are long texts. If a statement computes only one row, the server
-checks before each call of them whether the request was cancelled."""
 _PATH_MAX: Final = NESTING_MAX
 """The maximum number of names and indexes in the path to a JSON field. JSON that is nested more deeply cannot be
 stored."""
@@ -93,11 +78,9 @@ _SEARCHES: Final = frozenset({pb.OP_LIKE, pb.OP_MATCH, pb.OP_STARTS_WITH})
 _BESIDE_TEXT: Final = COMPARISONS | _SEARCHES | {pb.OP_IN, pb.OP_BETWEEN}
 
 
-class Builder:
+class Builder(CodeWriter):
     """Translates all expressions of one statement to Python functions. ``now`` is the time of the statement, in
-    microseconds since 1970. ``steps_max`` is the maximum number of operators and operands in the statement. ``check``
-    raises an error if the request was cancelled or timed out. It is needed if the statement computes only one row.
-    Otherwise the server checks this between the rows."""
+    microseconds since 1970. ``steps_max`` is the maximum number of operators and operands in the statement."""
 
     def __init__(
         self,
@@ -110,30 +93,17 @@ class Builder:
         shared: Constants | None = None,
         rules: Rules = OWN,
     ) -> None:
+        super().__init__(shared or Constants(now), now, places, check)
         self.scope = scope
         self.rules = rules
         self.call: Call | None = None
         """The request, for functions that read the session or the catalog. A stored expression has none."""
-        self.places = {} if places is None else places
-        """Maps the Python code of each operand to the position of the operand in the statement, counted from 1. If an
-        error occurs while a row is computed, this shows which operand has caused it."""
         self._in_conditions: set[str] = set()
         self.clause = "an expression"
-        self.constants = shared or Constants(now)
-        self.variables = self.constants.variables
         if shared is not None:
             shared.builders.append(self)
         self.skipped: operators.Skipped = self.variables.setdefault("skipped", operators.Skipped())
-        self.variables.update(runtime.NAMES, ttl_of=runtime.ttl_of(now))
-        self._check = check
-        if check is not None:
-            self.variables |= {name: self.checked(self.variables[name]) for name in _LONG_CALLS}
         self._foldable = _FOLDED_BYTES_MAX if shared is None else _PREPARED_BYTES_MAX
-        self.functions: list[str] = []
-        self._defined = 0
-        """How many of the generated functions, from the first on, Python has already compiled."""
-        self.steps = 0
-        """The number of operators and operands translated so far."""
         self.step = 0
         """The position of the operator or operand that is being translated, counted from 1 over the whole statement. It
         is 0 if errors do not refer to positions."""
@@ -193,18 +163,13 @@ class Builder:
     # ── names and constants ───────────────────────────────────────────────────────────────────────────────────
 
     @property
+    def has_two_entries(self) -> bool:
+        return bool(self.scope.qualifiers)
+
+    @property
     def is_costly(self) -> bool:
         """Whether the constants are too long to compute all that follows from them in advance."""
         return self._foldable < 0
-
-    def name(self, letter: str) -> str:
-        return f"{letter}{next(self.constants.numbers)}"
-
-    def bind(self, value: Any) -> str:
-        """Store a value in a new variable of the generated Python code, and return the name of the variable."""
-        name = self.name("c")
-        self.variables[name] = value
-        return name
 
     @classmethod
     def of(cls, call: Call, scope: Scope, now: int, *, is_checked: bool = False, places: bool = True) -> Builder:
@@ -214,11 +179,6 @@ class Builder:
         made = cls(scope, now, call.settings.expression_steps_max, known, check, call.principal.name, call.constants)
         made.rules, made.call = rules_of(call.statement), call
         return made
-
-    def checked(self, function: Callable[..., Any]) -> Callable[..., Any]:
-        """Return a function that does the same as ``function``, but first raises an error if the request was
-        cancelled."""
-        return function if self._check is None else partial(_after, self._check, function)
 
     def constant(self, value: Any, kind: Type | None = None) -> Item:
         """Return the Python code for a constant. If its value is NULL, ``kind`` is its type. For all other values,
@@ -230,7 +190,7 @@ class Builder:
         item = self.known(self.constants.given(step.arity, value))
         item.is_given = True
         if step.flags & AS_WRITTEN and item.type.only is Type.JSON:
-            item.type = item.type.with_origin(Origin.LISTED)
+            item = replace(item, type=item.type.with_origin(Origin.LISTED))
         if not self.rules.dialect.infers_literal_types:
             return item
         from kvql_server.sql.expressions.postgres import conversions
@@ -266,53 +226,6 @@ class Builder:
         value = known.peek()
         stored = (kind or Type.NULL) if value is None else type_of(value)
         return Item(self.variable(known), known=known, type=exactly(stored))
-
-    def variable(self, known: Known[Any]) -> str:
-        """Return the name of a variable of the generated Python code that holds this value."""
-        known.name = known.name or self.name("c")
-        self.variables[known.name] = known.peek()
-        return known.name
-
-    def function(self, body: str) -> str:
-        """Add a function to the generated Python code, and return the code that calls it. ``body`` has the indented
-        lines of the function."""
-        name = self.name("f")
-        self.functions.append(f"def {name}(k, e, o=None):\n{body}\n")
-        return f"{name}(k, e, o)" if self.scope.qualifiers else f"{name}(k, e)"
-
-    def spread(self, codes: Sequence[str]) -> str:
-        """Join the Python code of several values with commas, so that brackets around it make a tuple. A long list is
-        split into several functions, each of which returns a part of the tuple."""
-        if len(codes) > PIECE:
-            pieces = [codes[at : at + PIECE] for at in range(0, len(codes), PIECE)]
-            return self.spread([f"*{self.function(f' return ({self.spread(piece)})')}" for piece in pieces])
-        return "".join([f"{code}, " for code in codes])
-
-    def settle(self, item: Item) -> None:
-        """Write the Python code of an operand that is a long chain such as ``a + b + c``, with one line for each
-        operator."""
-        if item.code:
-            return
-        if all(function == "concat" for function, _, _ in item.parts[1:]):
-            item.code = f"concat_all(({self.spread([code for _, code, _ in item.parts])}))"
-            item.depth += 1
-        else:
-            first, lines = item.parts[0][1], list[str]()
-            for function, code, step in item.parts[1:]:
-                if not lines:
-                    lines.append(f" t = {first}")
-                call = f"{function}(t, {code})"
-                lines.append(f" t = {call}")
-                if step:
-                    self.places[call] = step
-                if len(lines) > 4 * PIECE:
-                    first, lines = self.function("\n".join([*lines, " return t"])), []
-            item.code = self.function("\n".join([*lines, " return t"])) if lines else first
-            item.depth = 1
-            item.calls += 1 + len(item.parts) // (4 * PIECE)
-        if item.parts[-1][2]:
-            self.places[item.code] = item.parts[-1][2]
-        item.parts = []
 
     # ── programs ──────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -416,28 +329,9 @@ class Builder:
         for position, child in enumerate(children):
             if not child.code and not child.is_star and (position or op not in values.ARITHMETIC):
                 self.settle(child)
-        if op in QUERIES:
-            if (op, step.argument) not in self.given:
-                hint = "compute its value with a statement of its own"
-                raise errors.error(errors.NOT_SUPPORTED, f"a subquery is not supported in {self.clause}", hint=hint)
-            item = copy(self.given[op, step.argument])
-        elif any(child.rows for child in (children[:-1] if op == pb.OP_ANY else children)):
-            raise malformed("the rows of a subquery are not a value")
-        elif op == pb.OP_CALL and node.value is not None:
-            item = own_order.applied(self, node.value, children[0])
-        elif op == pb.OP_CALL:
-            if has_labels := any(child.label for child in children):
-                children = calls.in_order(self, node.name, children)
-            item = self._by_rules(step, node.name, children, partial(self._call, node.name, step))
-            self.needs_rows |= has_labels
-        else:
-            if any(child.is_star for child in children):
-                raise malformed("* is not a value")
-            if op in _BESIDE_TEXT:
-                self._may_be_text(children[1:])
-            item = self._by_rules(step, node.name, children, partial(self._operator, node))
+        item = self._subquery(step) if op in QUERIES else self._with_operands(node, children)
         self.heavy = self.heavy or is_heavy(op, item, children)
-        item = self._shallow(item)
+        item = self.shallow(item)
         item.needs_rows = self.needs_rows
         if not item.is_constant:
             made = min(len(self.functions) - before, 2)
@@ -447,6 +341,29 @@ class Builder:
                     errors.TOO_COMPLEX, "the expression is nested too deeply", hint="compute it in several steps"
                 )
         return item
+
+    def _subquery(self, step: pb.Step) -> Item:
+        if (step.op, step.argument) not in self.given:
+            hint = "compute its value with a statement of its own"
+            raise errors.error(errors.NOT_SUPPORTED, f"a subquery is not supported in {self.clause}", hint=hint)
+        return copy(self.given[step.op, step.argument])
+
+    def _with_operands(self, node: Node, children: list[Item]) -> Item:
+        step, op = node.step, node.op
+        if any(child.rows for child in (children[:-1] if op == pb.OP_ANY else children)):
+            raise malformed("the rows of a subquery are not a value")
+        if op != pb.OP_CALL:
+            if any(child.is_star for child in children):
+                raise malformed("* is not a value")
+            if op in _BESIDE_TEXT:
+                self._may_be_text(children[1:])
+            return self._by_rules(step, node.name, children, partial(self._operator, node))
+        if node.value is not None:
+            return own_order.applied(self, node.value, children[0])
+        if any(child.label for child in children):
+            children = calls.in_order(self, node.name, children)
+            self.needs_rows = True
+        return self._by_rules(step, node.name, children, partial(self._call, node.name, step))
 
     def _by_rules(self, step: pb.Step, name: str, children: list[Item], plain: Callable[[list[Item]], Item]) -> Item:
         """Translate an operator. The types that KVQL has only from PostgreSQL always follow its rules."""
@@ -497,47 +414,21 @@ class Builder:
             return item
         # computing a constant may have counted a skipped row; reset the count, because no row was read yet
         self.skipped.types.clear()
-        if all(child.known is not None and child.known.is_fixed for child in children):
-            for child in children:
-                # free the memory of the operands, because only their result is needed now
-                self.variables.pop(child.code, None)
-            folded = self.constant(present(value), item.type.only)
-            self.notes += [notice for notice in self.skipped.doubts.values() if notice and notice not in self.notes]
-        else:
-            self.constants.is_reusable &= value is not MISSING
-            folded = self.known(self.constants.computed(item.raw or item.code, present(value)), item.type.only)
+        folded = self.known(self._as_constant(value, item, children), item.type.only)
         self._foldable -= long(folded)
-        if value is None and item.raw and item.type.origin is Origin.MEMBER:
-            folded.type = JSON_NULL_TYPE
-        elif item.type is not ANY_TYPE:
-            folded.type = item.type.with_actual(folded.type.only)
-        folded.raw = "MISSING" if value is MISSING else ""
-        return folded
+        own = result_types.of_folded(item.type, folded.type, is_present_null=value is None and bool(item.raw))
+        return Item(folded.code, type=own, known=folded.known, raw="MISSING" if value is MISSING else "")
 
-    def compiled(self, code: str) -> Callable[[Any, Any], Any]:
-        """Return a function that computes the Python code of an operand from the key and the entry of a pair."""
-        function: Callable[[Any, Any], Any] = self.run(f"def value(k, e, o=None):\n return {code}\n", "value")
-        return function
-
-    def run(self, source: str, name: str) -> Any:
-        """Execute generated Python code that defines a function called ``name``, and return this function. The code can
-        call all functions that were generated before."""
-        kept = self.steps <= _KEPT_STEPS
-        while self._defined < len(self.functions):
-            execute(self.functions[self._defined], self.variables, kept=kept)
-            self._defined += 1
-        return execute(source, self.variables, kept=kept).pop(name)  # it refers to the variables: avoid a cycle
-
-    def _shallow(self, item: Item) -> Item:
-        if not item.code or (item.depth < DEPTH_MAX and len(item.code) <= SOURCE_MAX):
-            return item
-        if item.raw:
-            item.raw = self.function(f" return {item.raw}")
-            item.code, item.depth = f"present({item.raw})", 2
-        else:
-            item.code, item.depth = self.function(f" return {item.code}"), 1
-        item.parts, item.test, item.location = [], "", None
-        return item
+    def _as_constant(self, value: Any, item: Item, children: Sequence[Item]) -> Known[Any]:
+        """Return the value that ``item`` has computed. It is computed again if a prepared statement changes a child."""
+        if not all(child.known is not None and child.known.is_fixed for child in children):
+            self.constants.is_reusable &= value is not MISSING
+            return self.constants.computed(item.raw or item.code, present(value))
+        for child in children:
+            # free the memory of the operands, because only their result is needed now
+            self.variables.pop(child.code, None)
+        self.notes += [notice for notice in self.skipped.doubts.values() if notice and notice not in self.notes]
+        return Known("", present(value))
 
     # ── columns ───────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -587,7 +478,7 @@ class Builder:
             own = VALUE_TYPE if kind is None else exactly(kind)
             item = Item(code, code.count("("), own, is_key=code == "k", column=found.column)
         if found.seen is not None and found.seen.stored and found.declared is None:
-            item.type = found.seen
+            item = replace(item, type=found.seen)
         item.is_bare = is_bare and bool(found.path)
         return item
 
@@ -697,11 +588,6 @@ def _is_written_text(item: Item) -> bool:
     """Return whether an operand is a text constant, or a value of the row that INSERT proposes."""
     is_proposed = (item.code if item.location is None else item.location[0]) == "o.value"
     return is_proposed or (item.is_given and item.kind is str)
-
-
-def _after(check: Callable[[], None], function: Callable[..., Any], *arguments: Any) -> Any:
-    check()
-    return function(*arguments)
 
 
 _HANDLERS: Final[dict[int, Handler]] = {**conditions.HANDLERS, **values.HANDLERS, pb.OP_ANY: quantifiers.quantified}

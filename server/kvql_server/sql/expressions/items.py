@@ -47,18 +47,37 @@ class Item:
 
     code: str
     depth: int = 0
-    type: OperandType = ANY_TYPE
+    type: Final[OperandType] = ANY_TYPE
+    """An operand with another type is another item."""
     path: Known[Path] = EVERYWHERE
     """For a condition: the keys for which it can be TRUE."""
-    is_key: bool = False
+
+    # what the operand is
     known: Known[Any] | None = None
     """The value of the operand if it is constant, otherwise None."""
-    parts: list[tuple[str, str, int]] = field(default_factory=list)
-    """For a chain such as ``a + b + c``: a list with the function, the operand and the position of each operator. All
-    operators of the chain share this list. If the chain is long, ``code`` is empty until ``Builder.settle`` writes
-    it."""
-    calls: int = 0
-    """The number of generated Python functions that call each other, one inside the other, to compute this operand."""
+    is_given: bool = False
+    """Whether the operand is a literal or a parameter. Only these are converted to the type of another operand."""
+    column: str = ""
+    """The name of the column that the operand is, such as ``key.ttl``. It is empty for fields."""
+    is_key: bool = False
+    declared: tuple[str | int, ...] | None = None
+    """For a declared field whose value is converted: the path to the field inside the JSON value."""
+    is_bare: bool = False
+    """Whether the operand is a single name that refers to a field. The user may have meant a text and forgotten the
+    quotes."""
+    is_star: bool = False
+    is_glued: bool = False
+    """Whether the result can be a ``Glued`` text."""
+    is_array_item: bool = False
+    """Whether the operand is an item of an array of SQL, so that a further subscript also counts from 1."""
+    label: str = ""
+    """For an argument that is written ``name => value``: the name."""
+    rows: Sequence[Item] = ()
+    """For the rows of a subquery after IN, ANY or ALL: an operand with the types of each column."""
+    mismatch: Error | None = None
+    """For a condition that is never TRUE because of its types: the error that says so."""
+
+    # other forms of the code
     test: str = ""
     """Python code for a condition that is true only if the operand is TRUE. It is empty unless it is faster than
     comparing the operand with True."""
@@ -68,20 +87,14 @@ class Item:
     location: tuple[str, tuple[str | int, ...]] | None = None
     """For a field of a JSON value: the Python code that computes the JSON value, and the path to the field inside
     it."""
-    declared: tuple[str | int, ...] | None = None
-    """For a declared field whose value is converted: the path to the field inside the JSON value."""
-    is_bare: bool = False
-    """Whether the operand is a single name that refers to a field. The user may have meant a text and forgotten the
-    quotes."""
-    is_star: bool = False
-    is_given: bool = False
-    """Whether the operand is a literal or a parameter. Only these are converted to the type of another operand."""
-    column: str = ""
-    """The name of the column that the operand is, such as ``key.ttl``. It is empty for fields."""
-    is_glued: bool = False
-    """Whether the result can be a ``Glued`` text."""
-    mismatch: Error | None = None
-    """For a condition that is never TRUE because of its types: the error that says so."""
+    parts: list[tuple[str, str, int]] = field(default_factory=list)
+    """For a chain such as ``a + b + c``: a list with the function, the operand and the position of each operator. All
+    operators of the chain share this list. If the chain is long, ``code`` is empty until ``CodeWriter.settle`` writes
+    it."""
+    calls: int = 0
+    """The number of generated Python functions that call each other, one inside the other, to compute this operand."""
+
+    # for the code that computes vectors
     widens: Type | None = None
     """The type to which the operand converts the integers among its alternatives, if it does."""
     needs_rows: bool = False
@@ -90,12 +103,6 @@ class Item:
     """Whether PostgreSQL's rules have given the operator other code, which the kernels for vectors do not know."""
     converted: Mapping[int, Item] | None = None
     """The operands that PostgreSQL's rules have replaced, by their positions."""
-    is_array_item: bool = False
-    """Whether the operand is an item of an array of SQL, so that a further subscript also counts from 1."""
-    label: str = ""
-    """For an argument that is written ``name => value``: the name."""
-    rows: Sequence[Item] = ()
-    """For the rows of a subquery after IN, ANY or ALL: an operand with the types of each column."""
 
     @property
     def types(self) -> Types:

@@ -5,15 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import datetime
-from functools import lru_cache, partial
-from itertools import product
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
-from kvql.values.sql_types import SqlType, named
+from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field
-from kvql_server.sql.expressions import branches, comparands, conditions, fields, traps
+from kvql_server.sql.expressions import branches, comparands, conditions, fields, result_types, traps
 from kvql_server.sql.expressions.items import (
     AS_WRITTEN,
     HAS_ELSE,
@@ -28,16 +27,8 @@ from kvql_server.sql.expressions.items import (
 )
 from kvql_server.sql.expressions.library import arrays, casts, operators
 from kvql_server.sql.expressions.library.glue import glue
-from kvql_server.sql.expressions.library.operand_types import (
-    AS_JSON_TYPE,
-    FIELD_TYPE,
-    MEMBER_TYPE,
-    OperandType,
-    Origin,
-    exactly,
-    of_type,
-)
-from kvql_server.sql.expressions.library.readings import ANY, NUMBERS, Types, time_in
+from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, MEMBER_TYPE, Origin, exactly
+from kvql_server.sql.expressions.library.readings import NUMBERS, time_in
 from kvql_server.sql.expressions.library.types import of as record_of
 from kvql_server.sql.expressions.scope import type_of_field
 
@@ -62,9 +53,38 @@ def _listed(builder: Builder, item: Item, beside: Item) -> Item:
 
 
 def arithmetic(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
-    # Store the terms of a sum in a flat list. Otherwise, the code for 10,000 terms would be nested 10,000 levels deep.
-    a, b = operands
     function = ARITHMETIC[step.op]
+    a, b = _converted_operands(builder, function, operands)
+    if function == "concat":
+        result = result_types.of_concatenation(a.type, b.type)
+        function = _concatenation(a, b)
+    elif (at := _quoted_number(builder, a, b)) is not None:
+        result = result_types.with_quoted_number(function, a.type, b.type, at)
+        function = builder.bind(partial(operators.with_quoted, getattr(operators, function), at))
+    else:
+        result = result_types.of_arithmetic(
+            function,
+            a.type,
+            b.type,
+            removes_member=lambda: b.is_given and not _may_be_date(builder, b),
+            are_dates=lambda: _may_be_date(builder, a) and _may_be_date(builder, b),
+        )
+    may_glue = Type.TEXT in result.stored and any(item.is_glued or Type.JSON in item.types for item in operands)
+    is_glued = may_glue and builder.is_new_value
+    if is_glued:
+        function = "glue" if function == "concat" else builder.bind(partial(glue, join=getattr(operators, function)))
+    else:
+        builder.has_glue |= may_glue
+    # the terms of a sum are a flat list, or the code for 10,000 terms would be nested 10,000 levels deep
+    depth = max(a.depth - 1 if a.parts else a.depth, b.depth) + 1
+    parts = a.parts or [("", a.code, 0)]
+    parts.append((function, b.code, builder.step))
+    return Item(_chain(parts), depth, result, parts=parts, is_glued=is_glued)
+
+
+def _converted_operands(builder: Builder, function: str, operands: list[Item]) -> tuple[Item, Item]:
+    """Return the operands of an arithmetic operator, each as it is meant beside the other."""
+    a, b = operands
     if function == "concat":
         a, b = _listed(builder, a, b), _listed(builder, b, a)
         a, b = comparands.quoted(builder, a, b), comparands.quoted(builder, b, a)
@@ -72,31 +92,22 @@ def arithmetic(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     elif function in ("add", "subtract", "modulo") and any(item.types and item.types <= NUMBERS for item in operands):
         a, b = comparands.as_days(builder, a), comparands.as_days(builder, b)
     elif function == "divide" and Origin.FRACTIONAL in (a.type.origin, b.type.origin):
-        builder.needs_rows, b = True, branches.widened(builder, b, Type.DECIMAL)
-    types = _result_types(function, a.types or ANY, b.types or ANY)
-    may_glue = Type.TEXT in types and any(item.is_glued or Type.JSON in item.types for item in operands)
-    if function == "concat":
-        function, result = _concatenation(a, b, types)
-        builder.has_glue |= may_glue and not builder.is_new_value
-    elif (at := _quoted_number(builder, a, b)) is not None:
-        result = OperandType(types | _result_types(function, (b, a)[at].types & NUMBERS, NUMBERS - {Type.FLOAT}))
-        function = builder.bind(partial(operators.with_quoted, getattr(operators, function), at))
-    else:
-        result = OperandType(types, _origin(builder, function, a, b, types))
-    if is_glued := may_glue and builder.is_new_value:
-        function = "glue" if function == "concat" else builder.bind(partial(glue, join=getattr(operators, function)))
-    depth = max(a.depth if not a.parts else a.depth - 1, b.depth) + 1
-    parts = a.parts or [("", a.code, 0)]
-    parts.append((function, b.code, builder.step))
+        builder.needs_rows = True
+        b = branches.widened(builder, b, Type.DECIMAL)
+    return a, b
+
+
+def _chain(parts: list[tuple[str, str, int]]) -> str:
+    """Return the code for ``Item.parts``. That of a long chain is empty until ``settle`` has all its operators."""
     if len(parts) == 2:
-        code = f"{function}({a.code}, {b.code})"
-    elif len(parts) > WIDE:
-        code = ""  # leave the code of a long chain empty; ``Builder.settle`` writes it when all operators are known
-    elif all(name == "concat" for name, _, _ in parts[1:]):
-        code = f"concat_all(({', '.join([code for _, code, _ in parts])}))"
-    else:
-        code = f"chain({', '.join([parts[0][1], *[piece for name, code, _ in parts[1:] for piece in (name, code)]])})"
-    return Item(code, depth, result, parts=parts, is_glued=is_glued)
+        (_, left, _), (function, right, _) = parts
+        return f"{function}({left}, {right})"
+    if len(parts) > WIDE:
+        return ""
+    (_, first, _), *rest = parts
+    if all(function == "concat" for function, _, _ in rest):
+        return f"concat_all(({', '.join([code for _, code, _ in parts])}))"
+    return f"chain({', '.join([first, *[f'{function}, {code}' for function, code, _ in rest]])})"
 
 
 def _quoted_number(builder: Builder, a: Item, b: Item) -> int | None:
@@ -107,31 +118,12 @@ def _quoted_number(builder: Builder, a: Item, b: Item) -> int | None:
     return None
 
 
-def _concatenation(a: Item, b: Item, types: Types) -> tuple[str, OperandType]:
-    """Return the function that computes ``a || b``, and the type of its result."""
-    both = {a.type.origin, b.type.origin}
+def _concatenation(a: Item, b: Item) -> str:
+    """Return the function that computes ``a || b``."""
+    both = (a.type.origin, b.type.origin)
     if Origin.LISTED in both:
-        return "concat_arrays", OperandType(types | {Type.JSON}, Origin.LISTED)
-    if Origin.BLANK in both:
-        return "concat_blank", OperandType(types)
-    if Type.JSON in types and both & {Origin.MEMBER, Origin.JSON_ITEM, Origin.JSONB}:
-        return "concat", OperandType(types, Origin.MEMBER)
-    if Type.JSON in types and Origin.SQL_ARRAY in both:
-        return "concat", OperandType(types, Origin.SQL_ARRAY)
-    return "concat", OperandType(types)
-
-
-def _origin(builder: Builder, function: str, a: Item, b: Item, types: Types) -> Origin:
-    """Return the origin of the result of an arithmetic operator, which can have these types."""
-    left = a.type.origin
-    is_json = a.type.is_member or left is Origin.JSONB
-    if Type.JSON in types and is_json and b.is_given and not _may_be_date(builder, b):
-        return Origin.MEMBER if a.type.is_member else left
-    if function == "subtract" and Type.INTERVAL in types and all(_may_be_date(builder, item) for item in (a, b)):
-        return Origin.DAYS
-    if Type.TIMESTAMP in types and left is Origin.DATE and b.types <= {Type.INTEGER}:
-        return Origin.DATE
-    return Origin.LOCAL if Type.TIMESTAMP in types and left in (Origin.LOCAL, Origin.DATE) else Origin.PLAIN
+        return "concat_arrays"
+    return "concat_blank" if Origin.BLANK in both else "concat"
 
 
 def _may_be_date(builder: Builder, item: Item) -> bool:
@@ -145,42 +137,10 @@ def _is_date(value: Any) -> bool:
     return time is not None and time.time() == datetime.min.time()
 
 
-@lru_cache(maxsize=1024)
-def _result_types(function: str, left: Types, right: Types) -> Types:
-    """Return the types that the result of an operator can have."""
-    return frozenset([kind for a in left for b in right for kind in _results(function, a, b)])
-
-
-def _results(function: str, a: Type, b: Type) -> tuple[Type, ...]:
-    """Return the types of the result of an operator. There are none if it does not exist for these types."""
-    if function == "concat":
-        if Type.JSON in (a, b) and {a, b} & (NUMBERS | {Type.BOOLEAN}):
-            return (Type.JSON,)
-        return (Type.TEXT,) if Type.TEXT in (a, b) else (a,) if a is b and a in (Type.JSON, Type.BYTES) else ()
-    if a in NUMBERS and b in NUMBERS:
-        return (max(a, b),)
-    return tuple(kind for (name, kind), pairs in _OTHER_RESULTS.items() if name == function and (a, b) in pairs)
-
-
-_TIMES: Final = (Type.TIMESTAMP, Type.TEXT)
-_SHIFTS: Final = {*product(_TIMES, [Type.INTERVAL, Type.INTEGER]), (Type.TIMESTAMP, Type.TEXT)}
-_SCALINGS: Final = {*product([Type.INTERVAL], NUMBERS)}
-_OTHER_RESULTS: Final[dict[tuple[str, Type], set[tuple[Type, Type]]]] = {
-    ("add", Type.TIMESTAMP): _SHIFTS | {(b, a) for a, b in _SHIFTS},
-    ("add", Type.INTERVAL): {(Type.INTERVAL, Type.INTERVAL)},
-    ("subtract", Type.TIMESTAMP): _SHIFTS,
-    ("subtract", Type.INTERVAL): {*product(_TIMES, _TIMES), (Type.INTERVAL, Type.INTERVAL)},
-    ("subtract", Type.JSON): {*product([Type.JSON], [Type.TEXT, Type.INTEGER, Type.JSON])},
-    ("multiply", Type.INTERVAL): _SCALINGS | {(b, a) for a, b in _SCALINGS},
-    ("divide", Type.INTERVAL): _SCALINGS,
-}
-"""For each operator and type of its result, the types of the operands that can give it."""
-
-
 def sign(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     (a,) = operands
     code = f"{'negate' if step.op == pb.OP_NEGATE else 'plus'}({a.code})"
-    return Item(code, a.depth + 1, OperandType(a.types & (NUMBERS | {Type.INTERVAL})))
+    return Item(code, a.depth + 1, result_types.of_sign(a.type))
 
 
 def cast(builder: Builder, name: str, operands: list[Item]) -> Item:
@@ -195,25 +155,14 @@ def cast(builder: Builder, name: str, operands: list[Item]) -> Item:
         operand = comparands.as_days(builder, operand)
     elif target is Type.TEXT:
         traps.as_text(builder, [operand])
-    if operand.known is not None:
-        item = builder.known(builder.constants.derive(convert, operand.known), target)
-    else:
-        item = Item(f"{builder.bind(convert)}({operand.code})", operand.depth + 1, exactly(target))
-    item.type = _type_after_cast(operand, item, sql).with_sql(sql)
-    return item
-
-
-def _type_after_cast(operand: Item, result: Item, sql: SqlType) -> OperandType:
-    if sql.element_oid:
-        origin = Origin.LISTED if operand.type.origin is Origin.LISTED else Origin.SQL_ARRAY
-        return exactly(Type.JSON).with_origin(origin)
-    if sql.name not in ("json", "jsonb"):
-        return of_type(sql)
-    if result.kind is type(None) and operand.kind is str:
-        return result.type.with_origin(Origin.JSON_NULL)
-    if result.is_constant:
-        return result.type if result.type.only is Type.JSON else result.type.with_origin(Origin.AS_JSON)
-    return result.type if operand.type.only is Type.JSON else AS_JSON_TYPE
+    result = result_types.of_cast(operand.type, sql)
+    if operand.known is None:
+        return Item(f"{builder.bind(convert)}({operand.code})", operand.depth + 1, result)
+    value = builder.known(builder.constants.derive(convert, operand.known), target)
+    if result.is_json:
+        is_null = value.kind is type(None) and operand.kind is str
+        result = result_types.of_json_constant(value.type, sql, is_null=is_null)
+    return Item(value.code, type=result, known=value.known)
 
 
 def declared(builder: Builder, item: Item, field: Field) -> Item:
@@ -228,8 +177,7 @@ def declared(builder: Builder, item: Item, field: Field) -> Item:
         raw = f"{read}({item.raw or item.code})"
         return replace(item, code=f"present({raw})", raw=raw, type=own)
     if target in (Type.NULL, Type.TEXT, Type.INTEGER, Type.BOOLEAN, Type.JSON):
-        item.type = own
-        return item
+        return replace(item, type=own)
     convert = builder.bind(casts.reader(target) if target is Type.FLOAT else casts.caster(field.type, ()))
     path = None if item.location is None or item.location[0] != "e.value" else item.location[1]
     return Item(f"{convert}({item.code})", item.depth + 1, own, raw=item.raw, declared=path)
@@ -288,9 +236,7 @@ def _subscript(builder: Builder, step: pb.Step, operands: list[Item]) -> Item:
     if step.flags & OR_FIELD:
         return array_or_item(builder, base, position)
     traps.subscript(builder, base, position)
-    item = index(builder, base, position)
-    item.type = FIELD_TYPE if base.type.is_sql_array else MEMBER_TYPE
-    return item
+    return replace(index(builder, base, position), type=result_types.of_subscript(base.type))
 
 
 def array_or_item(builder: Builder, field: Item, item: Item) -> Item:

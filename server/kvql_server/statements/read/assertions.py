@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 from contextlib import ExitStack
+from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
 from kvql import errors
@@ -47,7 +48,7 @@ async def check(transaction: Transaction, call: Call) -> Result:
         item = of_slot(builder, slot, builder.bind(value)) if slot.columns else builder.constant(value, slot.type.only)
         if slot.type.only is None and not slot.columns:
             # a field converts no constant, whatever type it has in this pair
-            item.type = ANY_TYPE.with_actual(item.type.only)
+            item = replace(item, type=ANY_TYPE.with_actual(item.type.only))
         builder.given[name] = item
     steps = count_steps(command.condition)
     value = await time_slices.aside(call.work, costs([command.condition]), lambda: _value(builder, command.condition))

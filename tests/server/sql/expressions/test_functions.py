@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from kvql_server.sql.expressions.library import functions, operators
 from kvql_server.sql.expressions.library.functions import Scalar
 from kvql_server.sql.expressions.library.operand_types import ANY_TYPE, exactly
-from kvql_server.sql.expressions.values import _result_types
+from kvql_server.sql.expressions.result_types import stored_types
 
 from kvql import errors
 from kvql.values import Json, Type, from_python, interval_of, type_of
@@ -173,7 +173,7 @@ def test_an_operator_returns_a_value_of_its_types_or_a_documented_error(name: st
         except errors.Error as e:
             assert e.sqlstate in CODES, (a, b)
         else:
-            assert type_of(result) in _result_types(name, *types_of(a, b)), (a, b)
+            assert type_of(result) in stored_types(name, *types_of(a, b)), (a, b)
 
 
 @given(texts, texts, st.integers(-9, 9).filter(bool))
