@@ -137,7 +137,9 @@ def test_scripts(sides: Sides, zone: str) -> None:
 
 def _is_the_same_under_own_rules(name: str, text: str) -> bool:
     """KVQL's own rules count 24 hours as a day, ignore the precision of a timestamp, and always heed its offset. They
-    have only nested JSON."""
+    have only nested JSON, and IMPORT reads a quoted NaN as NULL."""
+    if text == "NaN":
+        return False
     if name.startswith("interval"):
         return not any(part in text for part in ("48 hours", "36:00", "+02:00"))
     if name == "jsonb[]":

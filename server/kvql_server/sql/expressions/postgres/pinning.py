@@ -45,4 +45,4 @@ def _fixed_text(builder: Builder, literal: Item, has_zone: bool) -> str | None:
     if not (is_relative or (has_zone and (sql.element or sql).name == "timestamptz")):
         return None
     known = conversions.cast(builder, literal, sql).known
-    return known and types.of(sql, Rules(builder.rules.dialect)).text(known.value)
+    return None if known is None else types.of(sql, Rules(builder.rules.dialect)).text(known.value)
