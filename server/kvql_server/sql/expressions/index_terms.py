@@ -85,6 +85,8 @@ def definition(index: Index, fields: tuple[Field, ...]) -> Definition:
         version += 0.25  # earlier releases compared these values as texts
     if dialect.has_json_scalars and any(name.casefold() in names for (name,) in jsons):
         version += 0.125  # earlier releases took JSON's null for NULL
+    if not dialect.folds_intervals and any(one.name.casefold() in names and one.type == "interval" for one in fields):
+        version += 0.0625  # earlier releases counted 24 hours as a day
     form = _hash(
         json.dumps([version, index.paths, index.condition, used, *([] if dialect is KVQL else [dialect.name])])
     )

@@ -11,7 +11,7 @@ from typing import Any, Final
 import numpy as np
 
 from kvql.errors import Error
-from kvql.values.times import MICROSECOND
+from kvql.values.intervals import MICROSECOND
 from kvql_server.engines.columns import frame as frame_module
 from kvql_server.engines.columns.growing import Array
 from kvql_server.request.context import Work
@@ -31,8 +31,8 @@ from kvql_server.sql.vectors.dictionary import TRUE
 from kvql_server.sql.vectors.kernels import numbers
 from kvql_server.sql.vectors.kernels.choice import as_times
 from kvql_server.sql.vectors.kernels.comparisons import truth_of
-from kvql_server.sql.vectors.kernels.times import FIRST_TIME
 from kvql_server.sql.vectors.kinds import (
+    FIRST_TIME,
     FLOAT,
     LIMIT,
     NUMBER,
