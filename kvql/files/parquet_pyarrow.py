@@ -135,10 +135,8 @@ def _cells(array: Any) -> list[Any]:
         return [None if text == "null" else text for text in _json(array)]
     if types.is_duration(kind):
         array = array.cast(pa.int64())
-    elif types.is_timestamp(kind) and _has_infinities(array):
-        names, numbers = {number: name for name, number in _INFINITIES.items()}, array.cast(pa.int64()).to_pylist()
-        finite = pa.array([None if number in names else number for number in numbers], pa.int64()).cast(kind)
-        return list(map(names.get, numbers, _cells(finite)))
+    elif (types.is_timestamp(kind) or types.is_date32(kind)) and (cells := _with_infinities(array)):
+        return cells
     elif types.is_temporal(kind):
         zone = getattr(kind, "tz", None)
         text = (array.cast(pa.timestamp(kind.unit)) if zone else array).cast(pa.string())
@@ -149,8 +147,16 @@ def _cells(array: Any) -> list[Any]:
     return [value and str(value) for value in values] if str(kind) == "extension<arrow.uuid>" else values
 
 
-def _has_infinities(times: Any) -> bool:
-    return not set(pc.min_max(times.cast(pa.int64())).as_py().values()).isdisjoint(_INFINITIES.values())
+def _with_infinities(times: Any) -> list[Any] | None:
+    """Return dates or timestamps as texts, or None if all are finite."""
+    counts = times.cast(pa.int32() if types.is_date32(times.type) else pa.int64())
+    end = (1 << counts.type.bit_width - 1) - 1
+    names = {end: "infinity", -end: "-infinity"}
+    if names.keys().isdisjoint(pc.min_max(counts).as_py().values()):
+        return None
+    numbers = counts.to_pylist()
+    finite = pa.array([None if number in names else number for number in numbers], counts.type).cast(times.type)
+    return list(map(names.get, numbers, _cells(finite)))
 
 
 def _json(array: Any) -> list[str]:
