@@ -69,7 +69,7 @@ class Help(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Function:
-    """What all kinds of functions have. An alias has a copy of the record under its own name."""
+    """The fields that all kinds of functions have. An alias has a copy of the record under its own name."""
 
     kind: ClassVar[Kind]
 

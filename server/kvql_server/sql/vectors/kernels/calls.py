@@ -32,7 +32,7 @@ Period: TypeAlias = Callable[[Sequence[Any]], tuple[int, int] | None]
 
 
 class Reads(Enum):
-    """What a function takes from a document, if ``programs`` reads that without decoding all of it."""
+    """The part of a document that a function needs. ``programs`` reads it without decoding all of it."""
 
     PATH = auto()
     TEXT_AT_PATH = auto()
