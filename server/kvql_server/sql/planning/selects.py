@@ -112,8 +112,13 @@ def _sort(flow: Flow, clauses: Clauses, slots: Sequence[Slot], ties: Sequence[So
     flow.last = sort
     if isinstance(scan, Scan):
         _use_index(scan, sort, [one.node for one, some in zip(orders, each, strict=True) for _ in some])
-    if flow.context.explains:
-        shown = ", ".join([flow.context.text([one.node]) + _direction(one) for one in orders])
+    _describe_sort(sort, orders, count)
+
+
+def _describe_sort(sort: Sort, orders: Sequence[Order], count: int) -> None:
+    """Give a sort its name and size in the plan. ``count`` is the number of rows that it keeps, or 0 for all."""
+    if sort.context.explains:
+        shown = ", ".join([sort.context.text([one.node]) + _direction(one) for one in orders])
         sort.detail = f"{count} by {shown}" if count else shown
     sort.name = "top" if count else "sort"
     if count:
