@@ -97,13 +97,46 @@ def test_tables_and_views(open_console, admin):
     console.click("Preview")
     apply(console)
     open_row(console, "Edit")
-    console["textarea"].fill('{"id": 1, "key": "b", "value": 3}')
+    console["[name=key]"].fill("b")
+    console["[name=value]"].fill("3")
     console.click("Preview")
     apply(console)
     assert admin.query("SELECT key, value FROM my_items").rows == [["b", 3], [None, 5]]
     console.click("twice")
     expect(console["[role=gridcell]"]).to_have_text(["6", "10"])
     expect(console["#add"]).to_be_hidden()
+    expect(console["#live-note"]).to_contain_text("A view has no changes of its own")
+
+
+def test_a_row_is_edited_by_column(open_console, admin):
+    admin.run(
+        r"""CREATE TABLE people (id int PRIMARY KEY, "Full name" text NOT NULL, note text, empty text, born date,
+            tags text[], info jsonb, photo bytea, pay numeric(22, 2), twice int GENERATED ALWAYS AS (2 * id) STORED);
+        INSERT INTO people VALUES (1, E'a\r\nb', 'x', NULL, '1990-01-05', ARRAY['a'], '{"n": 1}', x'00', 1.50)"""
+    )
+    console = open_console(admin.port)
+    console.click("people")
+    expect(console["[role=gridcell]"]).to_contain_text(["1990-01-05"])
+    open_row(console, "Edit")
+    expect(console["[name=born]"]).to_have_value("1990-01-05")
+    expect(console["[name=twice]"]).to_be_disabled()
+    console.click("Preview")
+    expect(console["dialog [role=alert]"]).to_contain_text("no column was changed")
+    console["[name=born]"].fill("soon")
+    console.click("Preview")
+    expect(console["dialog [role=alert]"]).to_contain_text("soon")
+    typed = {"born": "2001-02-03", "tags": '["it\'s", "b"]', "info": '{"n": 2}', "photo": r"\x01ff"}
+    for name, text in (typed | {"id": "4", "pay": "12345678901234567890.10"}).items():
+        console[f"[name={name}]"].fill(text)
+    console.page.get_by_label("note is NULL").check()
+    console.page.get_by_label("empty is NULL").uncheck()
+    console.click("Preview")
+    expect(console[".statement"]).not_to_contain_text("Full name")
+    apply(console)
+    columns = "note, empty, born = '2001-02-03', tags, info, encode(photo, 'hex'), pay::text, twice"
+    assert admin.query(f'SELECT "Full name", {columns} FROM people').rows == [
+        ["a\r\nb", None, "", True, ["it's", "b"], {"n": 2}, "01ff", "12345678901234567890.10", 8]
+    ]
 
 
 def test_earlier_queries_outlast_the_tab_but_not_the_login(console, admin):

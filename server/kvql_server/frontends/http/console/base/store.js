@@ -22,6 +22,10 @@ class Store extends EventTarget {
     return this.namespaces.some((one) => one.name === name);
   }
 
+  isView(name) {
+    return this.namespaces.some((one) => one.name === name && one.isView);
+  }
+
   use(name) {
     if (name === this.namespace) return;
     this.namespace = name;
@@ -30,25 +34,32 @@ class Store extends EventTarget {
   }
 
   /**
-   * Returns the declared `fields` and `constraints` of a namespace, and the expressions for `key` and `value`, which
-   * fields can hide. It never fails: the query that follows reports the error.
+   * Returns the declared `columns` of a namespace, their names as `fields`, its `constraints`, and the expressions for
+   * `key` and `value`, which fields can hide. It never fails: the query that follows reports the error.
    */
   async shapeOf(name) {
     const described = this.#described.get(name) ?? (await rows(`DESCRIBE ${quoted(name)}`).catch(() => []));
     if (described.length) this.#described.set(name, described);
     const of = (kind) => described.filter((row) => row[0] === kind);
-    const fields = of("field").map((row) => row[1]);
+    const columns = of("field").map(([, name, text]) => ({
+      name,
+      type: text.replace(/ NOT NULL$/, ""),
+      notNull: text.endsWith(" NOT NULL"),
+      isComputed: of("generated").some((row) => row[1] === name && row[2].startsWith("GENERATED ALWAYS")),
+    }));
+    const fields = columns.map((column) => column.name);
     const [key, value] = ["key", "value"].map((word) =>
       fields.some((one) => one.toLowerCase() === word) ? `key.${word}` : word,
     );
-    return { fields, constraints: of("constraint").map((row) => row[2]), key, value, isView: of("view").length > 0 };
+    const constraints = of("constraint").map((row) => row[2]);
+    return { columns, fields, constraints, key, value, isView: of("view").length > 0 };
   }
 
   async read() {
     const found = await rows("SHOW NAMESPACES");
     const tables = await rows("SHOW TABLES").catch(() => []); // an older server has none
     this.namespaces = found.map(([name, , count]) => ({ name, count: numberOf(count) }));
-    for (const [name, kind] of tables) if (kind === "view") this.namespaces.push({ name, count: NaN });
+    for (const [name, kind] of tables) if (kind === "view") this.namespaces.push({ name, count: NaN, isView: true });
     this.dispatchEvent(new Event("namespaces"));
   }
 

@@ -36,6 +36,7 @@ async function follow() {
     own.place = {};
     return note("Choose a namespace to see its changes.");
   }
+  if (store.isView(namespace)) return note("A view has no changes of its own. Choose one of its tables.");
   own.isFollowing = true;
   try {
     for await (const events of watch(namespace, own.place, signal)) {

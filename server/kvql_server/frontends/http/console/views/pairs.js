@@ -6,6 +6,7 @@ import { dialog, el, fill, message, toast } from "../base/dom.js";
 import { store } from "../base/store.js";
 import { indented, literal, textOf, typeOf } from "../base/values.js";
 import { counted, cut, quoted } from "../base/words.js";
+import { changedRowInputs, fitsColumns, newRowInputs, textArea } from "./columns.js";
 import { remember } from "./earlier.js";
 import { confirmChanges } from "./preview.js";
 
@@ -29,8 +30,10 @@ export async function openPair(namespace, key, onChanged) {
   const [value, expiresAt, revision] = found;
   const where = `${byKey} AND ${revision === null ? `value = ${literal(value)}` : `key.revision = ${literal(revision)}`}`;
   const edit = () => {
-    const { inputs, written } = valueInputs(value);
-    ask(`Edit ${cut(key, 60)}`, inputs, () => `UPDATE ${name} SET ${shape.value} = ${written()}\n${where}`, onChanged);
+    const byColumn = fitsColumns(value, shape.columns);
+    const { inputs, written } = byColumn ? changedRowInputs(shape.columns, value) : valueInputs(value);
+    const assignments = () => (byColumn ? written() : `${shape.value} = ${written()}`);
+    ask(`Edit ${cut(key, 60)}`, inputs, () => `UPDATE ${name} SET ${assignments()}\n${where}`, onChanged);
   };
   const expire = () => {
     const { inputs, written } = timeInputs();
@@ -51,8 +54,8 @@ export async function openPair(namespace, key, onChanged) {
 }
 
 export async function addPair(namespace, onChanged) {
-  const { fields } = await store.shapeOf(namespace);
-  const { inputs, written } = fields.length ? rowInputs(fields) : pairInputs();
+  const { columns } = await store.shapeOf(namespace);
+  const { inputs, written } = columns.length ? newRowInputs(columns) : pairInputs();
   ask(`Add to ${namespace}`, inputs, () => `INSERT INTO ${quoted(namespace)} ${written()}`, onChanged);
 }
 
@@ -64,24 +67,13 @@ function pairInputs() {
   return { inputs: [el("label", "Key", key), value.inputs], written };
 }
 
-function rowInputs(fields) {
-  const boxes = fields.map(() => el("input", { placeholder: "default" }));
-  const written = () => {
-    const values = boxes.map(({ value }) => (value ? literal(value) : "DEFAULT"));
-    return `(${fields.map(quoted).join(", ")}) VALUES (${values.join(", ")})`;
-  };
-  return { inputs: fields.map((name, at) => el("label", name, boxes[at])), written };
-}
-
 function valueInputs(cell) {
-  // a text area turns each carriage return into a line feed, so such a text is edited with JSON's escapes
-  const isEscaped = typeof cell === "string" && cell.includes("\r");
   const type = choice("type", TYPES, typeOf(cell));
-  const area = el("textarea", { name: "value", rows: 12, spellcheck: "false" });
-  area.value = isEscaped ? JSON.stringify(cell) : cell?.$json ? indented(cell) : (cell?.$bytes ?? textOf(cell ?? ""));
+  const text = cell?.$json ? indented(cell) : (cell?.$bytes ?? textOf(cell ?? ""));
+  const { area, isEscaped, read } = textArea(text, { name: "value", rows: 12 });
   const written = () => {
     if (type.value === "null") return "NULL";
-    if (type.value === "text") return literal(isEscaped ? String(JSON.parse(area.value)) : area.value);
+    if (type.value === "text") return literal(read());
     if (type.value === "bytes") return `decode(${literal(area.value.trim())}, 'hex')`;
     return `${literal(area.value.trim())}::${type.value}`;
   };
