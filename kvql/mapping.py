@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import ItemsView, Iterator, MutableMapping, Sequence, ValuesView
+from collections.abc import Callable, ItemsView, Iterator, MutableMapping, Sequence, ValuesView
 from contextlib import ExitStack, contextmanager
 from datetime import timedelta
 from decimal import Decimal
@@ -24,6 +24,9 @@ from kvql.transport.target import MEMORY, parse_target
 from kvql.values.texts import shorten
 
 PAGE_ROWS: Final = 500
+Coder = Callable[[Any], Any]
+_RETRIES: Final = 100
+"""How often an operation that reads and then writes a pair is repeated after a conflict."""
 _MISSING: Final[Any] = object()
 _MAY_NOT_CREATE: Final = (errors.PERMISSION_DENIED, errors.READ_ONLY, errors.NOT_SUPPORTED)
 _INCR: Final = (
@@ -33,20 +36,35 @@ _INCR: Final = (
 )
 
 
-def open(target: str | os.PathLike[str], *, namespace: str | None = None, **options: Any) -> Store:
+def open(
+    target: str | os.PathLike[str],
+    *,
+    namespace: str | None = None,
+    encoder: Coder | None = None,
+    decoder: Coder | None = None,
+    **options: Any,
+) -> Store:
     """Open a namespace of a folder, a server or ``:memory:`` as a dict. The default namespace is ``main``.
 
     A namespace that does not exist is created, with ``keys = 'text'``. ``options`` are those of ``ConnectionPool``.
+    ``encoder`` turns each value into one that KVQL can store, and ``decoder`` turns each stored value back.
     """
+    for name, coder in (("encoder", encoder), ("decoder", decoder)):
+        if coder is not None and not callable(coder):
+            raise TypeError(f"{name} must be a function, not {type(coder).__name__}")
     namespace = namespace or parse_target(target).namespace or "main"
     if os.fspath(target) == MEMORY:
         options.setdefault("max_size", 1)
     pool = ConnectionPool(target, namespace=namespace, autocommit=True, **options)
     try:
-        return Store(pool, namespace)
+        return Store(pool, namespace, encoder=encoder, decoder=decoder)
     except BaseException:
         pool.close()
         raise
+
+
+def _unchanged(value: Any) -> Any:
+    return value
 
 
 class _Held(threading.local):
@@ -60,19 +78,29 @@ class Store(MutableMapping[str, Any]):
     ``TypeError``.
     """
 
-    def __init__(self, pool: ConnectionPool, namespace: str) -> None:
-        self.__setstate__((pool, namespace))
+    def __init__(
+        self, pool: ConnectionPool, namespace: str, *, encoder: Coder | None = None, decoder: Coder | None = None
+    ) -> None:
+        self._set_up(pool, namespace, encoder or _unchanged, decoder or _unchanged)
         try:
             self._rows(f"CREATE NAMESPACE IF NOT EXISTS {self._name} WITH (keys = 'text')")
         except errors.Error as e:
             if e.sqlstate not in _MAY_NOT_CREATE:
                 raise
 
-    def __getstate__(self) -> tuple[ConnectionPool, str]:
-        return self._pool, self._namespace
+    def __getstate__(self) -> tuple[Any, ...]:
+        return self._pool, self._namespace, self._encode, self._decode
 
-    def __setstate__(self, state: tuple[ConnectionPool, str]) -> None:
-        self._pool, self._namespace = state
+    def __setstate__(self, state: tuple[Any, ...]) -> None:
+        self._set_up(*state)  # the pickles of earlier releases have no encoder and decoder
+
+    def _set_up(
+        self, pool: ConnectionPool, namespace: str, encoder: Coder = _unchanged, decoder: Coder = _unchanged
+    ) -> None:
+        self._pool = pool
+        self._namespace = namespace
+        self._encode = encoder
+        self._decode = decoder
         self._held = _Held()
         self._name = in_quotes(self._namespace)
 
@@ -101,9 +129,14 @@ class Store(MutableMapping[str, Any]):
     # ── one pair ──────────────────────────────────────────────────────────────────────────────────────────────────
 
     def __getitem__(self, key: str) -> Any:
-        if rows := self._rows("SELECT value WHERE key = ?", [_checked(key)]):
-            return rows[0][0]
-        raise KeyError(key)
+        if (value := self.get(key, _MISSING)) is _MISSING:
+            raise KeyError(key)
+        return value
+
+    def get(self, key: str, default: Any = None) -> Any:
+        # the inherited method would take a KeyError of the decoder for a missing key
+        rows = self._rows("SELECT value WHERE key = ?", [_checked(key)])
+        return self._decode(rows[0][0]) if rows else default
 
     def __contains__(self, key: object) -> bool:
         return bool(self._rows("SELECT key WHERE key = ?", [_checked(key)]))
@@ -112,27 +145,50 @@ class Store(MutableMapping[str, Any]):
         self.set(key, value)
 
     def __delitem__(self, key: str) -> None:
-        self.pop(key)
+        if not self._delete(key):
+            raise KeyError(key)
+
+    def _delete(self, key: str) -> list[Row]:
+        return self._rows(f"DELETE FROM {self._name} WHERE key = ? RETURNING value", [_checked(key)])
 
     def set(self, key: str, value: Any, ttl: float | timedelta | None = None) -> None:
         """Store a pair that expires after ``ttl`` seconds, or never. This replaces an earlier time to live."""
         if ttl is None:
-            self._rows("UPSERT ? ?", [_checked(key), value])
+            self._rows("UPSERT ? ?", [_checked(key), self._encode(value)])
         else:
-            self._rows("UPSERT ? ? TTL ?", [_checked(key), value, _duration(ttl)])
+            self._rows("UPSERT ? ? TTL ?", [_checked(key), self._encode(value), _duration(ttl)])
 
     def incr(self, key: str, by: float | Decimal = 1, ttl: float | timedelta | None = None) -> Any:
         """Add to a number atomically, and return the sum. A new key starts at 0, and only a new key gets ``ttl``."""
-        if isinstance(by, bool) or not isinstance(by, Real | Decimal):
+        if not _is_number(by):
             raise TypeError(f"by must be a number, not {type(by).__name__}")
+        if self._encode is not _unchanged or self._decode is not _unchanged:
+            return self.transaction(retries=_RETRIES).run(lambda _: self._incr_decoded(key, by, ttl))
         if rows := self._rows(_INCR, [_checked(key), by, _duration(ttl)]):
             return rows[0][0]
-        raise errors.error(errors.TYPE_MISMATCH, f"the value of {shorten(key)} is not a number")
+        raise _not_a_number(key)
+
+    def _incr_decoded(self, key: str, by: Any, ttl: float | timedelta | None) -> Any:
+        """Add in Python, because the store cannot read an encoded number. Call this in a transaction."""
+        number = self.get(key, _MISSING)
+        if number is _MISSING:
+            self.set(key, by, ttl)
+            return by
+        if number is not None and not _is_number(number):
+            raise _not_a_number(key)
+        total = (number or 0) + by
+        self._rows(f"UPDATE {self._name} SET value = ? WHERE key = ?", [self._encode(total), key])
+        return total
 
     def pop(self, key: str, default: Any = _MISSING) -> Any:
         """Remove a pair and return its value. If several clients pop the same key, only one gets the value."""
-        if rows := self._rows(f"DELETE FROM {self._name} WHERE key = ? RETURNING value", [_checked(key)]):
-            return rows[0][0]
+        if self._decode is _unchanged:
+            values = [value for (value,) in self._delete(key)]
+        else:  # the pair must stay if the decoder fails
+            deleting = self.transaction(retries=_RETRIES)
+            values = deleting.run(lambda _: [self._decode(value) for (value,) in self._delete(key)])
+        if values:
+            return values[0]
         if default is _MISSING:
             raise KeyError(key)
         return default
@@ -149,8 +205,8 @@ class Store(MutableMapping[str, Any]):
         """Store ``default`` unless the key exists, and return the stored value. Concurrent callers get the same one."""
         insert = "INSERT (key, value) VALUES (?, ?) ON CONFLICT DO NOTHING RETURNING value"
         while (value := self.get(key, _MISSING)) is _MISSING:
-            if rows := self._rows(insert, [key, default]):
-                return rows[0][0]
+            if rows := self._rows(insert, [key, self._encode(default)]):
+                return self._decode(rows[0][0])
         return value
 
     # ── many pairs ────────────────────────────────────────────────────────────────────────────────────────────────
@@ -179,8 +235,9 @@ class Store(MutableMapping[str, Any]):
     def update(self, other: Any = (), /, **more: Any) -> None:
         """Store many pairs with few messages. Outside a transaction, a pair that fails does not stop the others."""
         pairs = dict(other.items() if isinstance(other, Store) else other, **more)
+        rows = [(_checked(key), self._encode(value)) for key, value in pairs.items()]
         with self.connection() as connection:
-            connection.executemany("UPSERT ? ?", [(_checked(key), value) for key, value in pairs.items()])
+            connection.executemany("UPSERT ? ?", rows)
 
     def clear(self) -> None:
         self._rows(f"DELETE FROM {self._name}")
@@ -202,7 +259,8 @@ class _Items(ItemsView[str, Any]):
     _mapping: Store
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
-        return self._mapping._scan("key, value")
+        store = self._mapping
+        return ((key, store._decode(value)) for key, value in store._scan("key, value"))
 
 
 class _Values(ValuesView[Any]):
@@ -247,6 +305,14 @@ def _checked(key: object) -> str:
     if not isinstance(key, str):
         raise TypeError(f"a key must be str, not {type(key).__name__}")
     return key
+
+
+def _is_number(value: object) -> bool:
+    return isinstance(value, Real | Decimal) and not isinstance(value, bool)
+
+
+def _not_a_number(key: str) -> errors.Error:
+    return errors.error(errors.TYPE_MISMATCH, f"the value of {shorten(key)} is not a number")
 
 
 def _duration(ttl: float | timedelta | None) -> timedelta | None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import pickle
 import random
 import subprocess
 import sys
@@ -208,3 +209,48 @@ with kvql.open(**json.loads(sys.argv[1])) as store, multiprocessing.get_context(
 """
     done = subprocess.run([sys.executable, "-c", code, json.dumps(target)], capture_output=True, text=True)
     assert done.stdout == "True 30\n", done.stderr
+
+
+@pytest.fixture
+def pickled(target: dict[str, Any]) -> Iterator[kvql.Store]:
+    with kvql.open(**target, namespace="shop", encoder=pickle.dumps, decoder=pickle.loads) as made:
+        yield made
+
+
+def test_each_operation_encodes_and_decodes(pickled: kvql.Store) -> None:
+    pickled["a"] = {1, 2}
+    pickled.set("b", (1, [Decimal("0.10")]), ttl=900)
+    pickled.update(c=None, d=2j)
+    assert pickled.setdefault("e", range(3)) == pickled.setdefault("e", 0) == range(3)
+    assert dict(pickled.items()) == {"a": {1, 2}, "b": (1, [Decimal("0.10")]), "c": None, "d": 2j, "e": range(3)}
+    assert 2j in pickled.values()
+    assert (pickled.popitem(), pickled.pop("d"), pickled.pop("d", "gone")) == (("a", {1, 2}), 2j, "gone")
+    with pickled.connection() as con:
+        assert con.execute("SELECT value WHERE key = 'e'").fetchall() == [(pickle.dumps(range(3)),)]
+
+
+def test_encoded_numbers_are_counted_atomically(pickled: kvql.Store) -> None:
+    assert pickled.incr("n", ttl=900) == 1
+    with ThreadPoolExecutor(3) as threads:
+        assert sorted(threads.map(pickled.incr, ["n"] * 9)) == list(range(2, 11))
+    assert pickled["n"] == 10 and ttl_of(pickled, "n") is not None
+    pickled["n"] = "ten"
+    with pytest.raises(kvql.Error, match="is not a number"):
+        pickled.incr("n")
+
+
+def test_a_value_that_cannot_be_decoded_is_not_lost(tmp_path: Any) -> None:
+    with kvql.open(tmp_path / "store", decoder={"known": 1}.__getitem__) as store:
+        store["a"] = "unknown"
+        for operation in (store.get, store.pop, store.setdefault):
+            with pytest.raises(KeyError, match="unknown"):
+                operation("a")
+        with store.transaction(), pytest.raises(KeyError, match="unknown"):
+            store.pop("a")
+        store["b"] = "known"
+        with pickle.loads(pickle.dumps(store)) as copy:  # noqa: S301 - our own pickle
+            assert (list(copy), copy["b"]) == (["a", "b"], 1)
+        del store["a"]
+        assert list(store) == ["b"]
+    with pytest.raises(TypeError, match="encoder must be a function, not str"):
+        kvql.open(":memory:", encoder="pickle")
