@@ -21,6 +21,7 @@ from kvql.values import quote
 from kvql_shell.commands import paths
 from kvql_shell.prompt import command_words
 from kvql_shell.prompt.fields import Field, compared_field, file_columns, outer_fields, written
+from kvql_shell.prompt.joins import Link, joins_at
 from kvql_shell.prompt.scope import Scope, Source, scope_at
 from kvql_shell.render import screen
 
@@ -47,6 +48,8 @@ class Names(Protocol):
     def keys(self, prefix: str, namespace: str | None = None) -> list[str]: ...
 
     def fields(self, namespace: str | None, outer: Sequence[str] = ()) -> list[Field]: ...
+
+    def foreign_keys(self, table: str) -> list[Link]: ...
 
 
 class KvqlCompleter(Completer):
@@ -86,6 +89,10 @@ class KvqlCompleter(Completer):
         ):
             closed = text[cursor : cursor + 1] == "'"
             yield from command_words.files(prefix if prefix[:1] == "'" else f"'{prefix}", start, closed=closed)
+        if not {"column", "namespace"}.isdisjoint(wanted.notions):
+            for join in joins_at(text, wanted.replace_start, self._names.foreign_keys):
+                if join.lstrip('"').lower().startswith(prefix.lstrip('"').lower()):
+                    yield Completion(join, start, display=screen.safe(join), display_meta="foreign key")
         if part := _PART_OF_TABLE.search(text, max(0, cursor - 500), wanted.replace_start):
             table, word = part[1].strip('"'), part[2].lower()
             for name in _matching(self._names.parts(table, "field" if word == "column" else word), prefix, exact=True):

@@ -18,6 +18,7 @@ from kvql import ast
 from kvql.errors import Error
 from kvql.names import RESERVED, VALUE, part
 from kvql_shell.prompt.fields import Field, fields, inner_fields
+from kvql_shell.prompt.joins import Link, links_in
 
 if TYPE_CHECKING:
     from kvql_shell.scripts.file_store import FileStore
@@ -105,6 +106,12 @@ class ServerNames:
         """Return the names in the rows of DESCRIBE of one kind, such as ``constraint``."""
         describe = ast.Describe(ast.Name(table))
         return self._get((table, f"\0{kind}"), describe, lambda rows: [row[1] for row in rows if row[0] == kind])
+
+    def foreign_keys(self, table: str) -> list[Link]:
+        """Return the foreign keys from and to a table."""
+        if self.file is not None and self.file.namespace == table:  # DESCRIBE would import its rows
+            return []
+        return self._get((table, "\0foreign keys"), ast.Describe(ast.Name(table)), links_in)
 
     def forget(self) -> None:
         """Forget all names, but not the fields. Call this after a statement that may have created or removed names."""

@@ -95,24 +95,42 @@ def scope_at(text: str, cursor: int) -> Scope:
 
 def _levels(text: str, cursor: int) -> list[list[_Word]]:
     """Return the words of the statement at the cursor, and those of each query in brackets around the cursor."""
+    words = _statement_at(text, cursor)
+    unclosed = sum([(word.text == "(") - (word.text == ")") for word in words])
     opened: list[list[_Word]] = [[]]
     around = None
-    for found in _TOKEN.finditer(text):
-        if around is None and found.start() >= cursor:
+    for word in words:
+        if around is None and word.start >= cursor:
             around = list(opened)
-        word = _Word(found["word"] or "", found.start(), [])
-        if word.text == ";":
-            if around is not None:
-                break
-            opened = [[]]
-        elif word.text == ")" and len(opened) > 1:
+        # in ``SELECT length(c. FROM customers c``, the user has not closed the call yet
+        while around and unclosed > 0 and word.upper == "FROM" and len(opened) > 1 and _is_expression(opened[-1]):
             opened.pop()
-        elif word.text:
+            unclosed -= 1
+        if word.text == ")" and len(opened) > 1:
+            opened.pop()
+        else:
             opened[-1].append(word)
             if word.text == "(" and len(opened) < _DEPTH_MAX:
                 opened.append(word.inside)
     statement, *brackets = around or opened
     return [statement, *filter(_is_query, brackets)]
+
+
+def _statement_at(text: str, cursor: int) -> list[_Word]:
+    words: list[_Word] = []
+    for found in _TOKEN.finditer(text):
+        if found["word"] == ";":
+            if found.start() >= cursor:
+                break
+            words = []
+        elif found["word"]:
+            words.append(_Word(found["word"], found.start(), []))
+    return words
+
+
+def _is_expression(words: list[_Word]) -> bool:
+    """Return whether a FROM after these words in a bracket cannot belong to them."""
+    return not _is_query(words) and not (words and words[-1].upper == "DISTINCT")
 
 
 def _is_query(words: list[_Word]) -> bool:

@@ -24,6 +24,9 @@ class Known:
     def parts(self, table: str, kind: str) -> list[str]:
         return [f"{table}_{kind}"]
 
+    def foreign_keys(self, table: str) -> list[Any]:
+        return []
+
     def users(self) -> list[str]:
         return ["ann", "bob@example.com"]
 
