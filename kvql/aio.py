@@ -14,7 +14,8 @@ A statement does not wait for those of other tasks: each concurrent statement an
 from __future__ import annotations
 
 import os
-from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from types import TracebackType
 from typing import Any, TypeVar
 
@@ -99,6 +100,23 @@ class Connection(AsyncConnection):
             return await client.run(parsed, parameters, timeout, source, key)
         finally:
             client.give_back()
+
+    @contextmanager
+    def _for_script(self) -> Iterator[AsyncConnection]:
+        """Give the script a lane of its own, so that its USE and BEGIN do not affect other tasks."""
+        if not self._autocommit:
+            yield self
+            return
+        client = AsyncClient(self._shared, self.namespace)
+        try:
+            yield AsyncConnection(client, autocommit=True)
+            if client.transaction_state != "none":
+                message = "the script ended inside a transaction: nothing since BEGIN was kept"
+                raise errors.error(errors.ACTIVE_TRANSACTION, message, hint="write COMMIT at the end")
+        except BaseException:
+            client.give_up()
+            raise
+        client.give_back()
 
     async def _run_rows(self, statement: str | ast.Statement, rows: Iterable[Given], timeout: float | None) -> Tally:
         if not self._autocommit:

@@ -95,6 +95,8 @@ class Facts(TypedDict, total=False):
     """The name of the function in PostgreSQL's source by which drivers recognise the error."""
     script_only: str
     """The statement or clause that only scripts and the shell support, such as ``IMPORT``."""
+    variable: str
+    """The name of the parameter that has no value."""
     is_large_commit: bool
     """Whether a commit was refused for its size, so that smaller ones can succeed."""
 
@@ -112,7 +114,9 @@ class Error(Exception):
 
     - ``sqlstate``, ``message``, ``hint``: the code, what went wrong, and what to do about it.
     - ``source``, ``span``: the text of the statement or script, and the part of it that is wrong, if known.
-    - ``statement``: the index (from 0) of the failed row in ``executemany``, or of the failed statement in a message.
+    - ``statement``: the index (from 0) of the failed row in ``executemany``, or of the failed statement in a message
+      or a script.
+    - ``file``, ``line``: in ``executescript``, the path of the script, if it has one, and the line of the mistake.
 
     The server does not have the text of a statement. So its errors say with two numbers, ``part`` and ``item``, which
     key, value or name is wrong. ``skipped`` is set if the statement was not executed, because an earlier one failed;
@@ -145,6 +149,16 @@ class Error(Exception):
         self.unsent = False
         self.rolled_back = False
         self.facts: Facts = {}
+        self.file: str | None = None
+        self.first: Position | None = None
+        """The position in its script at which ``source`` starts."""
+
+    @property
+    def line(self) -> int | None:
+        if self.first is None:
+            return None
+        before = "" if self.span is None or self.source is None else self.source[: self.span.start]
+        return self.first.line + before.count("\n")
 
     def about(self, **facts: Unpack[Facts]) -> Error:
         """Add facts to the error, and return it."""
@@ -169,6 +183,8 @@ class Error(Exception):
         in ``ERROR 42601 at shop.kvql:3:5: …``. If ``source`` is only a part of that file, ``first`` is the position at
         which it starts. If the line is longer than ``columns`` characters, only the part around the mistake is shown.
         """
+        if where is None and first is None:
+            where, first = self.file, self.first
         place = ""
         lines: list[str] = []
         start = first or Position(1, 1)
@@ -180,6 +196,8 @@ class Error(Exception):
             lines = _caret(self.source, self.span, shown.line, column, columns)
         elif where is not None:
             place = f" at {where}" if first is None else f" at {where}:{start.line}:{start.column}"
+        elif self.first is not None:
+            place = f" at line {start.line}"
         out = [f"ERROR {self.sqlstate}{place}: {self.message}", *lines]
         if self.hint:
             out.append(f"HINT: {self.hint}")

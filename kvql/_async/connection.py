@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from contextlib import AbstractContextManager, nullcontext
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn, cast
 
@@ -34,6 +35,7 @@ from kvql.values import Json
 
 if TYPE_CHECKING:
     from kvql.client.messages import Tally
+    from kvql.scripts.programs import Script
 
 
 class AsyncConnection:
@@ -167,9 +169,15 @@ class AsyncConnection:
         cursor = await AsyncCursor(self).executemany(statement, rows, timeout=timeout)
         return cursor.rowcount  # sync: return cursor
 
-    async def executescript(self, script: str, *, timeout: float | None = None) -> AsyncCursor:
-        """Execute the statements of a text in order, and return a new cursor with the result of the last one."""
-        return await self.cursor().executescript(script, timeout=timeout)
+    async def executescript(
+        self, script: Script, parameters: Mapping[str, Any] | None = None, *, timeout: float | None = None
+    ) -> AsyncCursor:
+        """Execute a script: a text, a path or syntax trees. Return a new cursor with the last result."""
+        return await self.cursor().executescript(script, parameters, timeout=timeout)
+
+    def _for_script(self) -> AbstractContextManager[AsyncConnection]:
+        """Return a ``with`` block with the connection on which a script runs."""
+        return nullcontext(self)
 
     async def _run(
         self, statement: str | ast.Statement, parameters: Given, timeout: float | None, key: bytes | str | None = None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final
 
@@ -16,6 +16,7 @@ from kvql.values import Type
 
 if TYPE_CHECKING:
     from kvql._async.connection import AsyncConnection
+    from kvql.scripts.programs import Script
 
 Description = tuple[tuple[str, "Type | None", None, None, None, None, None], ...]
 
@@ -166,25 +167,25 @@ class AsyncCursor:
         bare_names.warn(list(dict.fromkeys(tally.notices)), statement)
         return self
 
-    async def executescript(self, script: str, *, timeout: float | None = None) -> AsyncCursor:
-        """Execute the statements of a text in order, each as ``execute`` does. Keep the result of the last one.
+    async def executescript(
+        self, script: Script, parameters: Mapping[str, Any] | None = None, *, timeout: float | None = None
+    ) -> AsyncCursor:
+        """Execute the statements of a script in order, each as ``execute`` does. Keep the result of the last one.
 
-        After a syntax error, nothing is executed. Any other error stops the script. The error's ``statement`` is the
-        index of the statement that failed. ``timeout`` applies to each statement.
+        ``script`` is a text, a ``pathlib.Path``, or what ``kvql.parse`` returns. ``parameters`` are its variables
+        (``:name``). It may contain LET, and SOURCE if the connection has ``files=``. ``timeout`` applies to each
+        statement.
+
+        After a syntax error, nothing is executed. Any other error stops the script. The error has the ``file`` and the
+        ``line`` of the mistake, and its ``statement`` is the index of the statement that failed.
         """
-        from kvql.parser import parse_script
+        from kvql._async.script import execute
 
         self._begin()
-        statements = list(parse_script(script))
-        index = 0
         try:
-            for index, parsed in enumerate(statements):  # noqa: B007 - the handler reads the index
-                if parsed.error is not None:
-                    raise parsed.error
-            for index, parsed in enumerate(statements):  # noqa: B007 - the handler reads the index
-                await self.execute(parsed.text, timeout=timeout)
-        except Error as e:
-            e.statement = index
+            await execute(self, script, parameters, timeout)
+        except Error:
+            self._begin()
             raise
         return self
 

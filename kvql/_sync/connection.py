@@ -3,7 +3,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from contextlib import AbstractContextManager, nullcontext
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn, cast
 
@@ -35,6 +36,7 @@ from kvql.values import Json
 
 if TYPE_CHECKING:
     from kvql.client.messages import Tally
+    from kvql.scripts.programs import Script
 
 
 class Connection:
@@ -168,9 +170,15 @@ class Connection:
         cursor = Cursor(self).executemany(statement, rows, timeout=timeout)
         return cursor
 
-    def executescript(self, script: str, *, timeout: float | None = None) -> Cursor:
-        """Execute the statements of a text in order, and return a new cursor with the result of the last one."""
-        return self.cursor().executescript(script, timeout=timeout)
+    def executescript(
+        self, script: Script, parameters: Mapping[str, Any] | None = None, *, timeout: float | None = None
+    ) -> Cursor:
+        """Execute a script: a text, a path or syntax trees. Return a new cursor with the last result."""
+        return self.cursor().executescript(script, parameters, timeout=timeout)
+
+    def _for_script(self) -> AbstractContextManager[Connection]:
+        """Return a ``with`` block with the connection on which a script runs."""
+        return nullcontext(self)
 
     def _run(
         self, statement: str | ast.Statement, parameters: Given, timeout: float | None, key: bytes | str | None = None

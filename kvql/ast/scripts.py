@@ -10,8 +10,11 @@ from kvql.node import Node, node
 
 @node
 class Let(Node):
+    """``LET name = value``. With ``is_default``, it is ``LET name DEFAULT value``, which keeps an earlier value."""
+
     name: Name
     value: Expression
+    is_default: bool = False
 
 
 @node

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import time
 import weakref
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Mapping
 from contextlib import ExitStack, nullcontext, suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -32,6 +32,12 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
+def confined(folder: str) -> Folder:
+    """Return the rule for a connection that was opened with ``files=folder``."""
+    user = "this connection"
+    return Folder(folder, f"{user} uses only files in {folder}", "connect with another files=…", user)
+
+
 class Call:
     """One statement of a program that uses files."""
 
@@ -46,8 +52,7 @@ class Call:
     ) -> None:
         if key is not None:
             raise errors.error(errors.NOT_SUPPORTED, "a statement with files takes no idempotency key")
-        user = "this connection"
-        self._folder = Folder(folder, f"{user} uses only files in {folder}", "connect with another files=…", user)
+        self._folder = confined(folder)
         self._statement, self._parameters, self._source = statement, parameters, source
         self._ends = None if timeout is None else time.monotonic() + deadline_ms(timeout) / 1000
 
@@ -58,7 +63,8 @@ class Call:
             if self._ends is not None and time.monotonic() > self._ends:
                 raise errors.overdue()
 
-        return Host(session, self._folder, check=check)
+        variables = self._parameters if isinstance(self._parameters, Mapping) else {}
+        return Host(session, self._folder, variables, check=check)
 
     def _open(self, host: Host) -> Files:
         from kvql.files.querying import Files

@@ -121,7 +121,8 @@ class Parameters:
             hint = f"{counted(len(self._places), 'value')} given"
             if self._names:
                 hint = self.hint("pass a list for ?, or write :name", "pass values without names, or write :name")
-        return errors.error(errors.UNDEFINED_PARAMETER, f"no value for parameter {shown}", hint=hint, span=param.span)
+        error = errors.error(errors.UNDEFINED_PARAMETER, f"no value for parameter {shown}", hint=hint, span=param.span)
+        return error.about(variable=param.name) if isinstance(param.name, str) else error
 
 
 # ── operands ──────────────────────────────────────────────────────────────────────────────────────────────────────

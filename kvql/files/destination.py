@@ -32,7 +32,7 @@ class Destination:
 
     def __init__(self, host: Host, operand: ast.Operand) -> None:
         self._host = host
-        self.name = host.path(operand)
+        self.name = host.path(operand, writes=True)
         self._real = os.path.realpath(self.name)
         self._packing = PACKINGS.get(PurePath(self.name).suffix.lower())
         self.replaces = os.path.isfile(self.name)

@@ -72,6 +72,21 @@ class Folder(NamedTuple):
     hint: str
     user: str = "a script"
     """The subject of error messages."""
+    readable: Sequence[str] = ()
+    """Further folders whose files may be read."""
+
+    def check(self, path: str, name: str, *, writes: bool = False) -> None:
+        """Raise 42501 if the file ``path``, which a statement calls ``name``, may not be used."""
+        if not any(_is_inside(path, folder) for folder in (self.path, *(() if writes else self.readable))):
+            raise errors.error(errors.PERMISSION_DENIED, f"{self.rule}, not {name}", hint=self.hint)
+
+
+def _is_inside(path: str, folder: str) -> bool:
+    root = os.path.realpath(folder or os.curdir)
+    # the file of rejected rows is written beside the name, which may be a link
+    beside = os.path.join(os.path.realpath(os.path.dirname(path)), "file")
+    inside = [part for one in (os.path.realpath(path), beside) for part in os.path.relpath(one, root).split(os.sep)]
+    return not any(part.startswith(".") for part in inside)
 
 
 def _nothing(*_: Any) -> None:
@@ -102,7 +117,7 @@ class Host:
         """Stop reporting to the program. Call this when a file is open, and statements read it from now on."""
         self.check = self.progress = _nothing
 
-    def path(self, operand: ast.Operand) -> str:
+    def path(self, operand: ast.Operand, *, writes: bool = False) -> str:
         """Return the path of the file that a statement names. Raise 42501 if the statement may not use it."""
         name = text_of(operand, Parameters(), "the name of a file")
         if "\0" in name:
@@ -114,13 +129,10 @@ class Host:
         if self.folder is None:
             return name
         path = os.path.join(self.folder.path, name)
-        root = os.path.realpath(self.folder.path or os.curdir)
-        # the file of rejected rows is written beside the name, which may be a link
-        beside = os.path.join(os.path.realpath(os.path.dirname(path)), "file")
-        inside = [part for one in (os.path.realpath(path), beside) for part in os.path.relpath(one, root).split(os.sep)]
-        if any(part.startswith(".") for part in inside):
-            message = f"{self.folder.rule}, not {name}"
-            raise errors.error(errors.PERMISSION_DENIED, message, hint=self.folder.hint, span=operand.span)
+        try:
+            self.folder.check(path, name, writes=writes)
+        except Error as e:
+            raise e.at(operand.span) from None
         return path
 
 

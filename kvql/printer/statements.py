@@ -216,8 +216,8 @@ def _session(node: ast.Session | ast.Import) -> str:
             return f"RELEASE {name(made.text)}"
         case ast.Assert(condition=condition, message=message):
             return f"ASSERT {expression(condition)}" + ("" if message is None else f", {operand(message)}")
-        case ast.Let(name=made, value=value):
-            return f"LET {name(made.text)} = {expression(value)}"
+        case ast.Let(name=made, value=value, is_default=is_default):
+            return f"LET {name(made.text)} {'DEFAULT' if is_default else '='} {expression(value)}"
         case ast.SourceFile(path=path):
             return f"SOURCE {operand(path)}"
         case ast.Watch(namespace=target, where=where, from_revision=revision):

@@ -83,6 +83,7 @@ class Arguments:
     escape_formulas: bool = False
     declared_types: bool = False
     set: list[str] = field(default_factory=list)
+    folders: list[str] = field(default_factory=list)
     limit: list[str] = field(default_factory=list)
     carry_on: bool = False
     ca: str | None = None
@@ -185,6 +186,26 @@ def _connection(parser: _Parser) -> None:
     add("--password", help=argparse.SUPPRESS)
 
 
+def _scripts(parser: _Parser) -> None:
+    add = parser.add_argument
+    add("--set", action="append", metavar="NAME=VALUE", help="set the parameter :NAME; may be repeated")
+    add(
+        "--files",
+        dest="folders",
+        action="append",
+        type=_folder,
+        metavar="FOLDER",
+        help="let scripts read the files in FOLDER, too; may be repeated",
+    )
+
+
+def _folder(name: str) -> str:
+    path = os.path.expanduser(name)
+    if not os.path.isdir(path):
+        raise argparse.ArgumentTypeError(f"{name!r} is not a folder")
+    return path
+
+
 def _statements(parser: _Parser) -> None:
     add = parser.add_argument
     add(
@@ -197,7 +218,7 @@ def _statements(parser: _Parser) -> None:
     add("--no-header", action="store_true", help="omit the names of the columns (table, csv, tsv)")
     add("--escape-formulas", action="store_true", help="keep spreadsheets from running texts (csv, tsv)")
     add("--declared-types", action="store_true", help="write dates without midnight in all formats and exports")
-    add("--set", action="append", metavar="NAME=VALUE", help="set the parameter :NAME; may be repeated")
+    _scripts(parser)
     add("--read-only", action="store_true", help="open the folder TARGET without changing any file")
     add("--continue", dest="carry_on", action="store_true", help="continue after errors")
 

@@ -11,12 +11,13 @@ from types import FrameType, TracebackType
 from typing import Any, Final
 
 from kvql import errors
+from kvql.scripts.in_flight import Interrupts
 
 _RAISE_AT: Final = 3
 _STANDARD_ERROR: Final = 2
 
 
-class Interrupt:
+class Interrupt(Interrupts):
     """A ``with`` block in which Ctrl-C (SIGINT) calls the function ``cancel``.
 
     The third Ctrl-C raises ``KeyboardInterrupt``, because the server may not answer.

@@ -103,8 +103,10 @@ def _shell(options: Arguments) -> int:
         if interactive:
             from kvql_shell.commands.dispatch import Shell
 
-            return _prompt(Shell(session, output, parameters, vi=settings.editing_mode == "vi"))
-        runner = script.Runner(session.client, output, parameters, options.carry_on)
+            return _prompt(
+                Shell(session, output, parameters, vi=settings.editing_mode == "vi", folders=options.folders)
+            )
+        runner = script.Runner(session.client, output, parameters, options.carry_on, folders=options.folders)
         runner.show_waiting()
         for opener in texts or [sources.standard_input()]:
             with opener as text:
@@ -225,7 +227,9 @@ def _run(options: Arguments) -> int:
             watched = sys.stderr.isatty()
             progress = Progress(sys.stderr, shown=watched, bytes_total=sources.size(file))
             session.client.on_commit(progress.changed if watched else None)
-            runner = script.Runner(session.client, output, parameters, options.carry_on, progress)
+            runner = script.Runner(
+                session.client, output, parameters, options.carry_on, progress, folders=options.folders
+            )
             runner.show_waiting()
             outcome = runner.run(text, start)
             progress.clear()

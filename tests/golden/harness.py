@@ -59,7 +59,8 @@ class Script:
         return self.parameters | counted
 
     def named(self, printed: str, before: int = 0) -> str:
-        """Replace the revisions in the output by the names of their parameters."""
+        """Replace the revisions in the output by the names of their parameters. Drop hints that differ by door."""
+        printed = _HOW_TO_SET.sub("", printed)
         if not self.revisions:
             return printed
         number = r"(?:(?<=revision )|(?<=with AS OF REVISION ))\d+(?= |$)"
@@ -73,6 +74,9 @@ class Script:
         if not self.transcript.exists():
             raise AssertionError(f"{self.path.name} has no transcript; run: make golden, and read it")
         return self.transcript.read_text(encoding="utf-8")
+
+
+_HOW_TO_SET = re.compile(r"^HINT: (?:pass a dict: |add --set ).*\n", re.MULTILINE)
 
 
 def _named(number: int, written: str) -> str:

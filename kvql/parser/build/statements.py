@@ -33,6 +33,10 @@ def update_key(key: ast.Operand, value: ast.Expression, comment: ast.Operand | N
     return ast.UpdateKey(pair, comment, span=span)
 
 
+def let_default(name: Name, value: ast.Expression, *, span: Span) -> ast.Let:
+    return ast.Let(name, value, is_default=True, span=span)
+
+
 # ── writes ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 

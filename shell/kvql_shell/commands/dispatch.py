@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
@@ -52,11 +52,19 @@ class Shell:
     """A session at a prompt. The editor reads the user's input and passes each entry to the method ``run``."""
 
     def __init__(
-        self, session: Session, output: Output, parameters: dict[str, Any] | None = None, *, vi: bool = False
+        self,
+        session: Session,
+        output: Output,
+        parameters: dict[str, Any] | None = None,
+        *,
+        vi: bool = False,
+        folders: Sequence[str] = (),
     ) -> None:
         self.session = session
         self.output = output
         self.parameters = parameters or {}
+        self.folders = folders
+        """The folders whose files a script may read, besides its own."""
         self.left = False
         self.vi = vi
         """Whether the prompt has the editing keys of vi instead of those of Emacs."""
@@ -191,6 +199,7 @@ class Shell:
             ask=self.ask if text.name is None else None,
             waiting=self.waiting or nullcontext(),
             undo=self.undo,
+            folders=self.folders,
         )
         try:
             outcome = runner.run(text)

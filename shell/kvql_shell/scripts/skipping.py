@@ -16,12 +16,11 @@ from kvql import ast
 from kvql.client.lane import ends_transaction
 from kvql.errors import Error
 from kvql.files.positions import Positions
-from kvql.parser import Parsed, read_columns
+from kvql.parser import Parsed
 from kvql.span import Position
 from kvql_shell.exits import Misuse
 
 if TYPE_CHECKING:
-    from kvql_shell.interrupt import Interrupt
     from kvql_shell.scripts.script import Runner, Text
 
 _PLACE: Final = re.compile(r"([1-9][0-9]{0,17})(?::([1-9][0-9]{0,17}))?", re.ASCII)
@@ -41,10 +40,10 @@ def shown(place: Position) -> str:
     return str(place.line) if place.column == 1 else f"{place.line}:{place.column}"
 
 
-def skipped(runner: Runner, text: Text, start: Position, interrupt: Interrupt) -> Text:
+def skipped(runner: Runner, text: Text, start: Position) -> Text:
     """Prepare the session with the statements before ``start``. Return the text that begins there."""
     head = _Head(text.chunks, start)
-    _prepare(runner, replace(text, chunks=iter(head)), interrupt, head)
+    _prepare(runner, replace(text, chunks=iter(head)), head)
     return replace(text, chunks=chain((head.rest,), text.chunks), first=start)
 
 
@@ -79,17 +78,23 @@ class _Head:
         raise Misuse(f"--from {shown(self.end)}: the file has fewer lines")
 
 
-def _prepare(runner: Runner, text: Text, interrupt: Interrupt, head: _Head | None = None) -> None:
+def _prepare(runner: Runner, text: Text, head: _Head | None = None) -> None:
+    runner.within(text, lambda: _skip(runner, head))
+
+
+def _skip(runner: Runner, head: _Head | None) -> None:
     """Carry out USE and LET. ``head`` is the text if it ends at the place from which to go on."""
-    positions = Positions(text.chunks)
+    positions = runner.text.positions
     begun = False
-    for item in read_columns(positions, text.reading):
-        if interrupt.count or runner.outcome.ended:
+    for item in runner.text.read(columnar=True):
+        if runner.is_over:
             return
         start = item.span.start
         if not isinstance(item, Parsed):
             positions.release(start)
             continue
+        if item.error is not None and not item.text:  # the rest cannot be read
+            raise item.error
         if head is not None and start + len(item.text) > head.size:
             if start < head.size:
                 positions.mark(start)
@@ -105,15 +110,14 @@ def _prepare(runner: Runner, text: Text, interrupt: Interrupt, head: _Head | Non
             begun = False
         try:
             if isinstance(statement, ast.Use):
-                runner.result(statement, item.text, interrupt)
+                runner.result(statement, item.text)
                 runner.outcome.done += 1
             elif isinstance(statement, ast.Let):
-                with runner.with_files(statement, item.text, text, interrupt) as ready:
-                    runner.on_client(ready, item.text, text, interrupt)
+                runner.execute(statement, start, item.text)
             elif isinstance(statement, ast.SourceFile):
-                runner.source(statement, text, lambda file, interrupt: _prepare(runner, file, interrupt), interrupt)
+                runner.source(statement, lambda file: _prepare(runner, file))
         except Error as e:
-            runner.failed(e, text, positions, start, item.text)
+            runner.failed(e, start, item.text)
     if head is not None:
         raise Misuse(f"--from {shown(head.end)} is inside a comment")
 

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import os
 import re
-import stat
 import sys
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import Final
 
+from kvql.errors import Error
 from kvql.files.text import script
+from kvql.scripts.reading import Text, is_regular, open_file
 from kvql_shell.config import MEMORY
 from kvql_shell.exits import Misuse
-from kvql_shell.scripts.script import Text
 
 STANDARD_INPUT: Final = "-"
 _TARGET: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://|kvql\+file:")
@@ -25,13 +25,10 @@ def opener(name: str) -> AbstractContextManager[Text]:
     """Return a ``with`` block that opens the file ``name``. Raise ``Misuse`` now if the file cannot be read."""
     if name == STANDARD_INPUT:
         return standard_input(pipelined=True)
-    if os.path.isdir(name):
-        raise Misuse(f"{name} is a folder, not a file with statements")
-    if not os.path.exists(name):
-        raise Misuse(f"{name}: no such file")
-    if not os.access(name, os.R_OK):
-        raise Misuse(f"{name}: permission denied")
-    return _file(name)
+    try:
+        return open_file(name)
+    except Error as e:
+        raise Misuse(e.message) from None
 
 
 def is_target(name: str, *, other: str | None) -> bool:
@@ -51,12 +48,6 @@ def argument(text: str) -> Iterator[Text]:
 
 
 @contextmanager
-def _file(name: str) -> Iterator[Text]:
-    with open(name, "rb") as file:
-        yield Text(script(file), name, pipelined=True, position=file.tell if _is_file(file) else None)
-
-
-@contextmanager
 def standard_input(*, pipelined: bool = False) -> Iterator[Text]:
     """Open standard input, which may be a file or a pipe.
 
@@ -64,14 +55,7 @@ def standard_input(*, pipelined: bool = False) -> Iterator[Text]:
     ``pipelined`` is true: the program that writes to the pipe may need the result of one statement for the next.
     """
     file = sys.stdin.buffer
-    yield Text(script(file), STANDARD_INPUT_NAME, pipelined=pipelined or _is_file(file))
-
-
-def _is_file(file: BinaryIO) -> bool:
-    try:
-        return stat.S_ISREG(os.fstat(file.fileno()).st_mode)
-    except OSError:  # the stream has no file descriptor, for example in tests
-        return False
+    yield Text(script(file), STANDARD_INPUT_NAME, pipelined=pipelined or is_regular(file))
 
 
 def size(name: str) -> int | None:

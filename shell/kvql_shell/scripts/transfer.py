@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from kvql.result import Result
     from kvql_shell.display.output import Output
     from kvql_shell.interrupt import Interrupt
-    from kvql_shell.scripts.script import Runner, Text
+    from kvql_shell.scripts.script import Runner
 
 _WHOLE: Final = 10_000
 
@@ -41,7 +41,8 @@ def watched(client: Client, output: Output, interrupt: Interrupt) -> Iterator[Ho
 
 
 @contextmanager
-def _host(runner: Runner, text: Text, interrupt: Interrupt) -> Iterator[Host]:
+def _host(runner: Runner) -> Iterator[Host]:
+    text, interrupt = runner.text, runner.interrupt
     runner.progress.clear()
     runner.client.declared_types = runner.output.declared_types
 
@@ -50,7 +51,7 @@ def _host(runner: Runner, text: Text, interrupt: Interrupt) -> Iterator[Host]:
             return runner.ask is None or runner.ask(question)
 
     with watched(runner.client, runner.output, interrupt) as host:
-        host.folder, host.variables, host.ask = _folder(text.name), runner.parameters, ask
+        host.folder, host.variables, host.ask = _folder(text.name, runner.folders), runner.parameters, ask
         host.ends_at_closed_pipe = runner.ask is None
         if not sys.stdin.isatty() and text.name != STANDARD_INPUT_NAME and runner.ask is None:
             host.stdin = getattr(sys.stdin, "buffer", None)
@@ -58,11 +59,11 @@ def _host(runner: Runner, text: Text, interrupt: Interrupt) -> Iterator[Host]:
 
 
 @contextmanager
-def with_files(runner: Runner, statement: ast.Statement, text: Text, interrupt: Interrupt) -> Iterator[ast.Statement]:
+def with_files(runner: Runner, statement: ast.Statement) -> Iterator[ast.Statement]:
     """Open the files after FROM, print the notices about them, and yield the statement that reads them."""
     from kvql.files.querying import Files
 
-    with _host(runner, text, interrupt) as host:
+    with _host(runner) as host:
         files = Files(host, statement, runner.parameters, is_local=runner.client.is_local)
     with files:
         for notice in files.notices:
@@ -70,15 +71,15 @@ def with_files(runner: Runner, statement: ast.Statement, text: Text, interrupt: 
         yield files.statement
 
 
-def run(runner: Runner, statement: ast.Statement, source: str, text: Text, interrupt: Interrupt) -> Result:
+def run(runner: Runner, statement: ast.Statement, source: str) -> Result:
     """Carry out an IMPORT or EXPORT, and print its outcome."""
-    with _host(runner, text, interrupt) as host:
+    with _host(runner) as host:
         message, result = statements.run(host, statement, runner.parameters, source)
     if isinstance(statement, ast.Export) and result.row_count < 0:  # the user keeps the old file
         runner.output.info(message)
         return result
     if result.columns is not None:
-        runner.output.result(statement, result, interrupt.watch)
+        runner.output.result(statement, result, runner.interrupt.watch)
         result.notices = []
     if result.columns is None or runner.ask is not None:
         runner.tell(message)
@@ -87,10 +88,10 @@ def run(runner: Runner, statement: ast.Statement, source: str, text: Text, inter
     return result
 
 
-def _folder(script: str | None) -> Folder | None:
+def _folder(script: str | None, readable: Sequence[str]) -> Folder | None:
     """Return the folder whose files a script may use. Somebody else may have written the script, and must neither read
     nor replace the user's other files."""
     if script is None:
         return None
-    hint = "run the statement with kvql -c, or at the prompt"
-    return Folder(os.path.dirname(script), "a script uses only files in its own folder", hint)
+    hint = "to let it read another folder, add --files FOLDER; or run the statement with kvql -c"
+    return Folder(os.path.dirname(script), "a script uses only files in its own folder", hint, readable=readable)

@@ -10,7 +10,7 @@ from kvql import ast
 from kvql.errors import Error
 from kvql.names import KEY, quoted
 from kvql.printer import unparse
-from kvql_shell.scripts.in_flight import is_client_side
+from kvql.scripts.in_flight import is_client_side
 from kvql_shell.scripts.questions import COUNT, change_of, names_keys, writes_in_with
 
 if TYPE_CHECKING:

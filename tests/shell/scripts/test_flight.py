@@ -18,10 +18,11 @@ import pytest
 from kvql_shell.display.output import Output
 from kvql_shell.display.progress import Progress
 from kvql_shell.render import Format, Style
-from kvql_shell.scripts import in_flight, script
+from kvql_shell.scripts import script
 
 from kvql.client import Client
 from kvql.files.text import decoded
+from kvql.scripts import in_flight
 from tests.kvql.compiler.test_columns import script as generated
 from tests.kvql.parser.test_columns import script as wild
 from tests.servers import PASSWORD, WAIT_S, Server, wait_until

@@ -12,7 +12,6 @@ from typing import Any
 from kvql import ast, errors
 from kvql.node import changed, found, replaced
 from kvql.result import Result
-from kvql_shell.render.screen import cell
 
 Run = Callable[[ast.Statement, str | None], Result]
 """Carries out a statement. The second argument is its text, in which an error of the server gets its place."""
@@ -40,11 +39,6 @@ def compute(statement: ast.Let, source: str, run: Run, *, in_transaction: bool) 
 def _has_only_scalar_subqueries(value: ast.Expression) -> bool:
     rest = replaced(value, ast.Subquery, lambda _: ast.Literal(None))
     return rest != value and not found(rest, ast.Select)
-
-
-def shown(statement: ast.Let, value: Any) -> str:
-    """Return the line that the shell prints after a LET."""
-    return f"{cell(statement.name.text)} = {cell(value)}"
 
 
 def _result_of(subquery: ast.Subquery, run: Run) -> ast.Literal:

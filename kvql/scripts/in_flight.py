@@ -7,29 +7,49 @@ all of them. The text and the position of a single statement are computed only i
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from kvql import ast, errors
 from kvql.compiler.statements import has_files, transfers
 from kvql.errors import Error
-from kvql.files.positions import Positions
-from kvql.parser import Parsed, read_columns, read_statements
+from kvql.parser import Parsed
 from kvql.parser.scripts import CopyRows
 from kvql.result import Result
 from kvql.span import Position
-from kvql_shell.interrupt import Interrupt
 
 if TYPE_CHECKING:
+    from kvql.dialects import Dialect
     from kvql.parser import Columns
-    from kvql.parser.scripts import Reading
+    from kvql.scripts.reading import Text
 
-Read = tuple[int, ast.Statement | None, str, Error | None]
-"""A statement that was read from a text: its offset in the text, its syntax tree, its own text, and an error.
 
-Either the syntax tree or the error is None.
-"""
+class Session(Protocol):
+    """The part of ``kvql.client.Client`` that scripts use."""
+
+    dialect: Dialect
+
+    @property
+    def transaction_state(self) -> str: ...
+
+    def run(
+        self, statement: ast.Statement, parameters: Mapping[str, Any] | None = None, *, source: str | None = None
+    ) -> Result: ...
+
+    def run_many(
+        self,
+        statements: Iterable[tuple[ast.Statement, str | None] | Columns],
+        *,
+        parameters: Mapping[str, Any] | None = None,
+        carry_on: bool = False,
+    ) -> Iterator[tuple[int, Result | Error]]: ...
+
+
+class Interrupts:
+    """Counts how often the user has pressed Ctrl-C. A script stops after the first time."""
+
+    count = 0
 
 
 class Answered(NamedTuple):
@@ -50,36 +70,8 @@ Check = Callable[[ast.Statement], Error | None]
 
 
 def is_client_side(statement: ast.Statement) -> bool:
-    """Return whether the shell carries out a statement itself."""
+    """Return whether the client carries out a statement itself."""
     return isinstance(statement, ast.Let | ast.SourceFile | ast.UseRules | ast.Skipped) or transfers(statement)
-
-
-def statements(positions: Positions, check: Check, reading: Reading) -> Iterator[Read]:
-    """Read the statements of a text one by one.
-
-    If the text is not valid UTF-8, yield an error at the end instead of a statement.
-    """
-    for item in _read(positions, check, reading, columnar=False):
-        assert isinstance(item, tuple)
-        yield item
-
-
-def _read(positions: Positions, check: Check, reading: Reading, *, columnar: bool) -> Iterator[Read | Columns]:
-    end = 0
-    try:
-        for item in read_columns(positions, reading) if columnar else read_statements(positions, reading):
-            end = item.span.end
-            if not isinstance(item, Parsed):
-                yield item
-                continue
-            error = item.error if item.statement is None else check(item.statement)
-            yield item.span.start, None if error else item.statement, item.text, error
-    except Error as e:
-        yield end, None, "", e
-
-
-def _start(item: Read | Columns) -> int:
-    return item[0] if isinstance(item, tuple) else item.start
 
 
 class Flight:
@@ -89,19 +81,11 @@ class Flight:
     faster. Use it only for a script that ends at its first error.
     """
 
-    def __init__(
-        self,
-        positions: Positions,
-        interrupt: Interrupt,
-        check: Check,
-        reading: Reading,
-        *,
-        carry_on: bool,
-        columnar: bool,
-    ) -> None:
+    def __init__(self, text: Text, interrupt: Interrupts, check: Check, *, carry_on: bool, columnar: bool) -> None:
         self._carry_on = carry_on
         self._interrupt = interrupt
-        self._items = _read(positions, check, reading, columnar=columnar)
+        self._check = check
+        self._items = text.read(columnar=columnar)
         self._sent: deque[tuple[int, ast.Statement, str] | Columns] = deque()
         self._done = 0
         """If several PUTs were sent in one message: the number of those that already have a result."""
@@ -115,26 +99,26 @@ class Flight:
 
         Those after it may depend on it. Set this to None and iterate again to go on.
         """
-        self.copy: Iterator[Read] | None = None
+        self.copy: Iterator[Parsed] | None = None
         """The rest of the text, if the iteration has stopped at the rows of a COPY. Take these, and set it to None."""
-        self._positions = positions
+        self._positions = text.positions
         self._unsent: int | None = None
         self._failed: Position | None = None
 
     def __iter__(self) -> Iterator[tuple[ast.Statement, str] | Columns]:
         for item in self._items:
             if self._interrupt.count:
-                self._unsent = _start(item)
+                self._unsent = item.span.start
                 return
-            if not isinstance(item, tuple):
+            if not isinstance(item, Parsed):
                 self._sent.append(item)
                 yield item
                 continue
-            start, statement, source, error = item
+            statement, error, (start, _), source = item
             if type(source) is CopyRows:
-                self.copy = chain([item], (later for later in self._items if isinstance(later, tuple)))
+                self.copy = chain([item], (later for later in self._items if isinstance(later, Parsed)))
                 return
-            if statement is None:
+            if statement is None or (error := self._check(statement)) is not None:
                 self.refused.append((start, error or errors.error(errors.INTERNAL, "a statement is missing"), source))
                 if not self._carry_on:
                     return
@@ -159,7 +143,7 @@ class Flight:
             return self._failed
         start = self.oldest().start if self._sent else self._unsent
         if start is None and (item := next(self._items, None)) is not None:
-            start = _start(item)
+            start = item.span.start
         return None if start is None else self._positions.at(start)
 
     def answered(self, result: Result | Error) -> Answered:

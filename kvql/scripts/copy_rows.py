@@ -19,12 +19,10 @@ from kvql.errors import Error
 from kvql.parser.dumps.reader import parse_again
 from kvql.parser.scripts import CopyRows
 from kvql.result import Notice, Result
-from kvql_shell.render import plural
 
 if TYPE_CHECKING:
-    from kvql.client import Client
-    from kvql_shell.interrupt import Interrupt
-    from kvql_shell.scripts.in_flight import Read
+    from kvql.parser import Parsed
+    from kvql.scripts.in_flight import Interrupts, Session
 
 _ATTEMPTS: Final = 3
 _SAVEPOINT: Final = ast.Name("kvql_copy")
@@ -59,18 +57,18 @@ class Load:
     """
 
     def __init__(
-        self, client: Client, items: Iterator[Read], interrupt: Interrupt, on_progress: Callable[[int], None]
+        self, client: Session, items: Iterator[Parsed], interrupt: Interrupts, on_progress: Callable[[int], None]
     ) -> None:
         self._client = client
         self._interrupt = interrupt
         self._on_progress = on_progress
         first = next(items)
         self._unread = _of_one_copy(chain([first], items))
-        self._is_one_part = _is_last(first[2])
+        self._is_one_part = _is_last(first.text)
         self._uncommitted: deque[Part] = deque()
         self._why_in_parts = ""
         self._notices: list[Notice] = []
-        self.start = first[0]
+        self.start = first.span.start
         """The offset of the first row that is not loaded."""
         self.count = 0
         """The number of loaded rows."""
@@ -94,12 +92,16 @@ class Load:
         if self._why_in_parts and self._uncommitted:
             self._uncommitted.popleft()
             return True
-        for start, *_ in self._unread:
-            self._on_progress(start)
+        for item in self._unread:
+            self._on_progress(item.span.start)
         return False
 
+    @property
+    def stayed(self) -> str:
+        return f"{self.count} {'row' if self.count == 1 else 'rows'} of this COPY stayed"
+
     def _what_stayed(self, error: Error) -> str:
-        stayed = f"{plural(self.count, 'row')} of this COPY stayed"
+        stayed = self.stayed
         if error.sqlstate == errors.OUTCOME_UNKNOWN:
             return f"{stayed} for certain; count the rows before you go on"
         return f"{stayed}, because {self._why_in_parts}" if self._why_in_parts else stayed
@@ -184,16 +186,16 @@ class Load:
                 yield part, parse_again(part.text)
             else:
                 yield part, None
-        for start, statement, text, error in self._unread:
+        for statement, error, (start, _), text in self._unread:
             part = Part(start, text if error is None else str(text), error)
             self._uncommitted.append(part)
             yield part, statement
 
 
-def _of_one_copy(items: Iterator[Read]) -> Iterator[Read]:
+def _of_one_copy(items: Iterator[Parsed]) -> Iterator[Parsed]:
     for item in items:
         yield item
-        if _is_last(item[2]):
+        if _is_last(item.text):
             return
 
 

@@ -1,0 +1,118 @@
+"""Check and open the script that a Python program passes to ``executescript``, and find the files that it names."""
+
+from __future__ import annotations
+
+import glob
+import os
+from array import array
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager, nullcontext
+from typing import Any
+
+from kvql import ast, errors
+from kvql.compiler.parameters import Parameters, text_of
+from kvql.errors import Error
+from kvql.node import Node, changed, replaced
+from kvql.parser import Parsed
+from kvql.scripts.in_flight import is_client_side
+from kvql.scripts.reading import Text, open_file
+from kvql.span import Span
+
+Script = str | os.PathLike[str] | ast.Statement | Iterable[ast.Statement]
+"""The text of a script, the path of its file, or its syntax trees."""
+
+
+class Checked:
+    """A script without syntax errors. The constructor raises the first one."""
+
+    def __init__(self, script: Script) -> None:
+        self._starts = array("q")
+        """The offset of each statement."""
+        self.plain: Text | None = None
+        """The script, if it is in memory, and the client carries out none of its statements itself."""
+        self.opener: AbstractContextManager[Text]
+        if isinstance(script, os.PathLike):
+            path = os.fsdecode(script)
+            with open_file(path) as text:
+                text.reading.merges = True
+                if text.position is None:
+                    raise errors.error(errors.NO_SUCH_FILE, f"{path} is not a regular file", hint="pass its text")
+                for item in self._checked(text):  # a file may be too large to keep, so it is read twice
+                    text.positions.release(item.span.start)
+            self.opener = open_file(path)
+        else:
+            text = Text(iter((script,)), pipelined=True) if isinstance(script, str) else _of_trees(script)
+            text.reading.merges = True
+            text.parsed = list(self._checked(text))
+            self.opener = nullcontext(text)
+            if not any(item.statement and is_client_side(item.statement) for item in text.parsed):
+                self.plain = text
+
+    def _checked(self, text: Text) -> Iterator[Parsed]:
+        count = 0
+        for item in text.statements():
+            if item.error is not None:
+                if text.name is None and not count and item.text.endswith((".kvql", ".sql")):
+                    item.error.hint = "to run a file, pass a pathlib.Path"
+                item.error.statement = count
+                raise placed(item.error, text, item.span.start)
+            if item.span.end > item.span.start:
+                size = getattr(item.text, "statements", 1)
+                self._starts.extend([item.span.start] * size)
+                count += size
+            yield item
+
+    def index(self, start: int) -> int:
+        """Return the index of the statement that begins at the offset ``start``."""
+        return bisect_left(self._starts, start)
+
+
+def _of_trees(script: Any) -> Text:
+    """Return syntax trees as a text in which each is one character long."""
+    trees = list(script) if isinstance(script, Iterable) and not isinstance(script, bytes) else [script]
+    for tree in trees:
+        if not isinstance(tree, Node):
+            message = f"a script is text, a path or syntax trees, not {type(tree).__name__}"
+            raise errors.InterfaceError(message, sqlstate=errors.INVALID)
+    parsed = [Parsed(tree, None, Span(index, index + 1), "") for index, tree in enumerate(trees)]
+    return Text(iter(()), pipelined=True, parsed=parsed)
+
+
+def variables_of(parameters: Mapping[str, Any] | None) -> dict[str, Any]:
+    """Return a copy of the caller's parameters, to which LET can add."""
+    if parameters is not None and not isinstance(parameters, Mapping):
+        message = f"the parameters of a script must be a dict, not {type(parameters).__name__}"
+        raise errors.error(errors.UNDEFINED_PARAMETER, message, hint='write :name, and pass {"name": value}')
+    return dict(parameters or {})
+
+
+def placed(error: Error, text: Text, start: int) -> Error:
+    """Give an error the file and the position of its statement, which begins at the offset ``start``."""
+    if error.source is not None or text.name is not None:
+        error.file = text.name
+        error.first = text.positions.at(start)
+    return error
+
+
+def beside_script(
+    statement: ast.Statement, text: Text, folder: str | None, parameters: dict[str, Any]
+) -> ast.Statement:
+    """Rewrite the names of files in a statement, which are relative to its script, as relative to ``folder``."""
+    if folder is None or text.name is None:
+        return statement
+    prefix = os.path.relpath(os.path.realpath(os.path.dirname(text.name)), os.path.realpath(folder))
+    if prefix == os.curdir:
+        return statement
+
+    def moved(node: ast.File | ast.Import | ast.Export) -> Any:
+        name = text_of(node.path, Parameters.of(parameters), "the name of a file")
+        if name == "-" or "://" in name:
+            return node
+        is_pattern = isinstance(node, ast.File) and glob.has_magic(name)
+        path = os.path.join(glob.escape(prefix) if is_pattern else prefix, os.path.expanduser(name))
+        return changed(node, path=ast.Literal(path, span=node.path.span))
+
+    for kind in (ast.File, ast.Import, ast.Export):
+        statement = replaced(statement, kind, moved)
+    return statement
