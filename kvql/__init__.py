@@ -13,6 +13,7 @@ from kvql import imports as _imports
 
 if TYPE_CHECKING:
     from kvql import aio as aio
+    from kvql import ast as ast
     from kvql.dbapi import *  # noqa: F403 - the names in ``_HOME``
     from kvql.errors import MetadataWarning as MetadataWarning
     from kvql.mapping import Store as Store
@@ -20,6 +21,12 @@ if TYPE_CHECKING:
     from kvql.parser import parse as parse
     from kvql.pool import ConnectionPool as ConnectionPool
     from kvql.printer import unparse as unparse
+    from kvql.syntax.lark_grammar import grammar as grammar
+    from kvql.syntax.parsing import parse_expression as parse_expression
+    from kvql.syntax.parsing import parse_statement as parse_statement
+    from kvql.syntax.tables import replace_tables as replace_tables
+    from kvql.syntax.usages import Usage as Usage
+    from kvql.syntax.usages import usage as usage
     from kvql.values.times import INFINITY as INFINITY
     from kvql.values.times import MINUS_INFINITY as MINUS_INFINITY
 else:
@@ -39,23 +46,32 @@ _HOME: Final = {
         "kvql.pool": "ConnectionPool",
         "kvql.printer": "unparse",
         "kvql.values.times": "INFINITY MINUS_INFINITY",
+        "kvql.syntax.lark_grammar": "grammar",
+        "kvql.syntax.parsing": "parse_expression parse_statement",
+        "kvql.syntax.tables": "replace_tables",
+        "kvql.syntax.usages": "usage Usage",
     }.items()
     for name in names.split()
 }
 
 __all__ = ["__version__", "aio", "apilevel", "paramstyle", "threadsafety", *_HOME]
 __all__.remove("open")  # ``from kvql import *`` must not replace Python's ``open``
+__all__.remove("grammar")  # nor import Lark
 
 
-def __getattr__(name: str) -> Any:
-    if name == "aio":
-        return _imports.load("kvql.aio")
+def _load_attribute(name: str) -> Any:
+    if name in ("aio", "ast"):
+        return _imports.load(f"kvql.{name}")
     home = _HOME.get(name)
     if home is None:
         raise AttributeError(f"module 'kvql' has no attribute {name!r}")
     value = getattr(_imports.load(home), name)
     globals()[name] = value
     return value
+
+
+if not TYPE_CHECKING:  # a type checker would accept every name
+    __getattr__ = _load_attribute
 
 
 def __dir__() -> list[str]:

@@ -28,7 +28,7 @@ LATER: Final = """
     kvql.compiler.administration kvql.compiler.inserts kvql.compiler.places kvql.compiler.single_keys
     kvql.compiler.templates kvql.inputs kvql.parser.assist kvql.parser.build.postgres kvql.parser.dumps
     kvql.parser.dumps.reader kvql.parser.explain kvql.parser.rights_hints kvql.printer.words kvql.transport.failures
-    kvql.transport.repeats logging random urllib.parse
+    kvql.node_fields kvql.transport.repeats logging random urllib.parse
 """
 _BLAS_THREADS: Final = "OPENBLAS_NUM_THREADS"
 _BLAS_MEBIBYTES: Final = 48

@@ -8,9 +8,11 @@ constructor of a class is compiled when it is first called.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any, ClassVar, TypeVar, dataclass_transform
+from operator import is_
+from types import UnionType
+from typing import Any, ClassVar, Self, TypeVar, dataclass_transform
 
 from kvql.span import Span
 
@@ -65,6 +67,68 @@ class Node(_Typed):
     def __copy__(self: _T) -> _T:
         return self
 
+    def walk(self) -> Iterator[Node]:
+        """Yield this node and all nodes in it. Each comes before its parts, and these in the order of its fields."""
+        waiting: list[Any] = [self]
+        while waiting:
+            part = waiting.pop()
+            if type(part) is tuple:
+                waiting += reversed(part)
+            elif isinstance(part, Node):
+                yield part
+                waiting += [getattr(part, name) for name in reversed(part._fields)]
+
+    def find_all(self, *classes: type[_T]) -> list[_T]:
+        """Return the nodes of these classes, in the order of ``walk``."""
+        if not classes or not all(isinstance(one, type | UnionType) for one in classes):
+            raise TypeError("name the classes to find, such as kvql.ast.Column")
+        return [node for node in self.walk() if isinstance(node, classes)]
+
+    def find(self, *classes: type[_T]) -> _T | None:
+        """Return the first node of one of these classes, or None."""
+        return next(iter(self.find_all(*classes)), None)
+
+    def replace(self, **fields: Any) -> Self:
+        """Return a copy of this node with other values in some fields. A list may stand for a tuple.
+
+        Raise ``TypeError`` if the class has no such field, or if a value does not fit.
+        """
+        from kvql import node_fields
+
+        fields = {name: _frozen(value) for name, value in fields.items()}
+        made: Self = changed(self, **fields)
+        for name in fields.keys() - {"span"}:
+            node_fields.check_field(type(self), name, fields[name])
+        return made
+
+    def transform(self, function: Callable[[Node], Node]) -> Self:
+        """Return a tree in which each node is replaced by the result of ``function``.
+
+        The function gets the parts of a node before the node itself, and never sees its own results again. It returns
+        its argument to keep it. Raise ``TypeError`` if a result does not fit its place.
+        """
+        made: Self = _transformed(self, function)
+        return made
+
+
+def _frozen(value: Any) -> Any:
+    return tuple(map(_frozen, value)) if type(value) in (list, tuple) else value
+
+
+def _transformed(part: Any, function: Callable[[Node], Node]) -> Any:
+    """Return the same object if nothing in it has changed."""
+    if type(part) is tuple:
+        items = tuple([_transformed(item, function) for item in part])
+        return part if all(map(is_, items, part)) else items
+    if not isinstance(part, Node):
+        return part
+    fields = {name: _transformed(getattr(part, name), function) for name in part._fields}
+    fields = {name: value for name, value in fields.items() if value is not getattr(part, name)}
+    made: object = function(part.replace(**fields) if fields else part)
+    if not isinstance(made, Node):
+        raise TypeError(f"the function must return a node, not {type(made).__name__}; return its argument to keep it")
+    return made
+
 
 def node(cls: type[_T]) -> type[_T]:
     """Turn a subclass of ``Node`` with annotated fields into an immutable class. Use it as a decorator."""
@@ -78,13 +142,20 @@ def node(cls: type[_T]) -> type[_T]:
 
 def write_constructor(cls: Any) -> None:
     """Compile the constructor of a class of the syntax tree now. Otherwise this happens when it is first called."""
-    scope: dict[str, Any] = {"make": maker(cls), "defaults": cls._defaults}
+    scope: dict[str, Any] = {"make": maker(cls), "defaults": cls._defaults, "refuse": _refuse}
     parameters = [f"{name}=defaults[{name!r}]" if name in cls._defaults else name for name in cls._fields]
-    signature = ", ".join(["_", *parameters, "*", "span=None"])
-    exec(f"def __new__({signature}): return make({', '.join(cls.__slots__)})", scope)  # noqa: S102 - names of our own fields, as in dataclasses
+    signature = ", ".join(["_", *parameters, "*", "span=None", "**unknown"])
+    body = f"return refuse(_, unknown) if unknown else make({', '.join(cls.__slots__)})"
+    exec(f"def __new__({signature}): {body}", scope)  # noqa: S102 - names of our own fields, as in dataclasses
     made: Callable[..., Any] = scope["__new__"]
     made.__qualname__ = f"{cls.__name__}.__new__"
     cls.__new__ = staticmethod(made)
+
+
+def _refuse(cls: type, unknown: dict[str, Any]) -> None:
+    from kvql.node_fields import unknown_field
+
+    raise unknown_field(cls, unknown)
 
 
 def maker(cls: type[_T]) -> Callable[..., _T]:
@@ -108,9 +179,9 @@ def maker(cls: type[_T]) -> Callable[..., _T]:
 
 
 def changed(node: Any, **fields: Any) -> Any:
-    """Return a copy of a node of the syntax tree with other fields."""
-    slots = {name: fields.get(name, getattr(node, name)) for name in node.__slots__}
-    return type(node)(**slots)
+    """Return a copy of a node of the syntax tree with other fields. Unlike ``replace``, do not check their values."""
+    slots = {name: getattr(node, name) for name in node.__slots__}
+    return type(node)(**slots | fields)
 
 
 def replaced(node: Any, kind: type[_T], replace: Callable[[_T], Any]) -> Any:

@@ -15,7 +15,7 @@ FORBIDDEN = re.compile(
     r"\.(pem|key|crt|p12|log|pyc)$|(^|/)(users\.json|\.env|__pycache__)(/|$)|(^|/)(data|certs)/(?!README\.md$)"
 )
 WHEEL_NEEDS = (
-    "kvql/__init__.py", "kvql/py.typed", "kvql/v1/kvql_pb2.py", "kvql/_gen/__init__.py",
+    "kvql/__init__.py", "kvql/py.typed", "kvql/v1/kvql_pb2.py", "kvql/_gen/__init__.py", "kvql/_gen/kvql.lark",
     "kvql_server/main.py", "kvql_shell/main.py", "kvql_server/frontends/http/openapi.json",
     "kvql_server/frontends/http/console/index.html", "kvql_server/frontends/http/console/vendor/codemirror-licence.txt",
 )  # fmt: skip

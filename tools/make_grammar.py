@@ -74,6 +74,11 @@ def read_grammar() -> str:
     return _CHILD.sub(r"\2\3", grammar)
 
 
+def plain_grammar() -> str:
+    """Return the grammar that ``kvql.grammar`` loads: that of ``read_grammar`` without the lines of comments."""
+    return "".join([line for line in read_grammar().splitlines(keepends=True) if line.strip() and line[:2] != "//"])
+
+
 def child_names(grammar: str) -> dict[tuple[str, str], list[str]]:
     """Return the names that the grammar gives to the parts of its rules.
 
@@ -407,6 +412,7 @@ def main(arguments: list[str]) -> int:
     tables = Tables(build())
     files = {
         OUT / "__init__.py": '"""Files that ``make grammar`` generates. Do not edit them."""\n',
+        OUT / "kvql.lark": f"// Made by tools/make_grammar.py from grammar/kvql.lark. Never edit.\n{plain_grammar()}",
         OUT / "tables.py": write_tables(tables),
         OUT / "help.py": write_help(GRAMMAR.read_text(encoding="utf-8")),
     }

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from kvql import ast, errors
+from kvql import ast
 from kvql.compiler import Given, compile_statement
 from kvql.recent import Recent
-from kvql.span import Span
 from kvql.v1 import kvql_pb2 as pb
 
 if TYPE_CHECKING:
@@ -83,23 +82,9 @@ class Texts:
         """
         if (known := self._known.get(text)) is not None:
             return known
-        from kvql.parser import parse
+        from kvql.parser.scripts import only_statement, parse
 
-        statements = parse(text)
-        if len(statements) != 1:
-            raise _not_one(text, len(statements), statements[1].span if len(statements) > 1 else None)
+        statement = only_statement(text, parse(text))
         if len(text) <= _LENGTH_MAX:
-            self._known[text] = statements[0]
-        return statements[0]
-
-
-def _not_one(text: str, found: int, span: Span | None) -> errors.Error:
-    if not found:
-        return errors.error(errors.SYNTAX, "the text holds no statement", source=text)
-    return errors.error(
-        errors.SYNTAX,
-        f"expected one statement, but the text contains {found:,}",
-        hint="execute them one by one; kvql.parse(text) splits the text",
-        span=span,
-        source=text,
-    )
+            self._known[text] = statement
+        return statement

@@ -16,7 +16,7 @@ from kvql.compiler.operands import WITH_FILES, commented, name_of, pair_value, u
 from kvql.compiler.parameters import Given, Parameters, encodable, key_of, ttl_ms_of
 from kvql.dialects import KVQL
 from kvql.errors import Error
-from kvql.node import found
+from kvql.node import Node, found
 from kvql.v1 import kvql_pb2 as pb
 
 
@@ -41,13 +41,28 @@ def compile_statement(statement: ast.Statement, parameters: Given | Parameters =
         bound, shared = parameters, True
     else:
         bound, shared = Parameters.of(parameters), False
-    request = _whole(statement, bound)
+    try:
+        request = _whole(statement, bound)
+    except (AssertionError, AttributeError, TypeError):
+        _check_made_tree(statement)
+        raise
     if bound.dialect is not KVQL:
         request.postgres = bound.dialect.postgres
         request.language = 3
     if not shared:
         bound.finish(statement.span)
     return request
+
+
+def _check_made_tree(statement: object) -> None:
+    """Name the cause if a program has put a wrong value into a field of a tree."""
+    from kvql.node_fields import check_tree
+
+    try:
+        if isinstance(statement, Node):
+            check_tree(statement)
+    except TypeError as error:
+        raise errors.InterfaceError(str(error), sqlstate=errors.INVALID) from None
 
 
 def _whole(statement: ast.Statement, bound: Parameters) -> pb.Request:
@@ -150,13 +165,16 @@ def _compile(statement: ast.Statement, bound: Parameters) -> pb.Request:
                 statement, ast.Management | ast.Definition
             ):  # the caller passed an object that is not a statement
                 raise errors.InterfaceError(
-                    f"a statement is text or a syntax tree, not {type(statement).__name__}", sqlstate=errors.INVALID
+                    f"a statement is text or a syntax tree, not {type(statement).__name__}",
+                    sqlstate=errors.INVALID,
+                    hint=_SEVERAL if type(statement) in (tuple, list) else None,
                 )
             from kvql.compiler import administration
 
             return administration.request(statement, bound)
 
 
+_SEVERAL: Final = "pass several statements to executescript, or parse one with kvql.parse_statement"
 _SCRIPTED: Final = {
     ast.Let: ("LET", "pass the value as a parameter"),
     ast.SourceFile: ("SOURCE", "to run a file: kvql run FILE TARGET"),

@@ -225,7 +225,24 @@ def parse(text: str, *, postgres: bool = False) -> tuple[Statement, ...]:
     The ``?`` parameters are numbered over the whole text: the numbers of the second statement follow those of the
     first. With ``postgres``, names and constants are read by PostgreSQL's rules.
     """
+    if not isinstance(text, str):
+        raise TypeError(f"a text to parse must be str, not {type(text).__name__}; read or decode it first")
     return tuple(statements(text, postgres=postgres))
+
+
+def only_statement(text: str, found: tuple[Statement, ...]) -> Statement:
+    """Return the one statement that was found in a text. Fail with 42601 if there is none or several."""
+    if not found:
+        raise errors.error(errors.SYNTAX, "the text holds no statement", source=text)
+    if len(found) > 1:
+        raise errors.error(
+            errors.SYNTAX,
+            f"expected one statement, but the text contains {len(found):,}",
+            hint="execute them one by one; kvql.parse(text) splits the text",
+            span=found[1].span,
+            source=text,
+        )
+    return found[0]
 
 
 def statements(text: str, check: Check | None = None, *, postgres: bool = False) -> Iterator[Statement]:

@@ -1,0 +1,61 @@
+"""Parse exactly one statement or one expression."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from kvql import ast, errors
+from kvql.errors import Error
+from kvql.node import Node, changed
+from kvql.parser.scripts import only_statement, parse
+from kvql.span import Span
+
+_BEFORE: Final = "SELECT 1 WHERE "
+"""The grammar starts at a statement. After WHERE, no word can be an alias."""
+
+
+def parse_statement(text: str, *, postgres: bool = False) -> ast.Statement:
+    """Parse a text with exactly one statement. Fail with 42601 if it has none or several."""
+    return only_statement(text, parse(text, postgres=postgres))
+
+
+def parse_expression(text: str, *, postgres: bool = False) -> ast.Expression:
+    """Parse an expression such as ``total > :least``. Fail with 42601 if the text has anything else.
+
+    Positions in the tree and in errors count from the start of ``text``.
+    """
+    if not isinstance(text, str):
+        raise TypeError(f"an expression to parse must be str, not {type(text).__name__}")
+    try:
+        query, *others = parse(_BEFORE + text, postgres=postgres)
+    except Error as error:
+        error.span = error.span and _moved(error.span)
+        error.source = text
+        raise error from None
+    if others or not isinstance(query, ast.Select) or query.where is None or not _is_bare(query):
+        raise errors.error(
+            errors.SYNTAX,
+            "the text has more than an expression",
+            hint="leave out the clauses and statements after it",
+            span=Span(0, len(text)),
+            source=text,
+        )
+    expression: ast.Expression = _with_moved_spans(query.where)
+    return expression
+
+
+def _is_bare(query: ast.Select) -> bool:
+    return query == ast.Select(query.items, where=query.where)
+
+
+def _moved(span: Span) -> Span:
+    return Span(max(0, span.start - len(_BEFORE)), max(0, span.end - len(_BEFORE)))
+
+
+def _with_moved_spans(part: Any) -> Any:
+    if type(part) is tuple:
+        return tuple(map(_with_moved_spans, part))
+    if not isinstance(part, Node):
+        return part
+    fields = {name: _with_moved_spans(getattr(part, name)) for name in part._fields}
+    return changed(part, **fields, span=part.span and _moved(part.span))

@@ -1,0 +1,163 @@
+"""Find and replace the namespaces that the queries of a statement read.
+
+Three things make this more than a search for ``Source``: a name can belong to WITH, a plain join has a short form, and
+a SELECT without FROM can read the namespace in use.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple, TypeVar
+
+from kvql import ast
+from kvql.compiler import reads
+from kvql.compiler.parameters import Parameters
+from kvql.node import Node, changed, replaced
+
+_N = TypeVar("_N", bound=Node)
+_ONE: Final = ast.Literal(1)
+_WITH_QUERIES: Final = (ast.Select, ast.Insert, ast.Update, ast.Delete, ast.Merge)
+_WITH_ROWS: Final = (ast.OnConflict, ast.Restore, ast.Watch)
+"""Other nodes whose expressions are computed for each row."""
+
+
+def replace_tables(tree: _N, function: Callable[[ast.Source], ast.FromItem], *, namespace: str = "main") -> _N:
+    """Return a tree in which ``function`` has replaced each table, view or namespace that a query reads.
+
+    The function gets a ``Source`` without joins, and returns it or something else that can follow FROM. It is called
+    for subqueries too, and for the namespace in use, ``namespace``, if a SELECT without FROM reads it. It is not called
+    for the names of WITH, for the targets of writes, and for short forms such as GET.
+    """
+    made: _N = _Replacer(function, namespace).part(tree, _Scope())
+    return made
+
+
+class _Scope(NamedTuple):
+    named: frozenset[str] = frozenset()
+    """The names of WITH, in lower case."""
+    has_row: bool = False
+    """Whether there is an outer row, which a subquery without FROM uses."""
+
+    def with_names(self, *names: ast.Name) -> _Scope:
+        return self._replace(named=self.named.union(name.text.lower() for name in names))
+
+
+class _Replacer:
+    def __init__(self, function: Callable[[ast.Source], ast.FromItem], namespace: str) -> None:
+        self._function = function
+        self._in_use = ast.Source(ast.Name(namespace))
+
+    def part(self, part: Any, scope: _Scope) -> Any:
+        if type(part) is tuple:
+            return tuple([self.part(one, scope) for one in part])
+        if not isinstance(part, Node):
+            return part
+        if isinstance(part, _WITH_QUERIES):
+            return self._statement(part, scope)
+        return self._fields(part, scope._replace(has_row=scope.has_row or isinstance(part, _WITH_ROWS)))
+
+    def _fields(self, node: Node, scope: _Scope, **done: Any) -> Any:
+        """Return a node with the fields in ``done``, and with the tables in its other fields replaced."""
+        others = {name: self.part(getattr(node, name), scope) for name in node._fields if name not in done}
+        return changed(node, **others, **done)
+
+    def _statement(self, node: ast.Select | ast.RowWrite, scope: _Scope) -> Any:
+        with_, scope = self._with(node.with_, scope)
+        with_row = scope._replace(has_row=True)
+        if isinstance(node, ast.Insert):
+            return self._fields(node, scope, with_=with_, returning=self.part(node.returning, with_row))
+        if node.source is not None:
+            return self._fields(node, with_row, with_=with_, source=self._source(node.source, scope, None))
+        if not isinstance(node, ast.Select):
+            return self._fields(node, with_row, with_=with_)
+        if scope.has_row or not _reads_namespace_in_use(node):
+            return self._fields(node, scope, with_=with_)
+        source = self._call(self._in_use)
+        return self._fields(node, with_row, with_=with_, source=None if source == self._in_use else source)
+
+    def _with(self, clause: ast.With | None, scope: _Scope) -> tuple[ast.With | None, _Scope]:
+        """Return the new clause, and the scope after it."""
+        if clause is None:
+            return None, scope
+        if clause.recursive:
+            scope = scope.with_names(*[query.name for query in clause.queries])
+        queries = []
+        for query in clause.queries:
+            queries.append(self._fields(query, scope))
+            scope = scope.with_names(query.name)
+        return changed(clause, queries=tuple(queries)), scope
+
+    def _source(self, node: Any, scope: _Scope, as_of: ast.AsOf | None) -> Any:
+        """Replace the tables after FROM. ``as_of`` is the clause of the join of which the node is a part."""
+        if isinstance(node, ast.Source) and node.joins:
+            return _shortened(self._joined(_in_full(node), scope, as_of), node)
+        if isinstance(node, ast.Source):
+            return self._table(node, scope, as_of)
+        if isinstance(node, ast.Joined):
+            return self._joined(node, scope, as_of)
+        sees_row = isinstance(node, ast.TableFunction) or (isinstance(node, ast.Derived) and node.lateral)
+        return self._fields(node, scope._replace(has_row=scope.has_row or sees_row))
+
+    def _table(self, node: ast.Source, scope: _Scope, as_of: ast.AsOf | None) -> ast.FromItem:
+        if not node.history and node.namespace.text.lower() in scope.named:
+            return node
+        if as_of is None:
+            return self._call(node)
+        made = self._call(changed(node, as_of=as_of))
+        return made.replace(as_of=None) if isinstance(made, ast.Source) else made
+
+    def _joined(self, node: ast.Joined, scope: _Scope, outer: ast.AsOf | None) -> ast.Joined:
+        as_of = node.as_of or outer
+        first = self._source(node.first, scope, as_of)
+        steps = [
+            self._fields(step, scope._replace(has_row=True), source=self._source(step.source, scope, as_of))
+            for step in node.steps
+        ]
+        made = node.replace(first=first, steps=steps)
+        return made if _has_table(made, scope) or not _has_table(node, scope) else made.replace(as_of=None)
+
+    def _call(self, table: ast.Source) -> ast.FromItem:
+        made = self._function(table)
+        if not isinstance(made, ast.FromItem):
+            hint = (
+                "write kvql.ast.Derived(query, alias)" if type(made) is ast.Select else "return its argument to keep it"
+            )
+            raise TypeError(f"the function must return a source after FROM, not {type(made).__name__}; {hint}")
+        return made
+
+
+def _in_full(node: ast.Source) -> ast.Joined:
+    """Return the general form of a source with plain joins."""
+    steps = [
+        ast.JoinStep("LEFT" if join.left else "INNER", ast.Source(join.namespace, alias=join.alias), join.condition)
+        for join in node.joins
+    ]
+    return ast.Joined(node.replace(as_of=None, joins=()), tuple(steps), node.as_of, span=node.span)
+
+
+def _shortened(node: ast.Joined, before: ast.Source) -> ast.Source | ast.Joined:
+    """Return the short form of joins that were plain, as the parser would make it, unless a source does not fit it."""
+    sources = [node.first, *[step.source for step in node.steps]]
+    plain = [one for one in sources if isinstance(one, ast.Source) and not (one.history or one.joins or one.as_of)]
+    if len(plain) < len(sources):
+        return node
+    joins = [
+        join.replace(namespace=source.namespace, alias=source.alias, condition=step.condition)
+        for join, step, source in zip(before.joins, node.steps, plain[1:], strict=True)
+    ]
+    return before.replace(namespace=plain[0].namespace, alias=plain[0].alias, joins=joins)
+
+
+def _has_table(node: ast.FromItem, scope: _Scope) -> bool:
+    """Return whether a part of a join is a namespace, without which the join may not have AS OF."""
+    if isinstance(node, ast.Joined):
+        return any(_has_table(one, scope) for one in (node.first, *[step.source for step in node.steps]))
+    return isinstance(node, ast.Source) and node.namespace.text.lower() not in scope.named
+
+
+def _reads_namespace_in_use(query: ast.Select) -> bool:
+    """Ask the compiler about a SELECT without FROM. Its subqueries and the values of its parameters do not matter."""
+    trivial = ast.Select((ast.Item(_ONE),))
+    clauses = {name: replaced(getattr(query, name), ast.Select, lambda _: trivial) for name in query._fields}
+    alone = replaced(changed(query, **clauses | {"with_": None}), ast.Param, lambda _: _ONE)
+    return reads.select(alone, Parameters.of(None)).from_session

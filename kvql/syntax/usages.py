@@ -1,0 +1,103 @@
+"""List what statements read and write, and their parameters, without a store."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
+
+from kvql import ast
+from kvql.node import Node
+from kvql.syntax.tables import replace_tables
+
+_READ_IN_USE: Final = (ast.Get, ast.Has)
+_WRITE_IN_USE: Final = (ast.Put, ast.Upsert, ast.UpdateKey, ast.DeleteKeys, ast.RenameKey, ast.Expire, ast.Persist)
+_READ_NAMED: Final = (ast.Count, ast.ShowKeys, ast.ShowData, ast.Describe, ast.ShowCreate, ast.Watch)
+_WRITE_NAMED: Final = (
+    ast.Insert, ast.Update, ast.Delete, ast.Merge, ast.Restore, ast.Import, ast.Truncate, ast.CreateNamespace,
+    ast.AlterNamespace, ast.DropNamespace, ast.CreateIndex, ast.DropIndex,
+)  # fmt: skip
+
+
+class Usage(NamedTuple):
+    """The names that statements use. Only a store knows the tables behind a view, and those that a cascade reaches."""
+
+    reads: frozenset[str]
+    """The tables, views and namespaces that are read. The target of a write is here only if a query names it, too."""
+    writes: frozenset[str]
+    """The tables, views, namespaces and sequences whose rows or definitions change. DRY RUN and EXPLAIN count, too."""
+    parameters: tuple[str | int, ...]
+    """The names of the parameters, or their numbers from 0, in the order of the text. Variables of LET are left out."""
+
+
+def usage(statements: ast.Statement | Iterable[ast.Statement], *, namespace: str = "main") -> Usage:
+    """Return what a statement or a script reads and writes. ``namespace`` is in use at first; USE changes it."""
+    if isinstance(statements, str):
+        raise TypeError("usage takes syntax trees, not str; write kvql.usage(kvql.parse(text))")
+    reads: set[str] = set()
+    writes: set[str] = set()
+    parameters: dict[str | int, None] = {}
+    variables: set[str | int] = set()
+    for statement in [statements] if isinstance(statements, Node) else statements:
+        reads.update(_read_by_queries(statement, namespace))
+        for node in statement.walk():
+            reads.update(_read(node, namespace))
+            writes.update(_written(node, namespace))
+        found = sorted(statement.find_all(ast.Param), key=lambda one: one.span.start if one.span else 0)
+        parameters.update({one.name: None for one in found if one.name not in variables})
+        if isinstance(statement, ast.Use):
+            namespace = statement.namespace.text
+        elif isinstance(statement, ast.Let):
+            variables.add(statement.name.text)
+    return Usage(frozenset(reads), frozenset(writes), tuple(parameters))
+
+
+def _read_by_queries(statement: ast.Statement, in_use: str) -> list[str]:
+    names = []
+
+    def note(table: ast.Source) -> ast.Source:
+        names.append(table.namespace.text)
+        return table
+
+    replace_tables(statement, note, namespace=in_use)
+    return names
+
+
+def _named(name: ast.Name | None, in_use: str) -> str:
+    return in_use if name is None else name.text
+
+
+def _read(node: Node, in_use: str) -> Iterator[str]:
+    """Yield the names that a node reads outside of queries."""
+    if isinstance(node, _READ_IN_USE):
+        yield in_use
+    elif isinstance(node, _READ_NAMED) or (isinstance(node, ast.Export) and node.query is None):
+        yield _named(node.namespace, in_use)
+    elif isinstance(node, ast.Constraint) and node.parent is not None:
+        yield node.parent.text
+    elif isinstance(node, ast.FieldDef) and node.like is not None:
+        yield node.like.text
+    elif isinstance(node, ast.CopyStream) and node.query is None and not node.is_from:
+        yield node.table
+
+
+def _written(node: Node, in_use: str) -> Iterator[str]:
+    if isinstance(node, _WRITE_IN_USE):
+        yield in_use
+    elif isinstance(node, _WRITE_NAMED):
+        yield _named(node.namespace, in_use)
+    match node:
+        case ast.Truncate(others=names) | ast.Drop(names=names) if getattr(node, "kind", "") != "INDEX":
+            yield from [name.text for name in names]
+        case ast.Alter(kind=kind, name=name, actions=actions) if kind != "INDEX":
+            yield name.text
+            yield from [one.new_name.text for one in actions if one.action == "RENAME" and one.new_name is not None]
+        case ast.CreateView(name=name) | ast.CreateSequence(name=name):
+            yield name.text
+        case ast.CommentOn(kind=kind, name=name) if kind != "INDEX":
+            yield name.text
+        case ast.RestoreNamespace():
+            yield (node.name or node.namespace).text
+        case ast.CopyStream(is_from=True):
+            yield node.table
+        case ast.Call(name="nextval" | "setval", arguments=(ast.Literal(value=str(sequence)), *_)):
+            yield sequence
