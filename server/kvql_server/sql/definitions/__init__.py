@@ -6,7 +6,8 @@ its text from ``printing.Printer``, and ``kvql copy`` and EXPORT get it from DES
 1. ``decoding`` turns a stored expression into a syntax tree. The query of a view is parsed from its text.
 2. ``queries`` writes out what the text leaves to the rules: stars, aliases and the place of NULL. ``sources`` finds
    the column for each name.
-3. ``translation`` replaces each operator that the reader would compute differently, or records a doubt about it.
+3. ``expressions`` spells the names, and gives each operator to a ``translation``. ``to_kvql`` and ``to_postgres``
+   replace it if the reader would compute it differently, or record a doubt about it.
    ``typed`` asks the expression compiler for the types that decide this.
 4. ``kvql.printer`` writes the tree. ``creation`` joins the texts to the statements of SHOW CREATE TABLE.
 """

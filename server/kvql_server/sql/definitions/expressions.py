@@ -125,8 +125,7 @@ class Expressions:
         if len(parts) == 1 and place.alias is not None and (aliased := place.alias(parts[0])) is not None:
             return aliased
         if found := place.sources.find(parts):
-            source = found[0].source
-            if source.is_open and len(found) == 1 and not (self.is_translated or self._is_standard):
+            if found[0].source.is_open and len(found) == 1 and not (self.is_translated or self._is_standard):
                 return _without_table(node) if place.subquery is None and found[0].is_qualified else node
             return self.merged(found, place)
         source = place.sources.source(parts[0])

@@ -21,12 +21,14 @@ from kvql.printer.expressions import type_text
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import literal
 from kvql.values.sql_types import SqlType, named
-from kvql_server.catalog.records import CHECK, NO_ACTION, Constraint, Field, Index, Namespace, View, formula_in
-from kvql_server.sql.definitions import translation
+from kvql_server.catalog.records import CHECK, NO_ACTION, ON_NULL, Constraint, Field, Index, Namespace, View, formula_in
 from kvql_server.sql.definitions.decoding import tree_of
 from kvql_server.sql.definitions.expressions import Expressions, Place
 from kvql_server.sql.definitions.queries import Queries, Table
 from kvql_server.sql.definitions.sources import Source, Sources
+from kvql_server.sql.definitions.to_kvql import ToKvql
+from kvql_server.sql.definitions.to_postgres import ToPostgres
+from kvql_server.sql.definitions.translation import Translation
 from kvql_server.sql.functions.texts import quote_ident
 
 
@@ -50,6 +52,12 @@ def dialect_of_view(view: View) -> Dialect:
 def spelt_type(field: Field) -> str:
     """Return the type of a column with the name that its declaration has used."""
     return type_text(ast.TypeName(field.type, field.arguments))
+
+
+def has_sequence_default(field: Field, reader: Dialect) -> bool:
+    """Return whether a column is shown with ``DEFAULT nextval(…)``. A dump needs this for a counting key."""
+    is_hidden = field.identity and (field.identity != ON_NULL or reader.numbers_integer_keys)
+    return bool(field.sequence) and not is_hidden
 
 
 class Printer:
@@ -83,7 +91,7 @@ class Printer:
 
     def default(self, field: Field) -> str | None:
         """Return the default of a column, or the expression of a generated one."""
-        if field.sequence and not field.identity:
+        if has_sequence_default(field, self.reader.dialect):
             if self.reader.is_standard:
                 return f"nextval({literal(quote_ident(field.sequence))}::regclass)"
             return f"nextval({literal(quoted(field.sequence))})"
@@ -131,10 +139,11 @@ class Printer:
         if formula := formula_in(path):
             table = self.table, self.record.fields
             return f"({self._commented(_expression(formula, table, dialect_of(index), self.reader, None))})"
-        is_declared = bool(path) and any(one.name == path[0] for one in self.record.fields)
-        if is_declared and path[1:] and self.reader.dialect.prints_standard_sql:
-            return f"({' -> '.join([self.name(path[0]), *map(literal, path[1:])])})"
-        is_plain = is_declared or (path and path[0].lower() not in (KEY, VALUE)) or bool(index.constraint)
+        declared = next((one for one in self.record.fields if path[:1] == (one.name,)), None)
+        if declared and path[1:] and self.reader.dialect.prints_standard_sql:
+            document = self.name(declared.name) + ("" if declared.type == "jsonb" else "::jsonb")
+            return f"({' -> '.join([document, *map(literal, path[1:])])})"
+        is_plain = declared or (path and path[0].lower() not in (KEY, VALUE)) or bool(index.constraint)
         parts = [self.name(one) for one in path]
         return ".".join(parts if is_plain and not (path[0] == self.table and path[1:]) else [VALUE, *parts])
 
@@ -169,8 +178,14 @@ _Columns = tuple[str, tuple[Field, ...]]
 """The name and the fields of the table that an expression reads."""
 
 
+def _translation(source: Dialect, reader: Dialect) -> Translation:
+    if source is reader:
+        return Translation(source, reader)
+    return ToPostgres(source, reader) if reader.prints_standard_sql else ToKvql(source, reader)
+
+
 def _printed(source: Dialect, reader: Reader, rewrite: Callable[[Expressions], ast.Expression | ast.Select]) -> _Text:
-    expressions = Expressions(translation.between(source, reader.dialect), is_standard=reader.is_standard)
+    expressions = Expressions(_translation(source, reader.dialect), is_standard=reader.is_standard)
     try:
         text = unparse(rewrite(expressions))
     except (Error, RecursionError, ValueError):  # one such definition must not hide the catalog from everybody
@@ -196,7 +211,7 @@ def _index_condition(stored: str, table: _Columns, source: Dialect, reader: Read
     """Such a condition may only compare. So a path inside JSON keeps its dots, which both dialects read."""
     translated = _expression(stored, table, source, reader, _BOOLEAN)
     kept = _expression(stored, table, reader.dialect, reader, None)
-    return kept if "(" in re.sub(r"'[^']*'|\"[^\"]*\"|\W\(+|^\(+", "", translated.text) else translated
+    return kept if "->" in translated.text else translated
 
 
 @lru_cache(maxsize=256)

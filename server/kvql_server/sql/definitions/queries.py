@@ -271,18 +271,22 @@ class Queries:
                 name, source = self._table(node, named)
                 node = changed(node, namespace=name)
             case ast.Derived():
-                select, columns = self._query(node.select, before if node.lateral else before.outer, named)
-                if node.alias is None:  # PostgreSQL needs a name, and so does a column with that of its source
-                    self._unnamed += 1
-                    node = changed(node, alias=ast.Name(f"subquery_{self._unnamed}"))
-                source = _of_columns(node.alias, _renamed(columns, node.columns))
-                node = changed(node, select=select, columns=self._names(node.columns))
+                node, source = self._derived(node, before if node.lateral else before.outer, named)
             case ast.TableFunction():
                 node, source = self._function(node, self._place(before, named))
             case _:
                 raise AssertionError("a view reads no file")
         alias = getattr(node, "alias", None)
         return changed(node, alias=alias and self._expressions.name(alias.text)), Sources.of(source)
+
+    def _derived(self, node: ast.Derived, outer: Sources | None, named: _Named) -> tuple[ast.Derived, Source]:
+        select, columns = self._query(node.select, outer, named)
+        alias = node.alias
+        if alias is None:  # PostgreSQL needs a name, and so does a column with that of its source
+            self._unnamed += 1
+            alias = ast.Name(f"subquery_{self._unnamed}")
+        source = _of_columns(alias, _renamed(columns, node.columns))
+        return ast.Derived(select, alias, self._names(node.columns), node.lateral), source
 
     def _table(self, node: ast.Source, named: _Named) -> tuple[ast.Name, Source]:
         name = node.namespace.text

@@ -450,11 +450,14 @@ _FORMS: Final[dict[str, Callable[[Any], str]]] = {
 
 
 RESERVED: Final = (
-    "all|and|any|array|as|asc|between|both|case|cast|check|collate|column|constraint|create|cross|default|desc|"
-    "distinct|do|else|end|except|exists|false|fetch|for|foreign|from|full|grant|group|having|in|inner|intersect|"
-    "interval|into|is|join|left|like|limit|not|null|offset|on|only|or|order|outer|position|primary|references|"
-    "returning|right|row|select|some|table|then|time|timestamp|to|true|union|unique|user|using|values|when|where|"
-    "window|with"
+    "all|analyse|analyze|and|any|array|as|asc|asymmetric|authorization|between|binary|both|case|cast|check|"
+    "collate|collation|column|concurrently|constraint|create|cross|current_catalog|current_date|current_role|"
+    "current_schema|current_time|current_timestamp|current_user|default|deferrable|desc|distinct|do|else|end|except|"
+    "exists|false|fetch|for|foreign|freeze|from|full|grant|group|having|ilike|in|initially|inner|intersect|"
+    "interval|into|is|isnull|join|lateral|leading|left|like|limit|localtime|localtimestamp|natural|not|notnull|"
+    "null|offset|on|only|or|order|outer|overlaps|placing|position|primary|references|returning|right|row|select|"
+    "session_user|similar|some|symmetric|table|tablesample|then|time|timestamp|to|trailing|true|union|unique|user|"
+    "using|values|variadic|verbose|when|where|window|with"
 )
 
 

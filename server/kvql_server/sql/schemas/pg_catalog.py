@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from kvql.dialects import KVQL, Dialect
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog import records
 from kvql_server.catalog.records import ALWAYS, BY_DEFAULT, CHECK, PRIMARY_KEY, User
+from kvql_server.sql.definitions.printing import has_sequence_default
 from kvql_server.sql.functions.session import PUBLIC
 from kvql_server.sql.schemas.layouts import LAYOUTS
 from kvql_server.sql.schemas.objects import (
@@ -61,13 +63,13 @@ def class_row(one: Relation, owner: int) -> dict[str, Any]:
     }  # fmt: skip
 
 
-def attribute_rows(one: Relation) -> Rows:
+def attribute_rows(one: Relation, reader: Dialect = KVQL) -> Rows:
     for at, field in enumerate(one.fields, 1):
         sql = type_of(field)
         yield {
             "attrelid": one.oid, "attname": field.name, "atttypid": sql.oid, "attnum": at, "atttypmod": sql.modifier,
             "attndims": int(sql.category == "A"), "attnotnull": field.not_null,
-            "atthasdef": bool(field.default or field.generated or (field.sequence and not field.identity)),
+            "atthasdef": bool(field.default or field.generated or has_sequence_default(field, reader)),
             "attidentity": {ALWAYS: "a", BY_DEFAULT: "d", None: ""}[identity_of(field)],
             "attgenerated": "s" if field.generated else "", "attstattarget": -1, "attcacheoff": -1, "attislocal": True,
             **storage_of(sql, "att"),
@@ -81,7 +83,7 @@ def _classes(schema: Schema) -> Rows:
 
 @rows_of("pg_attribute")
 def _attributes(schema: Schema) -> Rows:
-    return (row for one in schema.relations.values() for row in attribute_rows(one))
+    return (row for one in schema.relations.values() for row in attribute_rows(one, schema.dialect))
 
 
 @rows_of("pg_attrdef")
@@ -165,7 +167,7 @@ def _dependencies(schema: Schema) -> Rows:
         for name in filter(schema.tables.__contains__, table.record.view.reads if table.record.view else ()):
             yield _needs("pg_class", table.oid, schema.tables[name].oid)
         for at, field in enumerate(table.fields, 1):
-            if not field.identity and (sequence := schema.named.get((PUBLIC, field.sequence))):
+            if has_sequence_default(field, schema.dialect) and (sequence := schema.named.get((PUBLIC, field.sequence))):
                 yield _needs("pg_attrdef", schema.oid("default", table.oid, at), sequence.oid)
 
 

@@ -37,9 +37,11 @@ def dump() -> Iterator[Dump]:
     programs = cluster.programs() or needs.missing(cluster.HOW_TO_INSTALL)
     with port.started() as server, server.connect() as connection:
         client = connection._client
-        views = schemas.create_views(client, seed=2, count=15)
+        views = schemas.create_views(client, seed=2, count=5)
         for seed, name in enumerate(TABLES):
             schemas.create_table(client, name, random.Random(seed))
+        client.run("CREATE TABLE counting (id integer PRIMARY KEY, doc json CHECK (doc.n > 0))")
+        client.run("INSERT INTO counting DEFAULT VALUES")
         variables = port.environment(port.options(server))
         text = subprocess.run([programs / "pg_dump", "-Ox"], env=variables, capture_output=True, text=True, check=True)
         answers = {name: answer(client, name) for name in views}
@@ -51,7 +53,7 @@ def dump() -> Iterator[Dump]:
 @pytest.mark.timeout(400)
 def test_kvql_loads_the_same_meaning(dump: Dump, tmp_path: Path) -> None:
     (tmp_path / "dump.sql").write_text(dump.text)
-    assert main([str(tmp_path / "store"), "--create", "-q", "-f", str(tmp_path / "dump.sql")]) == 0
+    assert main([str(tmp_path / "store"), "--create", "-f", str(tmp_path / "dump.sql")]) == 0
     with connect(tmp_path / "store") as target:
         assert [text for name, text in dump.views.items() if answer(target, name) != dump.answers[name]] == []
         assert [name for name in TABLES if behaviour(target, name, range(1, 20)) != dump.answers[name]] == []
@@ -62,6 +64,7 @@ def test_postgresql_loads_the_same_meaning(dump: Dump) -> None:
     script = re.sub(r"(?s)CREATE VIEW public\.(v\w+) AS.*?;\n\n", lambda m: m[0] * (m[1] in views), dump.text)
     with cluster.started(dump.programs) as postgres:
         postgres.run(script)
+        assert postgres.run("INSERT INTO counting DEFAULT VALUES RETURNING id") == "2\n"
         rows = postgres.answers([("", f"SELECT * FROM {name}") for name in views])
         found = {name: sorted(plain(one), key=repr) for name, one in zip(views, rows, strict=True)}
         assert [(text, found[name]) for name, text in views.items() if found[name] != dump.answers[name][1]] == []

@@ -111,3 +111,10 @@ def test_a_primary_key_does_not_begin_to_count() -> None:
         with pytest.raises(Error) as failure:
             target.run("INSERT INTO t (n) VALUES (1)")
         assert failure.value.sqlstate == "23502"
+
+
+def test_the_catalog_shows_a_counting_key_to_a_dump() -> None:
+    query = "SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef JOIN pg_attribute ON attrelid = adrelid AND atthasdef"
+    with connect(":memory:") as client:
+        run(client, "CREATE TABLE t (id integer PRIMARY KEY)")
+        assert (run(client, query), run(client, query, POSTGRES)) == ([], [("nextval('t_id_seq'::regclass)",)])
