@@ -34,6 +34,12 @@ class Quoted(str):
     __slots__ = ()
 
 
+class Verbatim(str):
+    """The text of a constant that is written as it is."""
+
+    __slots__ = ()
+
+
 def bare(text: str) -> bool:
     """Return whether a key or value can be written without quotes, as in ``PUT apples green``."""
     return _BAREWORD.fullmatch(text) is not None and text.isprintable() and text.upper() not in _RESERVED_WORDS
@@ -122,6 +128,8 @@ def duration(value: timedelta) -> str:
 
 def constant(value: Value | timedelta) -> str:
     """Return the text of a constant for an expression, such as ``5`` or ``'a'``."""
+    if isinstance(value, Verbatim):
+        return value
     if isinstance(value, timedelta):
         return duration(value)
     if isinstance(value, Decimal) and value.as_tuple().exponent == 0:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from base64 import b64decode
 from collections.abc import Callable, Iterable, Mapping
+from datetime import timedelta
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -15,6 +16,7 @@ from kvql import ast
 from kvql.dialects import Dialect, dialect_of
 from kvql.errors import Error
 from kvql.names import KEY, VALUE, part, quoted
+from kvql.node import replaced
 from kvql.parser import parse
 from kvql.printer import unparse, words
 from kvql.printer.expressions import type_text
@@ -201,7 +203,10 @@ def _place(table: _Columns | None) -> Place:
 def _expression(stored: str, table: _Columns | None, source: Dialect, reader: Reader, sql: SqlType | None) -> _Text:
     def rewrite(expressions: Expressions) -> ast.Expression:
         node: ast.Expression = expressions.rewritten(tree_of(stored), _place(table))
-        return node if sql is None else expressions.translation.assigned(node, sql)
+        if sql is not None:
+            node = expressions.translation.assigned(node, sql)
+        node = replaced(node, ast.Literal, _spelt)
+        return node
 
     return _printed(source, reader, rewrite)
 
@@ -223,6 +228,11 @@ def _query(view: View, tables: tuple[tuple[str, Table], ...], names: tuple[str, 
         return Queries(expressions, dict(tables)).view(select, names)
 
     return _printed(dialect_of_view(view), reader, rewrite)
+
+
+def _spelt(constant: ast.Literal) -> ast.Literal:
+    """Write a duration as ``INTERVAL '1 day'``, which PostgreSQL reads too, and not as ``1d``."""
+    return ast.Literal(words.Verbatim(literal(constant.value))) if isinstance(constant.value, timedelta) else constant
 
 
 def _standard_constant(text: str, sql: SqlType) -> str:
