@@ -9,15 +9,17 @@ from typing import Any, Final
 
 from kvql import ast, errors
 from kvql.errors import Error
-from kvql.files.types.dates import converter
 from kvql.names import exact, listed, nearest
 from kvql.values import Json, literal
+from kvql.values.date_texts import converter
 from kvql.values.sql_types import TYPE_NAMES
 from kvql.values.types import Type
 
 ALL_COLUMNS: Final = "*"
 ALIGNED: Final = "spaces"
 """The delimiter of a file whose columns are aligned by spaces."""
+AUTOMATIC: Final = "auto"
+"""The value of ``date_format`` that converts the dates and times which are not ambiguous. ``''`` converts none."""
 LAYOUTS: Final = ("members", "record", "columns", "arrays")
 _NOT_OF_FILES: Final = ("idna", "punycode", "unicode-escape", "raw-unicode-escape", "utf-7")
 """Codecs that cannot read a part of a file, or that can give invalid Unicode."""
@@ -49,6 +51,7 @@ class Options:
     merged: bool | None = None
     layout: str | None = None
     generate_keys: bool | None = None
+    hive_partitioning: bool | None = None
 
 
 class _Wrong(Exception):
@@ -120,7 +123,7 @@ def _decimal(value: Any) -> str:
 
 
 def _date_format(value: Any) -> str:
-    _need(type(value) is str and converter(value) is not None)
+    _need(type(value) is str and (value in ("", AUTOMATIC) or converter(value) is not None))
     return str(value)
 
 
@@ -159,7 +162,7 @@ _READERS: Final[dict[str, tuple[Callable[[Any], Any], str]]] = {
     "encoding": (_encoding, "the name of an encoding, such as 'windows-1252'"),
     "null": (_null, """a text such as 'NA', or a list such as ["NA", "-"]"""),
     "decimal": (_decimal, "',' or '.'"),
-    "date_format": (_date_format, "a pattern such as 'DD/MM/YYYY', 'MM/DD/YYYY' or '%d %b %Y'"),
+    "date_format": (_date_format, "a pattern such as 'DD/MM/YYYY', 'MM/DD/YYYY' or '%d %b %Y'; 'auto'; or ''"),
     "types": (_types, """the types of columns, such as {"zip": "text"}, or 'text' for all"""),
     "path": (_path, "the member that contains the rows, such as 'data' or 'result.items'"),
     "sheet": (_sheet, "the name of a sheet, or its number from 1"),
@@ -170,9 +173,11 @@ _READERS: Final[dict[str, tuple[Callable[[Any], Any], str]]] = {
     "comment": (_comment, "the start of a comment, such as '#', or '' for none"),
     "layout": (_one_of(*LAYOUTS), "'members', 'record', 'columns' or 'arrays'"),
     **dict.fromkeys(("fill", "row_names", "totals", "merged", "generate_keys"), (_switch, "true or false")),
+    "hive_partitioning": (_switch, "true or false"),
 }
 """For each option, the function that reads its value, and what the value must be."""
-OF_IMPORT: Final = tuple(_READERS)
+OF_QUERIES: Final = tuple(_READERS)
+OF_IMPORT: Final = tuple([name for name in _READERS if name != "hive_partitioning"])
 
 
 def read(nodes: Sequence[ast.Option], allowed: Collection[str] = OF_IMPORT) -> Options:

@@ -11,6 +11,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.result import Notice
 from kvql.values import Json
+from kvql.values.date_texts import TimeForm
 
 ROWS_MAX: Final = 2000
 """The maximum number of rows in a page. A page is written with one commit."""
@@ -120,6 +121,8 @@ class Findings:
     options: dict[str, Any] = field(default_factory=dict)
     """The values of options that the file has decided."""
     types: dict[str, str] = field(default_factory=dict)
+    times: dict[str, TimeForm] = field(default_factory=dict)
+    """The columns whose texts are dates or times."""
     notices: list[Notice] = field(default_factory=list)
     has_names: bool = False
     """Whether the rows are the members of an object. Their names are then in the column ``NAME``."""

@@ -37,6 +37,12 @@ class ParquetFile(Protocol):
     """The number of rows in each row group."""
     columns: list[tuple[str, str]]
     """The name and the type of each column."""
+    times: dict[str, str]
+    """For the columns of dates and times, the kind of their ``date_texts.TimeForm``."""
+
+    @property
+    def rounded(self) -> list[str]:
+        """The columns of decimals that the package cannot read exactly."""
 
     def batches(self, size: int) -> Iterator[Sequence[Sequence[Any]]]:
         """Yield all columns, for so many rows at a time."""
@@ -68,6 +74,21 @@ def chosen_package() -> _Package:
         return parquet_pyarrow
     message = "Parquet files need the Python package duckdb, or pyarrow 21 or later"
     raise errors.error(errors.NOT_SUPPORTED, message, hint="pip install duckdb")
+
+
+def opened(path: str, name: str) -> tuple[ParquetFile, _Package]:
+    """Open a file with a package that reads it exactly, if one is installed. ``name`` is for messages."""
+    package = chosen_package()
+    with converted_errors(package, name):
+        file = package.opened(path)
+        is_exact = not file.rounded
+    if not is_exact:
+        with suppress(ImportError):
+            from kvql.files import parquet_pyarrow
+
+            with converted_errors(parquet_pyarrow, name):
+                return parquet_pyarrow.opened(path), parquet_pyarrow
+    return file, package
 
 
 @contextmanager

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator, Sequence
+from functools import cached_property
 from typing import Any, Final
 
 import duckdb
@@ -19,7 +20,8 @@ _TYPES: Final = (
     (r".*\]|(STRUCT|MAP|UNION)\(.*|VARIANT", "json", "to_json({})::VARCHAR"),
     (r"U?(TINY|SMALL|BIG|HUGE)?INT(EGER)?", "integer", "{}"),
     (r"DECIMAL.*", "decimal", _TEXT),
-    (r"FLOAT|DOUBLE", "float", "{}"),
+    (r"DOUBLE", "float", "{}"),
+    (r"FLOAT", "float", "{}::VARCHAR::DOUBLE"),  # 0.1 would otherwise become 0.10000000149011612
     (r"BOOLEAN", "boolean", "{}"),
     (r"BLOB", "bytes", "{}"),
     (r"TIMESTAMP WITH TIME ZONE|TIMESTAMPTZ_NS", "timestamp", _TEXT),
@@ -30,6 +32,7 @@ _TYPES: Final = (
 
 Times are read as text, because Python has no infinite ones and none before the year 1.
 """
+_TIMES: Final = {"DATE": "date", "TIME": "HH:MM:SS", "TIMESTAMP": "timestamp"}
 _COLUMNS: Final = {
     "integer": "BIGINT",
     "integer16": "SMALLINT",
@@ -63,12 +66,14 @@ def _exact(path: str) -> str:
 class _File:
     def __init__(self, path: str) -> None:
         self._connection = _connect()
-        name = "'" + _exact(path).replace("'", "''") + "'"  # for a parameter, DuckDB would import pandas
+        # for a parameter, DuckDB would import pandas
+        self._name = name = "'" + _exact(path).replace("'", "''") + "'"
         # otherwise the names of folders would become columns
         self._source = f"read_parquet({name}, hive_partitioning = false)"
         groups = f"SELECT DISTINCT row_group_id, row_group_num_rows FROM parquet_metadata({name}) ORDER BY 1"
         self.groups: list[int] = [count for _, count in self._connection.execute(groups).fetchall()]
         self.columns: list[tuple[str, str]] = []
+        self.times: dict[str, str] = {}
         self._items: dict[str, str] = {}
         self._numbers: dict[str, int | None] = {}
         """The columns of numbers, with the scale of decimals."""
@@ -76,8 +81,17 @@ class _File:
             _, kind, item = next(t for t in _TYPES if re.fullmatch(t[0], str(found), re.DOTALL))
             self.columns.append((column, kind))
             self._items[column] = item.format(in_quotes(column))
+            if time := _TIMES.get(re.split("[ _]", str(found))[0] if kind != "json" else ""):
+                self.times[column] = time
             if kind in ("integer", "decimal", "float") and "HUGE" not in str(found):
                 self._numbers[column] = int(str(found)[:-1].partition(",")[2]) if kind == "decimal" else None
+
+    @cached_property
+    def rounded(self) -> list[str]:
+        """The columns of decimals with more than 38 digits, which DuckDB reads as floats."""
+        query = f"SELECT name FROM parquet_schema({self._name}) WHERE precision > 38"
+        has_floats = any(kind in ("float", "json") for _, kind in self.columns)
+        return [name for (name,) in self._connection.execute(query).fetchall()] if has_floats else []
 
     def batches(self, size: int) -> Iterator[Sequence[Sequence[Any]]]:
         result = self._connection.execute(f"SELECT {', '.join(self._items.values())} FROM {self._source}")
@@ -87,7 +101,8 @@ class _File:
     def read(self, names: Sequence[str], start: int, count: int, *, as_arrays: bool) -> Sequence[Any]:
         numbers = self._numbers if as_arrays else {}
         items = [
-            f"{in_quotes(name) if name in numbers else self._items[name]} AS c{at}" for at, name in enumerate(names)
+            f"{self._items[name] if numbers.get(name) is None else in_quotes(name)} AS c{at}"
+            for at, name in enumerate(names)
         ]
         rows = f"WHERE file_row_number BETWEEN {start} AND {start + count - 1}"
         if "file_row_number" in map(str.lower, self._items):  # it hides the numbers, with which DuckDB skips groups

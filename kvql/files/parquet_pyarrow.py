@@ -41,6 +41,7 @@ _TYPES: Final = (
     (r".*", "text"),
 )
 """For the types of Arrow: the type in KVQL."""
+_TIMES: Final = {"date": "date", "time": "HH:MM:SS", "timestamp": "timestamp"}
 _COLUMNS: Final = {
     "integer": pa.int64(),
     "integer16": pa.int16(),
@@ -60,6 +61,8 @@ _COLUMNS: Final = {
 class _File:
     def __init__(self, path: str) -> None:
         self._path = path
+        self.times: dict[str, str] = {}
+        self.rounded: list[str] = []
         self._stream: tuple[Sequence[str], int, Iterator[Any]] | None = None
         """The columns that were read last, the number of the next row, and the rest of its group."""
         with self._open() as file:
@@ -69,10 +72,17 @@ class _File:
                 found = field.type.value_type if types.is_dictionary(field.type) else field.type
                 kind = next(kind for pattern, kind in _TYPES if re.fullmatch(pattern, str(found), re.DOTALL))
                 self.columns.append((field.name, kind))
+                if time := _TIMES.get(re.split("[^a-z]", str(found))[0]):
+                    self.times[field.name] = time
 
     def _open(self) -> Any:
-        # without a buffer, whole columns of a row group would be in memory
-        return pq.ParquetFile(self._path, buffer_size=_PAGE_BYTES, pre_buffer=False, arrow_extensions_enabled=True)
+        return pq.ParquetFile(
+            self._path,
+            buffer_size=_PAGE_BYTES,  # without a buffer, whole columns of a row group would be in memory
+            pre_buffer=False,
+            arrow_extensions_enabled=True,
+            coerce_int96_timestamp_unit="us",  # nanoseconds reach only from 1677 to 2262
+        )
 
     def batches(self, size: int) -> Iterator[Sequence[Sequence[Any]]]:
         with self._open() as file:
@@ -110,6 +120,7 @@ def _array(array: Any) -> Any:
         of = of.cast(pa.from_numpy_dtype(kind), safe=False)
         return np.frombuffer(of.buffers()[1], kind, len(of), of.offset * kind.itemsize)
 
+    array = _widened(array)
     kind = array.type
     if types.is_string(kind) or types.is_large_string(kind) or types.is_date(kind):
         coded = array.dictionary_encode(null_encoding="encode")  # each text becomes an object only once
@@ -119,6 +130,11 @@ def _array(array: Any) -> Any:
     empty = data(array.is_null(), np.dtype(np.uint8)) > 0 if array.null_count else None
     numbers = data(array, np.dtype(np.int64 if types.is_integer(kind) else np.float64))
     return Machine(numbers, empty, getattr(kind, "scale", None))
+
+
+def _widened(array: Any) -> Any:
+    """Widen floats of 32 bits by their shortest text. Otherwise 0.1 would become 0.10000000149011612."""
+    return array.cast(pa.string()).cast(pa.float64()) if types.is_float32(array.type) else array
 
 
 def _column(array: Any) -> list[Any]:
@@ -143,7 +159,7 @@ def _cells(array: Any) -> list[Any]:
         text = pc.replace_substring_regex(text, pattern=r"(\.\d*[1-9])0+$|\.0+$", replacement=r"\1")
         # a function that takes a text as an operand would import pandas, which takes more than a second
         array = pc.replace_substring_regex(text, pattern="$", replacement="+00") if zone else text
-    values: list[Any] = array.to_pylist()
+    values: list[Any] = _widened(array).to_pylist()
     return [value and str(value) for value in values] if str(kind) == "extension<arrow.uuid>" else values
 
 

@@ -14,13 +14,15 @@ from kvql.compiler import Given, Parameters
 from kvql.compiler.parameters import text_of
 from kvql.compiler.sources import parts_of, unquoted
 from kvql.errors import Error
+from kvql.files import formats
 from kvql.files.host import STANDARD_INPUT, Host
 from kvql.files.reading import Active, DataFile
-from kvql.inputs import Input
+from kvql.inputs import Input, Piece
 from kvql.names import exact, listed, quoted, short
 from kvql.node import changed, found, replaced
 from kvql.result import Notice
 from kvql.values import Json
+from kvql.values.date_texts import TimeForm
 from kvql.visible import safe
 
 _NOTICES_MAX: Final = 20
@@ -92,8 +94,39 @@ class Files:
                 file.rest()
         self.notices += _notices(files, name, is_alone=self._is_one)
         names = list(dict.fromkeys([column for file in files.values() for column in file.names])) or ["column1"]
-        pieces = [piece for file in files.values() for piece in file.pieces]
-        return Input("standard input" if name == STANDARD_INPUT else safe(name), names, pieces)
+        pieces: list[Piece] = [piece for file in files.values() for piece in file.pieces]
+        if _has_partitions(files, name):
+            from kvql.files.partitions import PartitionPiece, columns_of
+
+            taken = {column.lower() for column in names}
+            added = {column: own for column, own in columns_of(list(files)).items() if column.lower() not in taken}
+            names += added
+            pieces = [
+                PartitionPiece(piece, {column: own[at] for column, own in added.items()})
+                for at, file in enumerate(files.values())
+                for piece in file.pieces
+            ]
+        rows = Input("standard input" if name == STANDARD_INPUT else safe(name), names, pieces)
+        for column, form in _times(list(files.values())).items():
+            rows.declare_times(column, *form)
+        return rows
+
+
+def _has_partitions(files: dict[str, DataFile], name: str) -> bool:
+    """Return whether folders such as ``year=2025`` are columns. They are for Parquet, and for a pattern of folders."""
+    path, first = next(iter(files.items()))
+    if first.hive_partitioning is not None:
+        return first.hive_partitioning
+    return "=" in path and (first.format == formats.PARQUET or (path != name and glob.has_magic(os.path.dirname(name))))
+
+
+def _times(files: Sequence[DataFile]) -> dict[str, TimeForm]:
+    """Return the columns that have times of one kind in all the files that have times there."""
+    forms: dict[str, list[TimeForm]] = {}
+    for file in files:
+        for column, form in file.times.items():
+            forms.setdefault(column, []).append(form)
+    return {column: own[0] for column, own in forms.items() if len({form.kind for form in own}) == 1}
 
 
 def matches(host: Host, operand: ast.Operand, name: str) -> list[str]:

@@ -17,12 +17,12 @@ from kvql.files.source import Source
 from kvql.names import KEY, VALUE
 from kvql.values import Json, Type
 
-_OF_ROWS: Final = ("strict", "generate_keys")
+_OF_ROWS: Final = ("strict", "generate_keys", "hive_partitioning")
 _OF_TABLES: Final = (*_OF_ROWS, "header", "skip", "null", "decimal", "date_format", "types", "totals")
 _OF_TEXTS: Final = ("delimiter", "encoding", "escape_formulas", "quote", "escape", "comment", "fill", "row_names")
 _OPTIONS: Final = {
     **dict.fromkeys((formats.CSV, formats.TSV), (*_OF_TABLES, *_OF_TEXTS)),
-    **dict.fromkeys((formats.JSON, formats.JSONL), (*_OF_ROWS, "encoding", "path", "layout", "header")),
+    **dict.fromkeys((formats.JSON, formats.JSONL), (*_OF_ROWS, "encoding", "path", "layout", "header", "date_format")),
     formats.XLSX: (*_OF_TABLES, "sheet", "merged"),
     formats.PARQUET: _OF_ROWS,
     formats.KVQL: ("encoding", "strict"),
@@ -63,7 +63,7 @@ def rows_of(
 
 @contextmanager
 def _opened(host: Host, statement: ast.Import) -> Iterator[tuple[Source, str, Options]]:
-    chosen, source = options.read(statement.options), Source(host, statement.path)
+    chosen, source = options.read(statement.options, options.OF_QUERIES), Source(host, statement.path)
     try:
         with source:
             form = format_of(source, statement, chosen)
@@ -109,6 +109,7 @@ class DataFile:
             rejected = Rejected(None, is_strict=chosen.strict)
             self.names, parts = rows.parts(rejected.add)
             self.types, self.notices, self.rejected = findings.types, findings.notices, rejected.count
+            self.format, self.times, self.hive_partitioning = form, findings.times, chosen.hive_partitioning
             self.pieces = [Piece(self, part) for part in parts if part.size]
             self.count = sum(map(len, self.pieces))
             if not self.count:

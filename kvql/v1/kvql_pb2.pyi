@@ -963,6 +963,7 @@ class Input(_message.Message):
     IS_PARTIAL_FIELD_NUMBER: _builtins.int
     SENT_FIELD_NUMBER: _builtins.int
     NAMESPACE_FIELD_NUMBER: _builtins.int
+    TIMES_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """For EXPLAIN and messages."""
     size: _builtins.int
@@ -987,6 +988,10 @@ class Input(_message.Message):
     def pieces(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """Each is a Rows message of at most 32 MiB and 4,096 rows, compressed with zlib. Without columns, there are no pieces."""
 
+    @_builtins.property
+    def times(self) -> _containers.RepeatedCompositeFieldContainer[Global___TimeColumn]:
+        """The columns whose texts are dates or times. A constant that is compared with one is read as a time, too."""
+
     def __init__(
         self,
         *,
@@ -999,14 +1004,43 @@ class Input(_message.Message):
         is_partial: _builtins.bool = ...,
         sent: _builtins.int = ...,
         namespace: _builtins.str = ...,
+        times: _abc.Iterable[Global___TimeColumn] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["columns", b"columns", "is_partial", b"is_partial", "name", b"name", "namespace", b"namespace", "pieces", b"pieces", "present", b"present", "sent", b"sent", "size", b"size", "token", b"token"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["columns", b"columns", "is_partial", b"is_partial", "name", b"name", "namespace", b"namespace", "pieces", b"pieces", "present", b"present", "sent", b"sent", "size", b"size", "times", b"times", "token", b"token"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Input: _TypeAlias = Input  # noqa: Y015
+
+@_typing.final
+class TimeColumn(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    COLUMN_FIELD_NUMBER: _builtins.int
+    KIND_FIELD_NUMBER: _builtins.int
+    ORDER_FIELD_NUMBER: _builtins.int
+    column: _builtins.int
+    """The index in the columns of the input."""
+    kind: _builtins.str
+    """"timestamp" or "date" for ISO 8601. For times of day, their spelling: "H:MM" or "HH:MM", perhaps followed by ":SS"."""
+    order: _builtins.str
+    """"dmy" or "mdy", if constants such as 01/02/2026 are dates."""
+    def __init__(
+        self,
+        *,
+        column: _builtins.int = ...,
+        kind: _builtins.str = ...,
+        order: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["column", b"column", "kind", b"kind", "order", b"order"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___TimeColumn: _TypeAlias = TimeColumn  # noqa: Y015
 
 @_typing.final
 class Values(_message.Message):

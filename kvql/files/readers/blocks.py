@@ -63,6 +63,10 @@ class Block:
         """Return the cells of a column, each followed by LF. A cell may contain further ones."""
         return "\n".join(self.column(at)) + "\n" if self._count else ""
 
+    def lengths(self, at: int) -> set[int]:
+        """Return the different lengths that the cells of a column have, perhaps with their quotes."""
+        return set(map(len, self.column(at)))
+
     def shapes(self, at: int) -> Mapping[str, int]:
         """Count the shapes of the cells of a column. A shape is a cell in which any digit may have become 1, except a
         zero that follows no digit. So a column of numbers has few shapes, and they are spelled as its cells are."""

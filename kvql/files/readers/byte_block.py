@@ -177,6 +177,12 @@ class _ByteBlock(Block):
     def column(self, at: int) -> Sequence[str]:
         return self._text(self._bytes(at, _APART).tobytes()).split(chr(_APART))[:-1]
 
+    def lengths(self, at: int) -> set[int]:
+        cells = self._cells
+        index: Array = np.compress(self._counts > at, self._firsts + at)
+        lengths = cells.stops.take(index) - cells.before.take(index) - 1
+        return set(np.flatnonzero(np.bincount(lengths)).tolist())
+
     def shapes(self, at: int) -> Mapping[str, int]:
         out = self._bytes(at, _PADDING)
         if out.ndim == 1:

@@ -21,7 +21,7 @@ from kvql.files import text as texts
 from kvql.files.options import ALIGNED, Options
 from kvql.files.pages import COLUMNS_MAX, ROW_LENGTH_MAX, Findings, too_long
 from kvql.files.readers.blocks import Block, Row, as_columns, block_of
-from kvql.files.readers.dialects import NO_QUOTE, Dialect, lines_of, marked, rows_of, unmarked
+from kvql.files.readers.dialects import NO_QUOTE, Dialect, lines_of, loose_cells, marked, rows_of, unmarked
 from kvql.files.readers.header import SAMPLE_ROWS
 from kvql.files.readers.sniffing import DELIMITERS, QUOTED, Sniffer, quote_hint
 from kvql.files.source import Source
@@ -176,7 +176,16 @@ def _checked(row: Row, dialect: Dialect, width: int) -> Row:
         raise _open_quote(row.line, row.text)  # a later quote has closed it, and the rows between are unclear
     if row.error and dialect.delimiter == "\t" and counts == [width]:
         return Row(row.line, row.text, row.text.split("\t"))  # many programs write TSV without quoting
-    return row
+    return _mended(row, dialect, width)
+
+
+def _mended(row: Row, dialect: Dialect, width: int) -> Row:
+    """Return a row that does not fit with other cells, if it fits when its quotes are read loosely."""
+    is_wrong = row.error or len(row.cells) > width
+    if not is_wrong or dialect.quote not in row.text or dialect.delimiter == " " or texts.line_ends(row.text):
+        return row
+    cells = loose_cells(dialect.standard(row.text), dialect)
+    return Row(row.line, row.text, cells) if len(cells) == width else row
 
 
 def _check_cells(text: str, first_line: int, marks: str) -> None:
@@ -216,7 +225,7 @@ def _with_numpy(text: str, plain: str, dialect: Dialect, line: int, widths: rang
     lines = cache(lambda: lines_of(text))
 
     def read(first: int, end: int) -> Row:
-        return rows_of("".join(lines()[first:end]), dialect, line + first)[0][0]
+        return _mended(rows_of("".join(lines()[first:end]), dialect, line + first)[0][0], dialect, widths[-1])
 
     with suppress(ImportError):  # some platforms have no numpy
         from kvql.files.readers.byte_block import split
@@ -256,7 +265,8 @@ def _sample(start: str, dialect: Dialect, first_line: int) -> list[Row]:
     rows, used = rows_of(start, dialect, first_line, SAMPLE_ROWS)
     if start[used:] and not any(row.cells for row in rows) and len(rows) < SAMPLE_ROWS:
         raise _open_quote(first_line + len(rows), start[used:])
-    return rows
+    width = len(rows[0].cells) if rows else 0
+    return [_mended(row, dialect, width) for row in rows] if width > 1 else rows
 
 
 def _open_quote(line: int, text: str) -> Error:

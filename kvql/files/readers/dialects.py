@@ -143,6 +143,29 @@ def rows_of(text: str, dialect: Dialect, first_line: int, most: int | None = Non
     return rows, used
 
 
+def loose_cells(line: str, dialect: Dialect) -> list[str]:
+    """Split a line as a person would, although it breaks the rules for quotes. Return an empty list if it is unclear.
+
+    Spaces may stand around a quoted cell. A cell such as ``"A" is a grade`` only begins with a quote, and keeps it.
+    """
+    mark, quote = re.escape(dialect.delimiter), dialect.quote
+    pattern = re.compile(f" *{quote}((?:[^{quote}]|{quote}{quote})*+){quote} *(?![^{mark}])|[^{mark}]*")
+    is_phrase = re.compile(rf"(?:{quote}[^{quote}]+{quote}(?!\w)[^{quote}]+)+").fullmatch
+    cells, at = [], 0
+    while at <= len(line):
+        found = pattern.match(line, at)
+        assert found is not None
+        cell, at = found[0], found.end() + 1
+        if found[1] is not None:
+            cell = found[1].replace(quote * 2, quote) or EMPTY_TEXT
+        elif cell.lstrip().startswith(quote) and not is_phrase(cell.strip()):
+            return []
+        elif dialect.has_spaces:
+            cell = cell.lstrip(" ")
+        cells.append(cell)
+    return cells
+
+
 def _without_spaces(line: str, dialect: Dialect) -> list[str]:
     """Return the cells of a row whose only mistake is spaces after closing quotes. Otherwise return an empty list."""
     mark, q = re.escape(dialect.delimiter), re.escape(dialect.quote)

@@ -5,12 +5,12 @@ from __future__ import annotations
 import io
 import json
 import re
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Collection, Generator, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
 from functools import cached_property, lru_cache, partial
 from itertools import chain
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -38,6 +38,7 @@ from kvql.files.pages import (
 from kvql.files.readers.json_scan import Scanner
 from kvql.files.readers.json_shape import Layout, Shape, has_lines, shape_of
 from kvql.files.readers.json_tables import Arrays, transposed
+from kvql.files.readers.json_times import MemberTimes
 from kvql.files.source import Source
 from kvql.names import KEY, VALUE, counted, listed, nearest, short
 from kvql.values import Json, Type, from_micros, quote, timestamp_text
@@ -94,6 +95,7 @@ class JsonRows:
     ) -> None:
         self._source, self._options, self._findings = source, options, findings
         self._text_fields = [name for name, kind in declared.items() if kind is Type.TEXT]
+        self._times = MemberTimes(options.date_format, [*key_names, *self._text_fields])
         self._changes: dict[str, list[int]] = {}
         """For each kind of change, the number of rows that have it, and the line of the first one."""
         self._left_out: list[str] = []
@@ -140,8 +142,26 @@ class JsonRows:
         self._note()
 
     def __iter__(self) -> Iterator[_Objects]:
+        """JSON has its own types, so its documents are imported as they are unless ``date_format`` is given."""
+        converts = bool(self._options.date_format)
+        if converts:
+            self._source.passes = 2
+            deque(self._surveyed(), maxlen=0)
+            self._times.decide(self._findings, converts=True)
+            self._findings, self._arrays, self._seen = Findings(), None, 0  # the notices must not be repeated
+            with closing(self._texts(0)) as pages:
+                for page in map(self._page, pages):
+                    page.convert(self._times)
+                    yield page
+        else:
+            yield from self._surveyed()
+            self._times.decide(self._findings, converts=False)
+
+    def _surveyed(self) -> Iterator[_Objects]:
         with closing(self._texts(0)) as pages:
-            yield from map(self._page, pages)
+            for page in map(self._page, pages):
+                self._times.look_at(page.rows, dict.fromkeys(chain.from_iterable(page.rows[:_HEADER_MAX])))
+                yield page
 
     def first_names(self) -> list[str]:
         with closing(self._texts(0)) as pages:
@@ -154,7 +174,7 @@ class JsonRows:
         with closing(self._texts(PIECE_LENGTH)) as pages:
             for texts in pages:
                 count, data = len(texts.lines), texts.text.encode()
-                if check is None or not _are_known(check, data, texts):
+                if check is None or not self._are_known(check, list(names), data, texts):
                     page = self._page(texts._replace(rows=_split(texts.text)[:count]) if data else texts)
                     for origin, error in page.failed:
                         reject(origin, error)
@@ -164,13 +184,34 @@ class JsonRows:
                     if len(names) > COLUMNS_MAX:
                         message = f"the rows have more than {COLUMNS_MAX:,} different members"
                         raise errors.error(errors.TOO_COMPLEX, message, hint="IMPORT the file, and query the namespace")
+                    self._times.look_at(rows, counts)
                     self._findings.has_values |= any(len(row) <= (VALUE in row) for row in rows)
                     usual = next((name for name, own in counts.items() if own == len(rows) and name != VALUE), None)
                     check = None if usual is None or self._arrays else _members(tuple(names), usual)
                     if not (data and page.is_as_written):
                         count, data = len(rows), b"\n".join(map(_encode, rows))
-                parts += [Part(count, partial(_Again, self._source.keep(data), count))] if count else []
+                parts += [Part(count, partial(_Again, self._source.keep(data), count, self._times))] if count else []
+        self._times.decide(self._findings, converts=True)
         return list(names), parts
+
+    def _are_known(self, check: Any, names: list[str], data: bytes, texts: _Texts) -> bool:
+        """Return whether each line is an object that needs no change, and that ``check`` accepts. If so, look at the
+        members that may be times."""
+        if not data or (b"$" in data and _OF_MONGODB.search(texts.text)):
+            return False
+        watched = self._times.watched()
+        rows = map(check.decode, io.BytesIO(data if b"\n" in data else data.replace(b"\r", b"\n")))
+        # to keep the objects would take twice as long as to free each at once
+        take: Callable[[Any], Any] = attrgetter(*[f"f{names.index(name)}" for name in watched]) if watched else bool
+        try:
+            found = list(map(take, rows))
+        except _FAULTS:
+            return False
+        if len(found) != len(texts.lines):
+            return False
+        for at, name in enumerate(watched):
+            self._times.look_at_member(name, found if len(watched) == 1 else list(map(itemgetter(at), found)))
+        return True
 
     # ── finding the rows ──────────────────────────────────────────────────────────────────────────────────────────
 
@@ -376,6 +417,9 @@ class _Objects:
             if name in row and (raw := bytes(row[name]))[:1] not in b'"[{n':
                 row[name] = msgspec.Raw(b'"%s"' % raw)
 
+    def convert(self, times: MemberTimes) -> None:
+        times.convert(self.rows)
+
     def __len__(self) -> int:
         return len(self._written)
 
@@ -430,6 +474,10 @@ class _Members(_Objects):
             except _FAULTS:
                 self.rows.append({})
 
+    def convert(self, times: MemberTimes) -> None:
+        super().convert(times)
+        self._texts = [_encode(row).decode() if row else text for text, row in zip(self._texts, self.rows, strict=True)]
+
     def origin(self, row: int) -> Origin:
         found = super().origin(row)
         return found._replace(text=f"{json.dumps(self._names[row], ensure_ascii=False)}: {found.text}")
@@ -464,30 +512,20 @@ def _members(names: tuple[str, ...], needed: str | None = None) -> Any:
         return None
 
 
-def _are_known(check: Any, data: bytes, texts: _Texts) -> bool:
-    """Return whether each line is an object that needs no change, and that ``check`` accepts."""
-    if not data or (b"$" in data and _OF_MONGODB.search(texts.text)):
-        return False
-    lines = io.BytesIO(data if b"\n" in data else data.replace(b"\r", b"\n"))
-    try:
-        # to keep the objects would take twice as long as to free each at once
-        return sum(map(bool, map(check.decode, lines))) == len(texts.lines)
-    except _FAULTS:
-        return False
-
-
 class _Again(_Objects):
     """Objects that were checked before. Only the members that a query reads are taken out."""
 
-    def __init__(self, load: Callable[[], bytes], count: int) -> None:
-        self._data, self._count = load(), count
+    def __init__(self, load: Callable[[], bytes], count: int, times: MemberTimes) -> None:
+        self._data, self._count, self._times = load(), count, times
 
     def __len__(self) -> int:
         return self._count
 
     @cached_property
     def rows(self) -> list[dict[str, Any]]:  # type: ignore[override]  # it is made only if it is needed
-        return _decode_rows(self._data)
+        rows = _decode_rows(self._data)
+        self._times.convert(rows)
+        return rows
 
     def columns(self, names: Sequence[str]) -> list[Column]:
         distinct = tuple(dict.fromkeys(names))
@@ -495,13 +533,14 @@ class _Again(_Objects):
         if decoder is None:
             return [Fragments([row.get(name, _ABSENT) for row in self.rows]) for name in names]
         rows = decoder.decode_lines(self._data)
-        return [Fragments(list(map(attrgetter(f"f{distinct.index(name)}"), rows))) for name in names]
+        members = {name: list(map(attrgetter(f"f{at}"), rows)) for at, name in enumerate(distinct)}
+        return [Fragments(self._times.converted(name, members[name])) for name in names]
 
     def fragments(self, name: str) -> Sequence[Any]:
         return self.columns([name])[0][0]
 
     def documents(self, rows: Sequence[int] | None) -> list[Json]:
-        found = _split_rows(self._data)
+        found: Sequence[Any] = list(map(_encode, self.rows)) if self._times.converters else _split_rows(self._data)
         return list(
             Json.parse_many([str(row, "utf-8") for row in (found if rows is None else map(found.__getitem__, rows))])
         )

@@ -28,10 +28,11 @@ from kvql.files.pages import (
     Texts,
     changed_file,
 )
-from kvql.files.parquet import Machine, chosen_package, converted_errors
+from kvql.files.parquet import Machine, converted_errors, opened
 from kvql.files.source import Source
 from kvql.names import VALUE, short
 from kvql.values import Json, as_json
+from kvql.values.date_texts import TimeForm
 from kvql.values.times import timestamp_or_infinity
 
 _PIECE_ROWS: Final = 1 << 15
@@ -61,10 +62,13 @@ _CHANGES: Final[dict[str, Callable[[str], Any]]] = {
 class ParquetRows:
     def __init__(self, source: Source, findings: Findings) -> None:
         self._source, self._path = source, os.path.abspath(source.plain_path())
-        self._errors = partial(converted_errors, package := chosen_package(), source.name)
         self._stamp = self._stamp_now()
-        with self._errors():
-            self._file = package.opened(self._path)
+        self._file, package = opened(self._path, source.name)
+        self._errors = partial(converted_errors, package, source.name)
+        findings.times = {name: TimeForm(kind) for name, kind in self._file.times.items()}
+        for name in self._file.rounded:
+            message = f"column {short(name)} has decimals of more than 38 digits, which DuckDB rounds to floats"
+            findings.note(message, "to read them exactly: pip install pyarrow")
         self._kinds = findings.types = dict(self._file.columns)
         if len(self._kinds) < len(self._file.columns):
             raise errors.error(errors.DUPLICATE_COLUMN, f"{source.name}: several columns have the same name")

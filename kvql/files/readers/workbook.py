@@ -130,8 +130,10 @@ def _text(value: Any, mark: str) -> str:
     if isinstance(value, datetime | date | time):
         return value.isoformat()
     if isinstance(value, timedelta):
-        seconds = round(value.total_seconds())
-        return f"{'-' * (seconds < 0)}{abs(seconds) // 3600}:{abs(seconds) // 60 % 60:02}:{abs(seconds) % 60:02}"
+        seconds, millis = divmod(round(abs(value) / timedelta(milliseconds=1)), 1000)  # Excel keeps milliseconds
+        sign = "-" if value < timedelta(0) else ""
+        fraction = f".{millis:03}".rstrip("0") if millis else ""
+        return f"{sign}{seconds // 3600}:{seconds // 60 % 60:02}:{seconds % 60:02}{fraction}"
     return display(value)
 
 

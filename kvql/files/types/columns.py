@@ -15,9 +15,9 @@ from kvql.files.pages import ABSENT, Fragments, Origin, Texts, value_of
 from kvql.files.readers.blocks import EMPTY_TEXT, Block
 from kvql.files.readers.table import Table
 from kvql.files.types import numbers
-from kvql.files.types.dates import Converter
 from kvql.names import VALUE, short
 from kvql.values import Json, Type, timestamp_text
+from kvql.values.date_texts import Converter
 from kvql.values.texts import shorten
 from kvql.values.times import timestamp_or_infinity
 

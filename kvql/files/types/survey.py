@@ -16,18 +16,18 @@ from kvql.files.pages import Findings
 from kvql.files.readers.blocks import EMPTY_TEXT, Block, SheetText
 from kvql.files.readers.header import MARKERS
 from kvql.files.readers.table import Table
-from kvql.files.types import dates, numbers
+from kvql.files.types import numbers
 from kvql.files.types.columns import Column, Reading
 from kvql.files.types.numbers import NEEDS, SPACES, Spelling
+from kvql.files.types.times import Times, TimeSurvey
 from kvql.names import KEY, counted, listed, nearest, quoted, short
-from kvql.values import Json, Type, quote
+from kvql.values import Json, Type, date_texts, quote
 from kvql.values.texts import shorten
 
 _TEXT, _MISSING, _BOOLEAN, _JSON = "text", "missing", "boolean", "json"
-_DATE, _CONVERTED, _PLUS = "date", "converted date", "whole number with a plus"
-_ISO, _UNPADDED = "date that begins with the year", "such a date without leading zeros"
-_BY_DIGITS: Final = re.compile(r"\s*[\[{]|.*[0-9][eE][-+]?[0-9]{3}|\s*[0-9]{1,2}([-/.])[0-9]{1,2}\1[0-9]").match
-"""Matches the shapes of JSON, long exponents and dates, whose cells can be of several sorts."""
+_CONVERTED, _PLUS = "converted date", "whole number with a plus"
+_BY_DIGITS: Final = re.compile(r"\s*[\[{]|.*[0-9][eE][-+]?[0-9]{3}").match
+"""Matches the shapes of JSON and long exponents, whose cells can be of several sorts."""
 _PROTECTED: Final = re.compile(f"'['{re.escape(formulas.SIGNS)}]").search
 _SURELY_TEXT: Final = 200
 """A column is not looked at any more if it has so many texts, and they are most of its cells."""
@@ -52,10 +52,6 @@ class _Counts:
     """Whether all cells are empty, or numbers as JSON writes them."""
     has_negative: bool = False
     has_empty_text: bool = False
-    day_first: bool = True
-    month_first: bool = True
-    pads_dates: bool = False
-    """Whether a date that begins with the year has a leading zero."""
     has_formulas: bool = False
     units: dict[str, _Example] = field(default_factory=dict)
     """The signs beside the numbers. The empty one stands for numbers that have none."""
@@ -74,9 +70,7 @@ class _Counts:
 
     @property
     def is_surely_text(self) -> bool:
-        dates = self.of[_ISO] * (self.pads_dates and not self.of[_UNPADDED])
-        dates += self.of[_DATE] * (not (self.day_first and self.month_first))
-        return self.of[_TEXT] + dates > max(_SURELY_TEXT, self.of.total() // 2)
+        return self.of[_TEXT] > max(_SURELY_TEXT, self.of.total() // 2)
 
     @property
     def spellings(self) -> set[Spelling]:
@@ -95,13 +89,14 @@ class Survey:
     def __init__(self, table: Table, options: Options, findings: Findings, delimiter: str) -> None:
         """``delimiter`` is empty for a sheet."""
         self._table, self._options, self._findings, self._delimiter = table, options, findings, delimiter
-        self._convert = None if options.date_format is None else dates.converter(options.date_format)
+        self._convert = date_texts.converter(options.date_format or "")
         self._nulls = options.null or frozenset()
         self._markers = MARKERS if options.null is None or any(options.null) else frozenset[str]()
         self._needs_digits = self._convert is not None or any(map(str.isdigit, "".join(self._nulls)))
         self._escaped = [table.escaped_names, 1] if table.escaped_names else []
         self._formulas: list[int] = []
         self._counts = [_Counts() for _ in table.names]
+        self._times = [TimeSurvey(self._nulls) for _ in table.names]
 
     def columns(self, declared: Mapping[str, Type], key: str | None) -> dict[str, Column]:
         """Say how to convert each column that is not left out. ``key`` names the column whose cells are the keys."""
@@ -118,7 +113,7 @@ class Survey:
             if kind is not None:
                 if kind is Type.FLOAT and name in declared and table.names[0] == KEY:
                     seen.keep_nan()  # the file is one of EXPORT, which writes NULL as an empty cell
-                reading = self._forced(name, seen, kind)._replace(is_declared=name in declared)
+                reading = self._forced(name, seen, kind, self._times[at])._replace(is_declared=name in declared)
             elif is_key and _CONVERTED not in seen.of:  # a key stays as it is written, even NA or 1.200
                 sorts = set(+seen.of)
                 is_number = bool(sorts) and (seen.is_plain or sorts == {Spelling.WHOLE}) and not any(seen.units)
@@ -126,7 +121,7 @@ class Survey:
                     Type.TEXT if not is_number else Type.INTEGER if sorts == {Spelling.WHOLE} else Type.DECIMAL
                 )
             else:
-                reading = self._found(name, seen)
+                reading = self._found(name, seen, self._times[at])
             columns[name] = Column(at, name, reading._replace(has_formulas=seen.has_formulas), options)
             findings.types[name] = reading.kind.name.lower() if seen.of or seen.has_empty_text or kind else "NULL"
         self._tell({table.names[at]: at + 1 for at in table.unnamed if counts[at].of})
@@ -145,6 +140,8 @@ class Survey:
                 self._count(block, at, seen)
                 if not self._delimiter:
                     _look_for_texts(block, at, seen)
+            if len(block) and _TEXT in seen.examples and self._options.date_format != "":
+                self._times[at].look_at(block, at)
 
     def _look_for_formulas(self, block: Block) -> None:
         for column, seen in enumerate(self._counts):
@@ -159,9 +156,7 @@ class Survey:
 
     def _count(self, block: Block, at: int, seen: _Counts) -> None:
         cells = {} if self._needs_digits else block.shapes(at)
-        if not cells or any(
-            _BY_DIGITS(one) or dates.orders(one.strip()) or dates.has_zeros(one.strip()) is False for one in cells
-        ):
+        if not cells or any(map(_BY_DIGITS, cells)):
             cells = Counter(block.column(at))
         joined = "\n".join(cells) + "\n"
         seen.is_plain &= not self._nulls and joined.count("\n") == len(cells) and bool(numbers.are_plain(joined))
@@ -209,14 +204,7 @@ class Survey:
             except Error:
                 return _TEXT
             return _JSON
-        if orders := dates.orders(cell):
-            seen.day_first &= orders[0]
-            seen.month_first &= orders[1]
-            return _DATE
-        if has_zeros := dates.has_zeros(cell):
-            seen.pads_dates |= "0" in (cell[5], cell[8])
-            return _ISO
-        return _UNPADDED if has_zeros is not None and dates.with_zeros(cell) else _TEXT
+        return _TEXT
 
     # ── deciding ──────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -231,8 +219,8 @@ class Survey:
             sure = {NEEDS[one] for one in seen.spellings & {Spelling.POINT, Spelling.COMMAS, Spelling.COMMA}}
             if len(sure) == 1 and 2 * seen.count(seen.spellings) > seen.of.total() - seen.of[_MISSING]:
                 marks |= sure
-        if self._delimiter == "," and len(marks) > 1:
-            marks.remove(",")  # "1,2" is probably a list
+        if self._delimiter == "," and "," in marks and (len(marks) > 1 or _may_be_list(counts)):
+            return {"."}  # "1,2" is probably a list
         return marks
 
     def _mark(self, seen: _Counts) -> str | None:
@@ -244,18 +232,17 @@ class Survey:
             return next(iter(self._marks))
         return "." if {"$", "£"} & seen.units.keys() else None
 
-    def _found(self, name: str, seen: _Counts) -> Reading:
+    def _found(self, name: str, seen: _Counts, survey: TimeSurvey) -> Reading:
         sorts = set(+seen.of) - {_MISSING}
-        if _CONVERTED in sorts and sorts <= {_CONVERTED, _DATE} and not seen.of[_DATE]:
+        if sorts == {_CONVERTED}:
+            self._findings.times[name] = date_texts.form_of(self._options.date_format or "", seen.example(sorts).cell)
             return Reading(Type.TEXT, self._missing(name, seen), date=self._convert)
         if sorts == {_BOOLEAN}:
             return Reading(Type.BOOLEAN, self._missing(name, seen))
         if sorts == {_JSON} and not seen.of[_MISSING]:
             return Reading(Type.JSON)
-        if _UNPADDED in sorts and 2 * seen.count({_ISO, _UNPADDED}) > seen.count(sorts):
-            message = f"column {short(name)} has dates such as {seen.example({_UNPADDED})}; they get leading zeros"
-            self._note("date", f"{message}, so that they sort by time", f"to keep them, add {_types(name, 'text')}")
-            return Reading(Type.TEXT, date=dates.with_zeros)
+        if 2 * seen.of[_TEXT] > seen.count(sorts) and _CONVERTED not in sorts and any(times := survey.decide(name)):
+            return self._of_times(name, times)
         mark = self._mark(seen)
         good = self._numbers(seen, mark)
         if sorts and sorts <= good:
@@ -266,6 +253,13 @@ class Survey:
             return self._of_numbers(name, seen, mark)
         self._note_text(name, seen, sorts, good)
         return Reading(Type.TEXT)
+
+    def _of_times(self, name: str, times: Times) -> Reading:
+        if times.form is not None:
+            self._findings.times[name] = times.form
+        if times.notice:
+            self._note("date", times.notice, times.hint or f"to keep them, add {_types(name, 'text')}")
+        return Reading(Type.TEXT, date=times.convert)
 
     def _numbers(self, seen: _Counts, mark: str | None) -> set[Hashable]:
         """Return the sorts of cells that are numbers in this column."""
@@ -309,7 +303,7 @@ class Survey:
         is_plain = seen.is_plain and (mark != "," or spellings == {Spelling.WHOLE})
         return Reading(kind, self._missing(name, seen), mark or ".", is_plain=is_plain, unit=unit)
 
-    def _forced(self, name: str, seen: _Counts, kind: Type) -> Reading:
+    def _forced(self, name: str, seen: _Counts, kind: Type, survey: TimeSurvey) -> Reading:
         if kind in (Type.TEXT, Type.BYTES):
             return Reading(kind, date=self._convert if kind is Type.TEXT and seen.of[_CONVERTED] else None)
         mark = self._mark(seen)
@@ -318,7 +312,7 @@ class Survey:
             raise errors.error(errors.BAD_CAST, message, hint=_WHICH_MARK)
         if mark is None and kind is Type.INTEGER and Spelling.DOT_THREE in seen.spellings and self._delimiter == ";":
             mark = ","
-        date = self._convert or (dates.with_zeros if kind is Type.TIMESTAMP and seen.of[_UNPADDED] else None)
+        date = self._convert or (survey.decide(name).convert if kind is Type.TIMESTAMP else None)
         return Reading(kind, self._missing(name, seen), mark or ".", date, is_given=True)
 
     def _missing(self, name: str, seen: _Counts) -> frozenset[str]:
@@ -336,12 +330,9 @@ class Survey:
             example = seen.example({Spelling.COMMA_THREE})
             self._note("text", f"column {shown} stays text: the comma in {example} has two meanings", _WHICH_MARK)
             return
-        if self._convert is None and 2 * seen.of[_DATE] > total:
-            example = seen.example({_DATE})
-            forms = dates.suggestions(example.cell.strip(SPACES), seen.day_first, seen.month_first)
-            hint = "to convert them, add " + " or ".join([f"WITH (date_format = {quote(form)})" for form in forms])
-            message = f"column {shown} has dates such as {example}; as texts, they do not sort by time"
-            self._note("date", message, hint if forms else "some begin with the day, and others with the month")
+        if Spelling.COMMA in sorts and sorts <= set(Spelling) and self._options.decimal is None and not sorts & numeric:
+            message = f"column {shown} stays text: {seen.example({Spelling.COMMA})} may be a list or a number"
+            self._note("text", message, _WHICH_MARK)
             return
         for good, what in ((numeric, "number"), ({_BOOLEAN}, "boolean"), ({_CONVERTED}, "date"), ({_JSON}, "JSON")):
             if total and 2 * seen.count(good) >= total and (odd := sorts - good):
@@ -409,6 +400,14 @@ def _look_for_texts(block: Block, at: int, seen: _Counts) -> None:
             whole, _, fraction = cell.strip(SPACES).partition(".")
             if whole.isdigit() and fraction.isdigit():
                 seen.fractions |= {len(fraction), -1} if fraction[-1] == "0" and len(fraction) > 1 else {len(fraction)}
+
+
+def _may_be_list(counts: Sequence[_Counts]) -> bool:
+    """Return whether only one column shows a decimal comma, and would turn ``1.250`` in another one into 1250."""
+    [first, *others] = [seen for seen in counts if Spelling.COMMA in seen.spellings]
+    is_number = any(first.units) or "." in first.examples[Spelling.COMMA].cell
+    has_points = any(Spelling.DOT_THREE in seen.spellings for seen in counts if seen is not first)
+    return has_points and not others and not is_number
 
 
 def _doubt(seen: _Counts) -> str | None:

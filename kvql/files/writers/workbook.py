@@ -26,7 +26,7 @@ _DIGITS: Final = 15
 _DAY_0: Final = datetime(1899, 12, 30, tzinfo=UTC)
 _FIRST_DAY: Final = datetime(1900, 3, 1, tzinfo=UTC)
 _SPECIAL: Final = re.compile('[&<>"\0-\x08\x0b-\x1f\ufffe\uffff]|_(?=x[0-9A-Fa-f]{4}_)')
-_ENTITIES: Final = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;"}
+_ENTITIES: Final = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "\r": "&#13;"}
 _SHEET_NAME: Final = re.compile(r"(?!')[^\0-\x1f\\/?*:\[\]]{1,31}(?<!')")
 _HEAD: Final = '<?xml version="1.0" encoding="UTF-8" standalone="yes"?>\n'
 _SCHEMAS: Final = "http://schemas.openxmlformats.org"

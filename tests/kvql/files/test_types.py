@@ -64,6 +64,24 @@ def test_the_decimal_comma_of_one_column_holds_for_the_file(load: Importer) -> N
     assert load("a;b;c\n1.200;3,5;2,100\n").values == [{"a": 1200, "b": D("3.5"), "c": D("2.1")}]
 
 
+def test_one_quoted_column_does_not_set_the_decimal_mark_among_commas(load: Importer) -> None:
+    done = load('sizes,weight\n"3,4",1.250\n')
+    assert done.values == [{"sizes": "3,4", "weight": D("1.250")}]
+    assert "may be a list or a number" in done.notices
+
+
+@pytest.mark.parametrize(
+    ("content", "option", "row"),
+    [
+        ('a,b\n"3,4",1.250\n', "WITH (decimal = ',')", [D("3.4"), 1250]),
+        ('a,b,c\n"3,4","0,5",1.250\n', "", [D("3.4"), D("0.5"), 1250]),
+        ('a,b\n"3,4",7\n', "", [D("3.4"), 7]),
+    ],
+)
+def test_decimal_commas_among_commas(load: Importer, content: str, option: str, row: list[Any]) -> None:
+    assert list(load(content, option).values[0].values()) == row
+
+
 def test_a_late_text_decides_for_all_rows(load: Importer) -> None:
     done = load(table("|".join(["12345678901234567"] * 8000 + ["x"])))
     assert set(done.column("c")) == {"12345678901234567", "x"} and "'x' in line 8002" in done.notices
@@ -92,7 +110,7 @@ def test_options(load: Importer, cells: str, option: str, values: list[Any]) -> 
 
 
 @pytest.mark.parametrize(
-    "cells", ["31/05/2024|1/6/2024", "05-31-24|06-01-24", "31-May-2024|1-Jun-2024", "May 31, 2024|June 1, 2024"]
+    "cells", ["31/05/24|1/6/24", "05-31-24|06-01-24", "31-May-24|1-Jun-24", "May 31, 24|June 1, 24"]
 )
 def test_the_hint_for_dates_converts_them(load: Importer, cells: str) -> None:
     option = load(table(cells)).notices.rpartition("to convert them, add ")[2]

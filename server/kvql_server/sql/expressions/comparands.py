@@ -51,7 +51,7 @@ def meet(builder: Builder, operands: Sequence[Item], *, is_ordered: bool = False
 def _converted_for(builder: Builder, operands: Sequence[Item], *, is_ordered: bool) -> list[Item]:
     if any(item.type.is_as_json for item in operands):
         return [as_json(builder, item) for item in operands]
-    subject, *others = _beside_times(builder, in_days(builder, operands))
+    subject, *others = _beside_times(builder, _beside_time_texts(builder, in_days(builder, operands)))
     as_key = partial(readings.as_key, is_ordered=is_ordered)
     if subject.names_key:
         return [subject, *[item if item.kind in (None, str) else converted(builder, item, as_key) for item in others]]
@@ -135,6 +135,21 @@ def _beside_times(builder: Builder, operands: Sequence[Item]) -> Sequence[Item]:
         return operands
     as_time = partial(readings.read, beside=exactly(Type.TIMESTAMP))
     return [converted(builder, item, as_time) if item.kind is str else item for item in operands]
+
+
+def _beside_time_texts(builder: Builder, operands: Sequence[Item]) -> Sequence[Item]:
+    """If one operand is a file's column of dates or times, read the constant texts as such, provided that all are."""
+    times = next((item.type.times for item in operands if item.type.times), None)
+    if times is None:
+        return operands
+    from kvql.values import date_texts
+
+    form = date_texts.TimeForm(*times)
+    texts = [item.known for item in operands if item.is_given and item.kind is str and item.known is not None]
+    if not texts or not builder.constants.derive(partial(date_texts.are_times, form=form), *texts).value:
+        return operands
+    meaning = partial(date_texts.meaning, form=form)
+    return [converted(builder, item, meaning) if item.is_given and item.kind is str else item for item in operands]
 
 
 def wanted_by(operands: Sequence[Item]) -> OperandType:

@@ -48,7 +48,8 @@ def _like(argument: OperandType, result: OperandType) -> OperandType:
     """Give a result the origin of the argument, and its type of SQL if both have the same values."""
     sql = argument.sql
     is_same = sql is not None and result.stored == argument.stored and sql.name != "varchar"
-    return OperandType(result.stored, united([argument]).origin, sql.sized(()) if sql and is_same else None)
+    declared = sql.sized(()) if sql and is_same else None
+    return OperandType(result.stored, united([argument]).origin, declared, times=argument.times)
 
 
 def _chosen(arguments: Sequence[OperandType]) -> OperandType:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Sequence
+from dataclasses import replace
 from importlib import import_module
 from typing import Any, Final
 
@@ -43,7 +44,8 @@ class InputRows(_Reader):
     def __init__(self, context: Context, given: pb.Input, lent: Input | None) -> None:
         super().__init__(context, given)
         self._lent = lent
-        self.added = [context.slot(FIELD_TYPE, name=name) for name in given.columns]
+        timed = {one.column: replace(FIELD_TYPE, times=(one.kind, one.order)) for one in given.times}
+        self.added = [context.slot(timed.get(at, FIELD_TYPE), name=name) for at, name in enumerate(given.columns)]
 
     def run(self) -> Batches:
         names = {slot: name for slot, name in zip(self.added, self.given.columns, strict=True) if slot in self.wanted}

@@ -65,6 +65,8 @@ class OperandType:
     """The type of SQL that a declaration, a cast or a rule of PostgreSQL has given the operand."""
     actual: Type | None = None
     """For a constant: the type of its value, if its expression allows others too."""
+    times: tuple[str, str] | None = None
+    """For a column of a file whose texts are times: the fields of its ``date_texts.TimeForm``."""
 
     @property
     def only(self) -> Type | None:
@@ -174,6 +176,7 @@ def common(each: Iterable[OperandType]) -> SqlType | None:
 def united(each: Iterable[OperandType]) -> OperandType:
     """Return the type of a value that is one of several, or NULL. It has the first origin among them."""
     distinct = [*dict.fromkeys(each)]
+    times = {one.times for one in distinct if one.stored}
     stored = frozenset[Type]().union(*[one.stored for one in distinct])
     first = next((one for one in distinct if one.origin not in (Origin.PLAIN, Origin.FLOAT_COLUMN)), None)
     if first is not None:
@@ -183,4 +186,5 @@ def united(each: Iterable[OperandType]) -> OperandType:
     else:
         origin = Origin.PLAIN
     declared = common(distinct) if any(one.declared is not None for one in distinct) else None
-    return OperandType(stored, origin, declared, distinct[0].actual if len(distinct) == 1 else None)
+    actual = distinct[0].actual if len(distinct) == 1 else None
+    return OperandType(stored, origin, declared, actual, times.pop() if len(times) == 1 else None)

@@ -1,0 +1,117 @@
+"""Find and convert the dates and times in the members of JSON rows. Members inside these are not looked at."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+import msgspec
+
+from kvql.files.options import AUTOMATIC
+from kvql.files.pages import ABSENT, Findings
+from kvql.files.readers.blocks import Block, Row
+from kvql.files.types.times import Times, TimeSurvey
+from kvql.names import KEY, short
+from kvql.values import date_texts, quote
+from kvql.values.date_texts import Converter
+
+_SAMPLE_ROWS: Final = 100
+_decode_text: Final = msgspec.json.Decoder(str).decode
+_encode: Final = msgspec.json.Encoder().encode
+
+
+class MemberTimes:
+    """Looks at the rows of a file, and then decides which members are converted."""
+
+    def __init__(self, date_format: str | None, kept: Collection[str]) -> None:
+        """The members ``kept`` are never converted."""
+        self._format, self._given = date_format, date_texts.converter(date_format or "")
+        self._surveys: dict[str, TimeSurvey] = {}
+        self._others = {KEY, *kept}
+        self._examples: dict[str, str] = {}
+        """For each member that has dates of the given format, one of these."""
+        self._misfits: dict[str, str] = {}
+        self.converters: dict[str, Converter] = {}
+
+    def watched(self) -> list[str]:
+        """Return the members whose further values must be looked at."""
+        return [name for name, survey in self._surveys.items() if name in self._examples or not survey.is_settled]
+
+    def look_at(self, rows: Sequence[dict[str, Any]], names: Collection[str]) -> None:
+        """Look at rows, which have the members ``names``."""
+        for name in names if self._format != "" else ():
+            if name not in self._surveys and name not in self._others:
+                self._consider(name, rows)
+        for name in self.watched():
+            self.look_at_member(name, [row.get(name, ABSENT) for row in rows])
+
+    def _consider(self, name: str, rows: Sequence[dict[str, Any]]) -> None:
+        count = 0
+        for text in filter(None, (_text(row[name]) for row in rows if name in row)):
+            if date_texts.parts_of(text) or (self._given and self._given(text)):
+                self._surveys[name] = TimeSurvey()
+                return
+            if (count := count + 1) == _SAMPLE_ROWS:
+                self._others.add(name)
+                return
+
+    def look_at_member(self, name: str, members: Sequence[Any]) -> None:
+        """Look at the JSON texts of one member."""
+        lines = b"\n".join(members).replace(b"\\/", b"/").replace(b"null", b"").translate(None, b'"' + ABSENT)
+        cells = lines.decode(errors="replace").split("\n")
+        self._surveys[name].look_at(Block(len(cells), lambda _: cells, lambda at: Row(at, "", ())), 0)
+        for cell in filter(None, dict.fromkeys(cells)) if self._given else ():
+            assert self._given is not None
+            (self._examples if self._given(cell) else self._misfits).setdefault(name, cell)
+
+    def decide(self, findings: Findings, *, converts: bool) -> None:
+        """Add the notices. Without ``converts``, the members stay as they are, and the notices name the option."""
+        for name, survey in self._surveys.items():
+            times = self._as_given(name) if name in self._examples else survey.decide(name)
+            if times.convert is not None and not converts:
+                message = f"the dates or times of column {short(name)} are kept as written, and do not sort by time"
+                findings.note(message, f"to convert them, add WITH (date_format = {quote(AUTOMATIC)})")
+                continue
+            if times.notice:
+                findings.note(times.notice, times.hint or "to keep them, add WITH (date_format = '')")
+            if times.form is not None:
+                findings.times[name] = times.form
+            if times.convert is not None:
+                self.converters[name] = times.convert
+        if self._given is not None and not self._examples:
+            findings.note(f"no column has only dates of the format {quote(self._format or '')}")
+
+    def _as_given(self, name: str) -> Times:
+        if name in self._misfits:
+            notice = (
+                f"column {short(name)} stays text: {quote(short(self._misfits[name]))} is not a date of this format"
+            )
+            return Times(notice=notice, hint="correct it, or name another date_format")
+        return Times(date_texts.form_of(self._format or "", self._examples[name]), self._given)
+
+    def converted(self, name: str, members: Sequence[Any]) -> Sequence[Any]:
+        """Return the JSON texts of one member, with its dates converted."""
+        if name not in self.converters:
+            return members
+        texts = list(map(bytes, members))
+        known = {text: self._converted(name, text) for text in set(texts)}
+        return list(map(known.__getitem__, texts))
+
+    def _converted(self, name: str, member: bytes) -> msgspec.Raw:
+        iso = self.converters[name](_text(member))
+        return msgspec.Raw(member if iso is None else _encode(iso))
+
+    def convert(self, rows: Sequence[dict[str, Any]]) -> None:
+        """Convert the dates of these rows in place."""
+        for name in self.converters:
+            own = [row for row in rows if name in row]
+            for row, member in zip(own, self.converted(name, [row[name] for row in own]), strict=True):
+                row[name] = member
+
+
+def _text(member: Any) -> str:
+    """Return a member that is a string. NULL gives the empty text, and any other value a text that is not a date."""
+    with suppress(msgspec.MsgspecError, UnicodeError):
+        return _decode_text(member)
+    return "" if bytes(member) == b"null" else "?"

@@ -1,0 +1,174 @@
+"""Find out whether a column of texts has dates or times, and whether they sort by time as they are written.
+
+Cells are converted only if they do not. Nothing is guessed: ambiguous dates stay as they are, with a notice.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Mapping
+from functools import lru_cache, partial
+from typing import Final, NamedTuple
+
+from kvql.files.readers.blocks import EMPTY_TEXT, Block
+from kvql.files.readers.header import MARKERS
+from kvql.names import short
+from kvql.values import date_texts, quote
+from kvql.values.date_texts import DATE, DAY_FIRST, MONTH_FIRST, TIMESTAMP, Converter, TimeForm
+from kvql.values.texts import shorten
+
+_ENOUGH: Final = 200
+"""So many cells show whether a column has times."""
+_OFFSETS: Final = re.compile(r"(?m):[0-9]{2}[.,0-9]* ?(?:[AP]M ?)?([-+][0-9:]{2,5}) *$").findall
+_VERSION: Final = re.compile(r"[0-9]{1,2}\.[0-9]\.[0-9]{2}").fullmatch
+_UTC: Final = "+0000"
+_CLOCK, _YEAR_FIRST, _YEAR_LAST, _NAMED, _OTHER = "clock", "year first", "year last", "named month", "other"
+
+
+class Times(NamedTuple):
+    """What to do with a column. Without ``convert``, its cells stay as they are written."""
+
+    form: TimeForm | None = None
+    convert: Converter | None = None
+    notice: str = ""
+    hint: str = ""
+    """How to settle ambiguous dates."""
+
+
+class TimeSurvey:
+    """Looks at the cells of one column, block by block."""
+
+    def __init__(self, nulls: frozenset[str] = frozenset()) -> None:
+        self._nulls = nulls | MARKERS | {"", EMPTY_TEXT}
+        self._sorts = Counter[str]()
+        self._example = ""
+        self._lengths: set[int] = set()
+        self._orders = [DAY_FIRST, MONTH_FIRST]
+        """The orders that fit all dates which end with the year."""
+        self._hours: set[int] = set()
+        """The numbers of digits that the hours have."""
+        self._gaps: set[str] = set()
+        self._zones: set[str] = set()
+        self._has_offsets = False
+        self._has_seconds = False
+        self._has_short_years = False
+        self._is_iso = True
+        """Whether each date has the spelling of ISO 8601, and no time has AM or PM."""
+
+    @property
+    def is_possible(self) -> bool:
+        """Whether most of the cells seen are dates or times."""
+        return 2 * self._sorts[_OTHER] < self._sorts.total() or not self._sorts
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether further cells need not be looked at."""
+        if self._sorts.total() <= _ENOUGH:
+            return False
+        if not self.is_possible:
+            return True
+        return len(self._orders) < 2 if self._sorts[_YEAR_LAST] else not self._hours
+
+    def look_at(self, block: Block, at: int) -> None:
+        if not self._sorts and len(block) > _ENOUGH:  # most columns have other texts, and a few cells show it
+            trial = TimeSurvey(self._nulls)
+            trial._count(Counter(block.only(range(0, len(block), len(block) // (_ENOUGH + 1) or 1)).column(at)))
+            if not trial.is_possible:
+                self._sorts[_OTHER] = len(block)
+        if self.is_settled:
+            return
+        if not self._is_as_before(block, at):
+            shapes = block.shapes(at)
+            needs_digits = any("first" in (date_texts.parts_of(shape.strip()) or ()) for shape in shapes)
+            self._count(Counter(block.column(at)) if needs_digits else shapes)
+        if self._has_offsets and len(self._zones) < 2:
+            self._add_offsets(block.joined(at))
+        if self._sorts and self.is_possible and not self._example:
+            self._example = next(filter(date_texts.parts_of, map(str.strip, block.column(at))), "")
+
+    def _is_as_before(self, block: Block, at: int) -> bool:
+        """Return whether a block adds nothing. Cells of another spelling would have a new length."""
+        known = set(self._lengths)
+        self._lengths |= block.lengths(at)
+        return self._lengths == known and self._sorts.total() > _ENOUGH and not self._sorts[_YEAR_LAST]
+
+    def _count(self, cells: Mapping[str, int]) -> None:
+        for written, count in cells.items():
+            cell = written.strip()
+            if cell not in self._nulls:
+                parts = None if _VERSION(cell) else date_texts.parts_of(cell)
+                self._sorts[_OTHER if parts is None else self._sort(parts)] += count
+
+    def _sort(self, parts: dict[str, str]) -> str:
+        if "first" in parts:
+            first, second = int(parts["first"]), int(parts["second"])
+            if not 0 < min(first, second) <= 12 or max(first, second) > 31:
+                return _OTHER
+            months = {DAY_FIRST: second, MONTH_FIRST: first}
+            self._orders = [order for order in self._orders if months[order] <= 12]
+        if "hour" in parts:
+            self._hours.add(len(parts["hour"]))
+            self._has_seconds |= "seconds" in parts
+            self._is_iso &= "half" not in parts
+        if "year" not in parts:
+            return _CLOCK
+        if "hour" in parts:
+            zone = parts.get("zone", "Z")
+            self._gaps.add(parts["gap"])
+            self._is_iso &= len(parts["hour"]) == 2 and zone[0] in "Z+-"
+            if zone[-1].isdigit():
+                self._has_offsets = True
+            else:
+                self._zones.add(_UTC)
+        self._has_short_years |= len(parts["year"]) == 2
+        self._is_iso &= parts.get("mark") == "-" and len(parts.get("month", "") + parts.get("day", "")) == 4
+        return _YEAR_LAST if "first" in parts else _NAMED if "name" in parts else _YEAR_FIRST
+
+    def _add_offsets(self, lines: str) -> None:
+        first = _OFFSETS(lines[: lines.find("\n")])
+        are_equal = bool(first) and lines.count(f"{first[0]}\n") == lines.count("\n")
+        offsets = set(first if are_equal else _OFFSETS(lines))
+        self._zones |= {offset.replace(":", "").ljust(5, "0").replace("-0000", _UTC) for offset in offsets}
+
+    def decide(self, name: str) -> Times:
+        """Return what to do with the column of this name."""
+        if not self._example or not self.is_possible:
+            return Times()
+        if 2 * self._sorts[_CLOCK] > self._sorts.total():
+            return self._of_clocks(name)
+        start = f"column {short(name)} has dates such as {shorten(self._example)}"
+        if cause := self._ambiguity():
+            forms = date_texts.suggestions(self._example, self._orders)
+            options = " or ".join([f"WITH (date_format = {quote(form)})" for form in forms])
+            hint = f"to convert them, add {options}" if forms else "write all dates of the column in one order"
+            return Times(notice=f"{start}; they stay texts that do not sort by time, because {cause}", hint=hint)
+        order = self._orders[0] if self._sorts[_YEAR_LAST] else ""
+        form = TimeForm(TIMESTAMP if self._hours else DATE, order)
+        in_utc = len(self._zones) > 1
+        is_mixed = len(self._gaps) > 1 or self._sorts[_YEAR_FIRST] < self._sorts.total() - self._sorts[_OTHER]
+        if self._is_iso and not in_utc and not is_mixed:
+            return Times(form)
+        convert = partial(date_texts.as_iso, order=order, is_uniform=is_mixed, in_utc=in_utc)
+        if (converted := convert(self._example)) is None:
+            return Times()
+        if in_utc:
+            notice = f"{start} in several time zones; they are converted to UTC, so that they sort by time"
+        else:
+            notice = f"{start}; to sort by time, they become ISO 8601 with leading zeros: {quote(converted)}"
+        return Times(form, lru_cache(maxsize=4096)(convert), notice)
+
+    def _ambiguity(self) -> str:
+        if self._sorts[_YEAR_LAST] and not self._orders:
+            return "some begin with the day, and others with the month"
+        if self._sorts[_YEAR_LAST] and len(self._orders) > 1:
+            return "the day or the month may come first"
+        return "their years have two digits" if self._has_short_years else ""
+
+    def _of_clocks(self, name: str) -> Times:
+        seconds = ":SS" if self._has_seconds else ""
+        if self._is_iso and len(self._hours) == 1:
+            return Times(TimeForm(("HH:MM" if 2 in self._hours else "H:MM") + seconds))
+        start = f"column {short(name)} has times such as {shorten(self._example)}"
+        notice = f"{start}; they are all written like '09:30' or '21:30', so that they sort by time"
+        return Times(TimeForm(f"HH:MM{seconds}"), lru_cache(maxsize=4096)(date_texts.as_iso), notice)

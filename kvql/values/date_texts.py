@@ -1,0 +1,207 @@
+"""Recognise the spellings that files have for dates and times, and convert them to ISO 8601.
+
+The client converts the cells of a column. The server converts the constants that are compared with this column.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import UTC, datetime
+from functools import lru_cache, partial
+from typing import Final, NamedTuple
+
+_MONTHS: Final = (
+    "january", "february", "march", "april", "may", "june",
+    "july", "august", "september", "october", "november", "december",
+)  # fmt: skip
+_MONTH_NUMBERS: Final = {name[:size]: at for at, name in enumerate(_MONTHS, 1) for size in (3, 9)} | {"sept": 9}
+_CLOCK: Final = (
+    r"(?P<hour>[0-9]{1,2}):(?P<minute>[0-9]{2})(?P<seconds>:[0-9]{2}(?:[.,][0-9]{1,9})?)?"
+    r"(?:[ \u202f]?(?P<half>[AP]M))?"
+)
+_TIME: Final = rf"(?:(?P<gap>,?[ T]+){_CLOCK}(?P<zone> ?(?:Z|UTC|GMT|[-+][0-9]{{2}}(?::?[0-9]{{2}})?))?)?"
+_WEEKDAY: Final = "(?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)[a-z]{0,6},? )?"
+_DAY: Final = "(?P<day>[0-9]{1,2})"
+_NAME: Final = r"(?P<name>[a-z]{3,9})\.?"
+_YEAR: Final = "(?P<year>[0-9]{4}|[0-9]{2})"
+_YEAR_FIRST, _YEAR_LAST, _DAY_AND_NAME, _NAME_AND_DAY, _ONLY_CLOCK = [
+    re.compile(pattern, re.IGNORECASE).fullmatch
+    for pattern in (
+        # without a time, 2026.01.31 may be a version
+        rf"(?P<year>[1-9][0-9]{{3}})(?P<mark>[-/]|\.(?=.*:))(?P<month>[0-9]{{1,2}})(?P=mark){_DAY}{_TIME}",
+        rf"(?P<first>[0-9]{{1,2}})(?P<mark>[-/.])(?P<second>[0-9]{{1,2}})(?P=mark){_YEAR}{_TIME}",
+        rf"{_WEEKDAY}{_DAY}[- /]{_NAME}[- /]{_YEAR}{_TIME}",
+        rf"{_WEEKDAY}{_NAME} {_DAY},? {_YEAR}{_TIME}",
+        _CLOCK,
+    )
+]
+_TOKENS: Final = {
+    "YYYY": "%Y", "YY": "%y", "MMMM": "%B", "MONTH": "%B", "MMM": "%b", "MON": "%b", "HH24": "%H", "HH12": "%I",
+    "HH": "%H", "MI": "%M", "MM": "%m", "M": "%m", "DD": "%d", "D": "%d", "SS": "%S", "AM": "%p", "PM": "%p",
+}  # fmt: skip
+_ORDERS: Final = {"dmy": "%d/%m/%Y", "dayfirst": "%d/%m/%Y", "mdy": "%m/%d/%Y", "monthfirst": "%m/%d/%Y"}
+_LENGTH_MAX: Final = 64
+
+Converter = Callable[[str], str | None]
+"""Returns the ISO text for a cell, or None if it is not a date of this format."""
+TIMESTAMP: Final = "timestamp"
+DATE: Final = "date"
+DAY_FIRST: Final = "dmy"
+MONTH_FIRST: Final = "mdy"
+
+
+class TimeForm(NamedTuple):
+    """How a column of texts spells its times."""
+
+    kind: str
+    """``TIMESTAMP``, ``DATE``, or for times of day ``H:MM`` or ``HH:MM``, perhaps followed by ``:SS``."""
+    order: str = ""
+    """``DAY_FIRST`` or ``MONTH_FIRST``, if the file had the years at the end."""
+
+
+@lru_cache(maxsize=16)
+def converter(pattern: str) -> Converter | None:
+    """Return the function for a value of the option ``date_format``, or None if the value is invalid."""
+    form = _ORDERS.get(re.sub("[ _-]", "", pattern.lower()), pattern)
+    if "%" not in form:
+        form = re.sub("(?i)(?<=H:)MM", "MI", form)
+        form = re.sub("(?i)" + "|".join(_TOKENS), lambda found: _TOKENS[found[0].upper()], form)
+    if not re.search("%[Yy]", form):
+        return None
+    try:
+        datetime.strptime(datetime.fromisoformat("2001-02-03T04:05:06Z").strftime(form), form)
+    except (ValueError, re.error):
+        return None
+    order = re.fullmatch(r"%([dm])[-/.]%[dm][-/.]%[Yy](?:[ T]%[HI]:%M(?::%S)?(?: %p)?)?", form)
+    if order:
+        convert = partial(_by_order, order=DAY_FIRST if order[1] == "d" else MONTH_FIRST)
+    else:
+        convert = partial(_by_pattern, form=form)
+    return lru_cache(maxsize=4096)(lambda cell: convert(cell.strip()) if len(cell) <= _LENGTH_MAX else None)
+
+
+def _by_order(cell: str, *, order: str) -> str | None:
+    return as_iso(cell, order) if _YEAR_LAST(cell) else None
+
+
+def _by_pattern(cell: str, *, form: str) -> str | None:
+    for one in dict.fromkeys([form, form.replace("%b", "%B"), form.replace("%B", "%b")]):
+        with suppress(ValueError):
+            time = datetime.strptime(cell, one)
+            return time.isoformat() if re.search("%[HI]", form) else time.date().isoformat()
+    return None
+
+
+def parts_of(cell: str) -> dict[str, str] | None:
+    """Return the parts that a date or a time has, by their names. Return None for any other cell.
+
+    The ranges of the numbers are not checked.
+    """
+    if len(cell) > _LENGTH_MAX:
+        return None
+    found = _YEAR_FIRST(cell) or _YEAR_LAST(cell) or _ONLY_CLOCK(cell) or _DAY_AND_NAME(cell) or _NAME_AND_DAY(cell)
+    if found is None:
+        return None
+    parts = {name: part for name, part in found.groupdict().items() if part}
+    return None if "name" in parts and parts["name"].lower() not in _MONTH_NUMBERS else parts
+
+
+def as_iso(cell: str, order: str = "", *, is_uniform: bool = False, in_utc: bool = False) -> str | None:
+    """Return a date or a time as ISO 8601 writes it, or None if the cell is not a valid one.
+
+    A time of day, and a date that begins with the year, keep their precision. With ``is_uniform``, each time has a
+    ``T`` and seconds. With ``in_utc``, it is also converted to UTC.
+    """
+    parts = parts_of(cell.strip())
+    if parts is None:
+        return None
+    if "year" not in parts:
+        return _clock(parts)
+    day = _date(parts, order)
+    clock = _clock(parts) if "hour" in parts else ""
+    if day is None or clock is None:
+        return None
+    zone = parts.get("zone", "").strip().upper().replace("UTC", "Z").replace("GMT", "Z")
+    gap = "T" if "T" in parts.get("gap", "").upper() else " "
+    text = f"{day}{gap}{clock}{zone}" if clock else day
+    try:
+        time = datetime.fromisoformat(text)
+        if in_utc and clock:
+            return (time.astimezone(UTC) if zone else time).replace(tzinfo=None).isoformat() + "Z"
+    except (ValueError, OverflowError):
+        return None
+    return time.isoformat() if clock and (is_uniform or "month" not in parts) else text
+
+
+def _date(parts: dict[str, str], order: str) -> str | None:
+    year = int(parts["year"])
+    if len(parts["year"]) == 2:
+        year += 1900 if year > 68 else 2000  # as strptime reads %y
+    if "name" in parts:
+        month, day = str(_MONTH_NUMBERS[parts["name"].lower()]), parts["day"]
+    elif "month" in parts:
+        month, day = parts["month"], parts["day"]
+    elif order == DAY_FIRST:
+        day, month = parts["first"], parts["second"]
+    elif order == MONTH_FIRST:
+        month, day = parts["first"], parts["second"]
+    else:
+        return None
+    return f"{year:04}-{month:0>2}-{day:0>2}"
+
+
+def _clock(parts: dict[str, str]) -> str | None:
+    hour, seconds = int(parts["hour"]), parts.get("seconds", "")
+    if parts["minute"] > "59" or seconds[1:3] > "59":
+        return None
+    if "half" in parts:
+        hour = hour % 12 + (12 if parts["half"].upper() == "PM" else 0)
+    return f"{hour:02}:{parts['minute']}{seconds}"
+
+
+def suggestions(example: str, orders: list[str]) -> list[str]:
+    """Return the values of ``date_format`` that fit a column. ``example`` is one of its dates."""
+    found = _YEAR_LAST(example)
+    if found is None:
+        form = re.sub("[A-Za-z]+", lambda name: "MON" if len(name[0]) == 3 else "MONTH", example)
+        return [re.sub("[0-9]+", "DD", re.sub("[0-9]+$", lambda year: "Y" * len(year[0]), form))]
+    starts = [("DD", "MM") if order == DAY_FIRST else ("MM", "DD") for order in orders]
+    return [found["mark"].join([*start, "Y" * len(found["year"])]) for start in starts]
+
+
+def form_of(pattern: str, example: str) -> TimeForm:
+    """Return the form of a column that this value of ``date_format`` converts. ``example`` is one of its cells."""
+    convert = converter(pattern)
+    assert convert is not None
+    order = {"2001-02-03": DAY_FIRST, "2001-03-02": MONTH_FIRST}.get(convert("03/02/2001") or "", "")
+    return TimeForm(TIMESTAMP if "T" in (convert(example) or "") else DATE, order)
+
+
+def are_times(*texts: str, form: TimeForm) -> bool:
+    """Return whether all these constants are times of a column's kind. A part such as ``2026-01`` is not."""
+    found = [as_iso(text, form.order, in_utc=True) for text in texts]
+    return all(iso is not None and ("-" in iso) == (form.kind in (DATE, TIMESTAMP)) for iso in found)
+
+
+def meaning(text: str, *, form: TimeForm) -> str | datetime:
+    """Return what a constant means beside a column of times: a timestamp, or a text in the spelling of the column."""
+    iso = as_iso(text, form.order, in_utc=True)
+    if iso is None:
+        return text
+    if "-" not in iso:
+        return _like_clocks(iso, form.kind)
+    is_date = form.kind == DATE and "T" not in iso
+    return iso if is_date else datetime.fromisoformat(iso).replace(tzinfo=UTC)
+
+
+def _like_clocks(clock: str, kind: str) -> str:
+    if len(clock) == len("HH:MM"):
+        clock += ":00"
+    if not kind.endswith(":SS") and len(clock) == len("HH:MM:SS"):
+        clock = clock.removesuffix(":00")
+    if kind.startswith("HH"):
+        return clock
+    # all hours of the column have one digit, and a colon is greater than any digit
+    return clock[1:] if clock[0] == "0" else f":{clock}"

@@ -1,0 +1,143 @@
+"""A file's columns of dates and times compare and sort as such."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+from kvql_server.sql.operators import inputs as operators
+
+from kvql.files.readers import delimited
+from tests.kvql.files.importer import Importer
+
+# the cells, which ascend in time; the second one as a query shows it; constants that equal it
+COLUMNS = [
+    ("2026-01-05|2026-01-06|2026-02-01", "2026-01-06", "2026-01-06|2026-1-6|2026-01-06T00:00:00Z"),
+    ("2026-01-05T00:00:00Z|2026-01-06T00:00:00Z|2026-01-06T09:00:00Z", "2026-01-06T00:00:00Z", "2026-01-06"),
+    ("2026-01-05T09:00:00Z|2026-01-05T12:00:00Z|2026-01-05T13:00:00Z", "2026-01-05T12:00:00Z", "2026-01-05 12:00"),
+    (
+        "2026-01-05 09:00+02:00|2026-01-05 12:00+02:00|2026-01-05 13:00+02:00",
+        "2026-01-05 12:00+02:00",
+        "2026-01-05 10:00",
+    ),
+    (
+        "2015/01/30 11:00:00|2015/05/01 00:00:00|2015/06/01 08:00:00",
+        "2015-05-01 00:00:00",
+        "2015-05-01|2015/05/01 00:00:00",
+    ),
+    (
+        "2026-01-05T10:00:00+05:00|2026-01-05T08:00:00Z|2026-01-05T07:00:00-02:00",
+        "2026-01-05T08:00:00Z",
+        "2026-01-05T09:00:00+01:00",
+    ),
+    ("2026-01-05T10:00:00+05:00|2026-01-05T09:00:00+01:00|2026-01-05T10:30:00+02:00", "2026-01-05T08:00:00Z", ""),
+    ("2026-01-05T09:00:00|2026-01-05 10:00:00|2026-01-05T11:00:00", "2026-01-05T10:00:00", "2026-01-05 10:00"),
+    ("12/31/2025|1/15/2026|2/1/2026", "2026-01-15", "2026-01-15|1/15/2026"),
+    ("31.12.2025|02.01.2026|01.02.2026", "2026-01-02", "2026-01-02|02.01.2026"),
+    ("12/31/2025 11:00 AM|12/31/2025 1:05 PM|1/1/2026 12:00 AM", "2025-12-31T13:05:00", "2025-12-31 13:05"),
+    ("Dec 31, 2025|January 5, 2026|Feb 1, 2026", "2026-01-05", "2026-01-05|5 Jan 2026"),
+    ("Wed, 31 Dec 2025 23:00:00 GMT|Thu, 01 Jan 2026 08:00:00 GMT|2 Jan 2026", "2026-01-01T08:00:00+00:00", ""),
+    ("8:05|9:30|10:15", "09:30", "9:30|09:30|09:30:00"),
+    ("08:05:00|09:30:00|10:15:00", "09:30:00", "9:30"),
+    ("8:05|9:30|9:45", "9:30", "9:30|09:30"),
+    ("12:30 AM|11:00 AM|1:15 PM", "11:00", "11:00|11:00 am"),
+]
+
+
+def write(load: Importer, name: str, cells: list[str]) -> None:
+    """Write the columns ``n`` and ``c``, with the last row first."""
+    rows = list(enumerate(cells))[::-1]
+    if name.endswith(".csv"):
+        text = "n;c\n" + "".join(f"{n};{cell}\n" for n, cell in rows)
+    elif name.endswith(".jsonl"):
+        text = "".join(json.dumps({"n": n, "c": cell}) + "\n" for n, cell in rows)
+    else:
+        text = json.dumps([{"n": n, "c": cell} for n, cell in rows]).replace("/", "\\/")
+    (load.folder / name).write_text(text)
+
+
+def column(load: Importer, query: str, *parameters: Any) -> list[Any]:
+    return [row[0] for row in load.con.execute(query, parameters).fetchall()]
+
+
+@pytest.mark.parametrize(("name", "columnar_rows"), [("a.csv", 10_000), ("a.json", 10_000), ("a.jsonl", 0)])
+@pytest.mark.parametrize(("cells", "shown", "constants"), COLUMNS, ids=lambda text: text[:24])
+def test_a_column_sorts_and_compares_by_time(
+    load: Importer,
+    monkeypatch: pytest.MonkeyPatch,
+    name: str,
+    columnar_rows: int,
+    cells: str,
+    shown: str,
+    constants: str,
+) -> None:
+    monkeypatch.setattr(operators, "COLUMNAR_ROWS", columnar_rows)
+    write(load, name, cells.split("|"))
+    assert column(load, f"SELECT n FROM '{name}' ORDER BY c") == [0, 1, 2]
+    assert load.asked(name)[1]["c"] == shown
+    for constant in filter(None, constants.split("|")):
+        tests = "c = ?1, c > ?1, ?1 >= c, c BETWEEN ?1 AND ?1, c IN (?1, ?1), c = ANY (ARRAY[?1])"
+        rows = load.con.execute(f"SELECT {tests} FROM (SELECT * FROM '{name}') ORDER BY n", [constant]).fetchall()
+        assert rows == [(n == 1, n > 1, n <= 1, n == 1, n == 1, n == 1) for n in range(3)], constant
+        assert column(load, f"SELECT min(c) < ?1 AND max(c) > ?1 FROM '{name}'", constant) == [True]
+
+
+def test_other_constants_stay_texts(load: Importer) -> None:
+    write(load, "a.csv", ["2026-01-05T09:00:00Z", "2026-02-05T09:00:00Z"])
+    assert column(load, "SELECT n FROM 'a.csv' WHERE c BETWEEN '2026-01-01' AND '2026-02'") == [0]
+    assert column(load, "SELECT n FROM 'a.csv' WHERE c LIKE '2026-02%'") == [1]
+    write(load, "a.csv", ["8:05", "9:30"])
+    assert column(load, "SELECT count(*) FROM 'a.csv' WHERE c < '10:00'") == [2]
+
+
+@pytest.mark.parametrize("name", ["a.csv", "a.jsonl"])
+@pytest.mark.parametrize("cells", ["1.2.10|1.10.2", "2024.1.15|2024.10.2", "1:1|16:9", "9:30|late|early", "x 1|May 5"])
+def test_other_texts_stay(load: Importer, name: str, cells: str) -> None:
+    write(load, name, cells.split("|"))
+    assert [row["c"] for row in load.asked(name)[::-1]] == cells.split("|")
+
+
+@pytest.mark.parametrize("name", ["a.csv", "a.jsonl"])
+def test_ambiguous_dates_need_the_option(load: Importer, name: str) -> None:
+    write(load, name, ["02/01/2026", "01/02/2026"])
+    [notice] = load.con.execute(f"FROM '{name}'").notices
+    assert "the day or the month may come first" in notice.message and "date_format = 'DD/MM/YYYY'" in notice.hint
+    source = f"'{name}' WITH (date_format = 'DD/MM/YYYY')"
+    assert column(load, f"SELECT c FROM {source} ORDER BY c") == ["2026-01-02", "2026-02-01"]
+    assert column(load, f"SELECT n FROM {source} WHERE c = '01/02/2026'") == [1]
+
+
+@pytest.mark.parametrize("name", ["a.csv", "a.jsonl"])
+def test_the_empty_format_keeps_the_cells(load: Importer, name: str) -> None:
+    write(load, name, ["9:30", "10:15"])
+    assert column(load, f"SELECT c FROM '{name}' WITH (date_format = '')") == ["10:15", "9:30"]
+
+
+def test_import_converts_json_only_on_request(load: Importer) -> None:
+    content = '{"a": {"day": "12/31/2025"}, "b": {"day": "1/15/2026"}}'
+    done = load(content, name="a.json")
+    assert done.column("day") == ["12/31/2025", "1/15/2026"] and "WITH (date_format = 'auto')" in done.notices
+    for option in ("auto", "MM/DD/YYYY"):
+        load.clear()
+        assert load(content, f"WITH (date_format = '{option}')", "a.json").column("day") == ["2025-12-31", "2026-01-15"]
+
+
+def test_a_declared_date_reads_any_clear_spelling(load: Importer) -> None:
+    load.con.execute("CREATE TABLE main (n int, c date)")
+    load("n,c\n1,12/31/2025\n2,1/2/2026\n")
+    assert column(load, "SELECT n FROM main WHERE c IN ('2025-12-31', '2026-01-02') ORDER BY c") == [1, 2]
+
+
+@pytest.mark.parametrize("name", ["a.csv", "a.jsonl"])
+@pytest.mark.parametrize(
+    ("usual", "late"), [("10:15", "9:30"), ("2026-01-05T08:00:00+01:00", "2026-01-05T09:00:00+05:00")]
+)
+def test_a_late_cell_decides_for_all(
+    load: Importer, monkeypatch: pytest.MonkeyPatch, name: str, usual: str, late: str
+) -> None:
+    monkeypatch.setattr(delimited, "_LARGE", 0)
+    monkeypatch.setattr("kvql.files.types.tables.PIECE_LENGTH", 1)
+    monkeypatch.setattr("kvql.files.readers.json_rows.PIECE_LENGTH", 1)
+    write(load, name, [late, *[usual] * 20_000])
+    assert column(load, f"SELECT n FROM '{name}' ORDER BY c LIMIT 1") == [0]
