@@ -244,6 +244,27 @@ class AsyncCursor:
         async for row in self:
             yield dict(zip(names, row, strict=True))
 
+    async def df(self, *, coerce_float: bool = True) -> Any:
+        """Return the remaining rows as a ``pandas.DataFrame``.
+
+        Decimal numbers become floats, as in ``pandas.read_sql``. With ``coerce_float=False``, they keep all digits.
+        """
+        from kvql.client import frames
+
+        self._check_rows()
+        pandas = frames.load_pandas()  # before the rows are consumed
+        return frames.as_frame(pandas, self.columns or (), await self.fetchall(), coerce_float=coerce_float)
+
+    def _repr_html_(self) -> str | None:
+        """Return the first rows as a table, which notebooks show. This fetches nothing, and consumes no row."""
+        if self.columns is None:
+            return None
+        from kvql.client.notebooks import as_html
+
+        rows = self._rows or (() if self._stream is None else self._stream.first)
+        total = self._before + len(rows) if self._stream is None else None
+        return as_html(self.columns, rows, self._before, total, self.notices)
+
     def _take(self, size: int) -> list[Row]:
         """Return up to ``size`` rows that have already arrived, without fetching more from the server."""
         rows = self._rows[self._index : self._index + max(size, 0)]

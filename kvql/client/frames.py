@@ -1,15 +1,20 @@
-"""Read the rows of a ``pandas.DataFrame`` as sets of parameters, without importing pandas."""
+"""Convert between rows and a ``pandas.DataFrame``. Importing this module does not import pandas."""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from decimal import Decimal
 from typing import Any, Final
 
 from kvql import ast, errors
 from kvql.compiler import Given
+from kvql.imports import load
+from kvql.result import ResultColumn
+from kvql.values import Type
 
 _CHUNK_ROWS: Final = 10_000
+_CLASSES: Final = {Type.BOOLEAN: bool, Type.INTEGER: int, Type.DECIMAL: Decimal, Type.FLOAT: float}
 
 
 def parameter_sets(statement: ast.Statement, rows: Iterable[Given]) -> Iterable[Given]:
@@ -34,3 +39,42 @@ def _tuples(frame: Any) -> Iterator[tuple[Any, ...]]:
     for start in range(0, len(frame), _CHUNK_ROWS):
         chunk = frame.iloc[start : start + _CHUNK_ROWS]
         yield from chunk.astype(object).where(chunk.notna(), None).itertuples(index=False, name=None)
+
+
+def load_pandas() -> Any:
+    try:
+        return load("pandas")
+    except ModuleNotFoundError as e:
+        if e.name != "pandas":
+            raise
+        raise ModuleNotFoundError("df() needs pandas; run: pip install pandas", name="pandas") from None
+
+
+def as_frame(
+    pandas: Any, columns: Sequence[ResultColumn], rows: Sequence[tuple[Any, ...]], *, coerce_float: bool
+) -> Any:
+    """Return rows as a DataFrame. Two columns may have the same name."""
+    series = {}
+    for at, column in enumerate(columns):
+        values = [row[at] for row in rows]
+        series[at] = pandas.Series(values, dtype=_dtype(column, values, coerce_float))
+    return pandas.DataFrame(series).set_axis([column.name for column in columns], axis="columns")
+
+
+def _dtype(column: ResultColumn, values: list[Any], coerce_float: bool) -> str | None:
+    """Return the type of pandas for a column, or None to let pandas choose.
+
+    With a NULL among integers, pandas would choose floats, which round large ones.
+    """
+    classes = set(map(type, values))
+    has_null = type(None) in classes
+    classes.discard(type(None))
+    if not classes and column.type in _CLASSES:
+        classes = {_CLASSES[column.type]}
+    if classes == {int}:
+        return "Int64" if has_null else "int64"
+    if classes == {bool}:
+        return "boolean" if has_null else "bool"
+    if classes == {float} or (coerce_float and classes and classes <= {int, float, Decimal}):
+        return "float64"
+    return None if len(classes) == 1 else "object"

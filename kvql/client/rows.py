@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Generator, Iterator
+from collections.abc import Awaitable, Callable, Generator, Iterator, Sequence
 from itertools import chain, islice
 from typing import Any, Final
 
@@ -65,6 +65,11 @@ class AsyncRows:
         self._first = first
         self._source = source
 
+    @property
+    def first(self) -> Sequence[Row]:
+        """The rows that the first call of ``more`` returns. They have arrived already."""
+        return self._first
+
     async def more(self) -> list[Row]:
         """Return the next rows, or an empty list at the end.
 
@@ -107,10 +112,12 @@ class AsyncRows:
 class Rows:
     """The rows of a large result. They can be read only once: iterate over them, or call ``more`` for the next ones."""
 
-    def __init__(self, more: Callable[[], list[Row]], close: Callable[[], None]) -> None:
+    def __init__(self, more: Callable[[], list[Row]], close: Callable[[], None], first: Sequence[Row] = ()) -> None:
         self.more = more
         """A function that returns the next rows, or an empty list at the end."""
         self.close = close
+        self.first = first
+        """The rows that the first call of ``more`` returns. They have arrived already."""
 
     def __iter__(self) -> Iterator[Row]:
         while rows := self.more():
@@ -127,7 +134,7 @@ def computed(rows: Iterator[Row], source: str | None) -> list[Row] | Rows:
     if len(first) < CHUNK_ROWS and not next(chunks, []):
         return first
     more = chain([first], chunks)
-    return Rows(lambda: next(more, []), chunks.close)
+    return Rows(lambda: next(more, []), chunks.close, first)
 
 
 def _chunks(rows: Iterator[Row], source: str | None) -> Generator[list[Row], None, None]:

@@ -143,7 +143,7 @@ class Client(BaseClient):
         if result.columns is not None and type(result.rows) is not list:
             rows = computed(iter(result.rows), source)
             if not isinstance(rows, list):
-                rows = Rows(self._shielded(rows.more), rows.close)
+                rows = Rows(self._shielded(rows.more), rows.close, rows.first)
             result.rows = rows
         return result
 
@@ -196,7 +196,7 @@ class Client(BaseClient):
             self.check_open()
             return drive(rows.more())
 
-        result.rows = Rows(more, rows.close)
+        result.rows = Rows(more, rows.close, rows.first)
 
     def watch(self, statement: str | ast.Statement, parameters: Given = None, after: str | None = None) -> Events:
         """Watch the changes of a namespace. The connection can execute other statements at the same time."""

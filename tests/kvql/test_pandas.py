@@ -6,6 +6,8 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from datetime import UTC, datetime, time
+from decimal import Decimal
+from importlib import import_module
 from typing import Any
 
 import pandas
@@ -121,3 +123,27 @@ def test_a_missing_value_is_null_in_a_field(con: dbapi.Connection, missing: Any)
     with pytest.raises(kvql.IntegrityError, match="not-null"):
         con.execute("INSERT INTO needed VALUES (?)", [missing])
     con.rollback()
+
+
+def test_df_has_the_types_of_the_columns(con: dbapi.Connection) -> None:
+    con.execute("CREATE TABLE t (n bigint, ok boolean, price numeric(20, 2), name text, at timestamp, doc jsonb)")
+    row = (2**53 + 1, True, Decimal("123456789012345678.10"), "a", datetime(2026, 1, 5, tzinfo=UTC), {"a": [1]})
+    con.executemany("INSERT INTO t VALUES (?, ?, ?, ?, ?, ?)", [row, [None] * 6])
+    frame = con.execute("SELECT * FROM t ORDER BY n NULLS LAST").df()
+    assert list(map(str, frame.dtypes))[:3] == ["Int64", "boolean", "float64"]
+    assert frame["at"].dt.day[0] == 5 and frame.iloc[1].isna().all()
+    assert tuple(con.execute("SELECT * FROM t ORDER BY n NULLS LAST").df(coerce_float=False).iloc[0]) == row
+    empty = con.execute("SELECT n, n FROM t WHERE n = 0").df()
+    assert (list(empty.columns), list(map(str, empty.dtypes)), len(empty)) == (["n", "n"], ["int64"] * 2, 0)
+
+
+def test_df_has_the_remaining_rows(con: dbapi.Connection, monkeypatch: pytest.MonkeyPatch) -> None:
+    cursor = con.execute("SELECT n FROM generate_series(1, 2500) n")
+    cursor.fetchone()
+    with monkeypatch.context() as patch, pytest.raises(ImportError, match="pip install pandas"):
+        patch.setattr("kvql.client.frames.load", import_module)
+        patch.setitem(sys.modules, "pandas", None)
+        cursor.df()
+    assert cursor.df()["n"].tolist() == list(range(2, 2501))
+    with pytest.raises(kvql.ProgrammingError, match="returned no rows"):
+        con.execute("PUT d 4").df()
