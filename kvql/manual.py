@@ -18,6 +18,8 @@ _HEADING_MAX: Final = 28
 COMMANDS: Final = (
     ("help [TOPIC]", "explain a statement, function, type or error code: help put, help upper, help 23505"),
     ("\\d [NAMESPACE]", "list the namespaces and their fields, or describe one"),
+    ("\\di [TABLE]", "list the indexes"),
+    ("\\schema [TABLE]", "print the statements that create the tables and views"),
     ("\\diff [NAMESPACE] TIME", "show what has changed since an earlier time: \\diff orders 30m"),
     ("\\e", "edit the last entry in your own editor; Ctrl-X Ctrl-E edits the current one"),
     ("\\i FILE", "run the statements of a file"),
@@ -29,6 +31,7 @@ COMMANDS: Final = (
     ("\\last [NAME] [> FILE]", "show the last result whole, or in another format, or write it to a file"),
     ("\\x", "switch between the formats vertical and table"),
     ("\\timing", "start or stop showing how long each entry takes"),
+    ("\\multiline", "switch on or off that all SQL waits for its ;"),
     ("\\vi", "switch between the editing keys of vi and Emacs"),
     ("\\reconnect", "connect again"),
     ("\\q, exit, Ctrl-D", "leave"),

@@ -8,6 +8,7 @@ The file is TOML. Its path is ``KVQL_CONFIG``, or ``config.toml`` in the user's 
     format = "table"
     pager = "less -SR"
     editing_mode = "vi"
+    multi_line = true       # SQL waits for its ;
 
     [targets]               # kvql @prod
     prod = "kvql://ann@db.example.com/shop"
@@ -37,7 +38,7 @@ EDITING_MODES: Final = ("emacs", "vi")
 
 @dataclass(frozen=True, slots=True)
 class Config:
-    """The settings of the configuration file. A setting that is not in the file is None."""
+    """The settings of the configuration file. A setting that is not in the file has the default."""
 
     url: str | None = None
     ca: str | None = None
@@ -45,6 +46,7 @@ class Config:
     format: str | None = None
     pager: str | None = None
     editing_mode: str | None = None
+    multi_line: bool = False
     targets: Mapping[str, str] = field(default_factory=dict)
     """The addresses of servers and stores, by the names that the user has given them."""
 
@@ -91,7 +93,10 @@ def load(environ: Mapping[str, str]) -> Config:
         if name not in Config.__slots__:
             raise ConfigError(f"{path}: unknown setting '{name}'; the settings are {', '.join(Config.__slots__)}")
         values = value.values() if name == "targets" and isinstance(value, dict) else (value,)
-        if not all(isinstance(each, str) for each in values):
+        if name == "multi_line":
+            if not isinstance(value, bool):
+                raise ConfigError(f"{path}: '{name}' must be true or false")
+        elif not all(isinstance(each, str) for each in values):
             raise ConfigError(f"{path}: '{name}' must be text")
     if "password" in content and os.name == "posix" and mode & 0o077:
         raise ConfigError(f"{path} contains a password, and others can read it; run: chmod 600 {path}")

@@ -104,7 +104,14 @@ def _shell(options: Arguments) -> int:
             from kvql_shell.commands.dispatch import Shell
 
             return _prompt(
-                Shell(session, output, parameters, vi=settings.editing_mode == "vi", folders=options.folders)
+                Shell(
+                    session,
+                    output,
+                    parameters,
+                    vi=settings.editing_mode == "vi",
+                    multi_line=settings.multi_line,
+                    folders=options.folders,
+                )
             )
         runner = script.Runner(session.client, output, parameters, options.carry_on, folders=options.folders)
         runner.show_waiting()

@@ -21,15 +21,15 @@ from kvql.names import nearest
 from kvql.redaction import redact
 from kvql_shell import exits
 from kvql_shell.arguments import format_named
-from kvql_shell.commands import paths, programs
+from kvql_shell.commands import entries, paths, programs
+from kvql_shell.commands.endings import Endings
 from kvql_shell.commands.repeat import repeat
 from kvql_shell.display.output import Output
 from kvql_shell.display.progress import Progress
 from kvql_shell.display.results import Results
 from kvql_shell.exits import Misuse
-from kvql_shell.render import Format, screen
+from kvql_shell.render import PEOPLE, Format, screen
 from kvql_shell.scripts import script, sources
-from kvql_shell.scripts.questions import lacks_end
 from kvql_shell.session import Session
 
 if TYPE_CHECKING:
@@ -37,9 +37,6 @@ if TYPE_CHECKING:
     from kvql_shell.scripts.undo import Undo
 
 _LEAVING: Final = frozenset({"exit", "quit", ".exit", ".quit", "\\q", "\\quit"})
-_WATCH: Final = "\\watch"
-_VERTICAL: Final = frozenset({"\\gx", "\\G"})
-"""The commands of psql and MySQL that show a single result with a block for each row."""
 _INSTEAD: Final = {
     "\\du": "SHOW USERS",
     "\\copy": "IMPORT FROM 'f' INTO n, or COPY (SELECT …) TO 'f'",
@@ -58,6 +55,7 @@ class Shell:
         parameters: dict[str, Any] | None = None,
         *,
         vi: bool = False,
+        multi_line: bool = False,
         folders: Sequence[str] = (),
     ) -> None:
         self.session = session
@@ -65,6 +63,7 @@ class Shell:
         self.parameters = parameters or {}
         self.folders = folders
         """The folders whose files a script may read, besides its own."""
+        self.endings = Endings(session, self.parameters, multi_line=multi_line)
         self.left = False
         self.vi = vi
         """Whether the prompt has the editing keys of vi instead of those of Emacs."""
@@ -82,21 +81,26 @@ class Shell:
         output.results = Results()
         self._entry = ""
         self._failed = ("", 0)
+        self._has_failed = False
+        """Whether a part of the entry has failed, so that the rest must not run."""
         self._file: Output | None = None
         """Writes to the file that the command ``\\o`` has opened."""
         self._commands: dict[str, Callable[[str], None]] = {
             # psql has the first four, and SQLite the last one
             **dict.fromkeys(("\\d", "\\dt", "\\dv", "\\dn", "\\l", ".tables"), self._describe),
+            **dict.fromkeys(("\\di", ".indexes"), self._indexes),
+            **dict.fromkeys(("\\schema", ".schema"), self._schema),
             "\\c": self._use,
             "\\diff": self._diff,
             "\\e": self._edit,
             "\\i": self._include,
             "\\o": self._redirect,
-            _WATCH: self._repeat,
+            entries.WATCH: self._repeat,
             "\\format": self._format,
             "\\last": self._last,
             "\\x": self._expanded,
             "\\timing": self._toggle_timing,
+            "\\multiline": self._toggle_multi_line,
             "\\vi": self._toggle_vi,
             "\\reconnect": lambda _: self._reconnect(),
             **dict.fromkeys(("help", "\\help", "\\h", "\\?", "?"), self._help),
@@ -134,52 +138,52 @@ class Shell:
 
     # ── entries ───────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def is_command(self, text: str) -> bool:
-        """Return whether ``text`` is a command of the shell, or empty. Such a command needs no ``;`` at its end."""
-        words = text.split(None, 1)
-        if not words:
-            return True
-        first = words[0].rstrip(";").lower()
-        return first in _LEAVING or first in self._commands or first.startswith("\\")
-
     def is_ready(self, text: str) -> bool:
-        """Return whether the Enter key runs ``text``, because it is complete.
-
-        A write in SQL form is only complete with its ``;``.
-        """
-        if self.is_command(text):
-            return True
-        return parser.is_complete(text) and not lacks_end(text)
+        """Return whether the Enter key runs ``text``: it ends with a command, or with a complete statement that need
+        not wait for its ``;``."""
+        statements = entries.last_statements(text)
+        return not statements or (parser.is_complete(statements) and not self.endings.reason_to_wait(statements))
 
     def run(self, text: str) -> None:
-        """Run what the user has entered: a command of the shell, or statements up to the first error."""
-        entry = text.strip()
+        """Run what the user has entered: statements and commands of the shell, up to the first error."""
         pasted, self.pasted = self.pasted, ""
-        if not entry:
-            return
-        if self.is_command(entry):
-            self._command(entry.rstrip("; \n"))
-            return
-        statements, command = programs.split(entry)
-        word = "".join(command.rstrip("; \n").split(None, 1)[:1])
-        if command.startswith(programs.PIPE):
-            self._entry = entry
+        self._has_failed = False
+        for part in entries.parts(text):
+            if self._has_failed:
+                self.output.info("the rest of the entry was not carried out")
+            if self._has_failed or self.left:
+                break
+            if not part.statements:
+                self._command(part.command.rstrip("; "))
+            elif part.command:
+                self._with_command(part.statements, part.command, pasted)
+            else:
+                self._entry = part.statements
+                if (mistake := self.execute(part.statements).mistake) is not None:
+                    self._failed = (text, part.start + mistake)
+        self.endings.forget()
+
+    def _with_command(self, statements: str, command: str, pasted: str) -> None:
+        """Run statements that have a command behind them."""
+        word = entries.first_word(command)
+        if word == programs.PIPE:
+            self._entry = f"{statements} {command}"
             self._pipe(statements, command.removeprefix(programs.PIPE).strip(), pasted=programs.PIPE in pasted)
-        elif word == _WATCH:
+        elif word == entries.WATCH:
             self._entry = statements
-            self._command(command.rstrip("; \n"))
-        elif word in _VERTICAL:
+            self._command(command.rstrip("; "))
+        elif word in entries.VERTICAL:
             self._entry = statements
             self.execute(statements, replace(self._file or self.output, form=Format.VERTICAL))
-        elif word:
-            self.output.info(
-                f"unknown command {screen.safe(word)}; behind a statement, write \\| PROGRAM, \\watch or \\gx"
-            )
+        elif word in self._commands:
+            self._refuse(f"end the statement before {word} with ;")
         else:
-            self._entry = entry
-            mistake = self.execute(entry).mistake
-            if mistake is not None:
-                self._failed = (text, text.index(entry) + mistake)
+            self._refuse(f"unknown command {screen.safe(word)}; behind a statement, write \\| PROGRAM, \\watch or \\gx")
+
+    def _refuse(self, message: str) -> None:
+        """Say why a part of the entry is not carried out. The rest of the entry will not run."""
+        self.output.info(message)
+        self._has_failed = True
 
     def execute(self, text: str, output: Output | None = None) -> script.Outcome:
         """Run statements up to the first error.
@@ -206,10 +210,11 @@ class Shell:
         except OSError as e:
             if output is not self._file or isinstance(e, BrokenPipeError):
                 raise
-            self.output.info(f"cannot write the results: {e.strerror}")
+            self._refuse(f"cannot write the results: {e.strerror}")
             self._close_file()
             return runner.outcome
         self.undo = runner.undo
+        self._has_failed |= outcome.ended
         runner.progress.clear()
         if text.name is not None:
             self.output.info(script.summary(outcome) + script.place(self.session.client, before))
@@ -242,22 +247,23 @@ class Shell:
             try:
                 self._commands[name](rest.strip())
             except Misuse as e:
-                self.output.info(str(e))
+                self._refuse(str(e))
             except Error as e:
                 self.output.error(e)
+                self._has_failed = True
         else:
             meant = _INSTEAD.get(name) or nearest(name, [*self._commands, *_LEAVING])
             hint = f" did you mean {meant}?" if meant else ""
-            self.output.info(f"unknown command {screen.safe(word)};{hint} help commands lists them")
+            self._refuse(f"unknown command {screen.safe(word)};{hint} help commands lists them")
 
     # ── programs and files ────────────────────────────────────────────────────────────────────────────────────────
 
     def _pipe(self, statements: str, program: str, *, pasted: bool) -> None:
         if not program:
-            self.output.info("write the name of a program after \\|, for example \\| sort")
+            self._refuse("write the name of a program after \\|, for example \\| sort")
             return
         if pasted and not self._agreed(f"the pasted text starts a program: {screen.safe(program)}"):
-            self.output.info("nothing was run")
+            self._refuse("nothing was run")
             return
         with programs.started(program, self.output) as output:
             self.execute(statements, output)
@@ -301,7 +307,7 @@ class Shell:
         is_filled = os.path.isfile(path) and os.path.getsize(path) > 0
         if not is_filled or self._agreed(f"this replaces {path}"):
             return path
-        self.output.info("nothing was written")
+        self._refuse("nothing was written")
         return ""
 
     def _close_file(self) -> None:
@@ -317,13 +323,51 @@ class Shell:
             self.output.form = format_named(name)
         self.say(f"format: {self.output.form}")
 
-    def _describe(self, namespace: str) -> None:
-        if namespace:
-            self.execute(f"DESCRIBE {namespace}")
-        else:
-            from kvql_shell.commands.contents import show
+    def _describe(self, argument: str) -> None:
+        from kvql_shell.commands import contents, tables
 
-            show(self.session.client, self.output)
+        if not argument:
+            contents.show(self.session.client, self.output)
+            return
+        name = tables.name_in(argument)
+        if name is None or self._file or self.output.form not in PEOPLE:
+            self.execute(f"DESCRIBE {argument}")
+            return
+        statement = ast.Describe(name, as_declared=True)
+        result = self.session.client.run(statement)
+        description = tables.Description(name.text, list(result.rows))
+        if description.has_columns:
+            self._page(description.text(self.output.style, self._text_columns()))
+        else:  # the sample of the pairs says most about documents
+            result.rows = description.plain_rows
+            self.output.result(statement, result)
+
+    def _indexes(self, argument: str) -> None:
+        from kvql_shell.commands.tables import indexes_query
+
+        self.execute(indexes_query(_table(argument, "\\di")))
+
+    def _schema(self, argument: str) -> None:
+        from kvql_shell.commands.schema import schema
+
+        groups, notices = schema(self.session.client, _table(argument, "\\schema"))
+        text = "\n".join(["".join([f"{statement}\n" for statement in group]) for group in groups])
+        if not text:
+            self.say("there are no tables")
+        elif self._file is None:
+            self._page(screen.safe_lines(text))
+        else:
+            self._write_file(self._file, text)
+        for notice in notices:
+            self.output.notice(notice)
+
+    def _write_file(self, file: Output, text: str) -> None:
+        try:
+            file.out.write(text)
+            file.out.flush()
+        except OSError as e:
+            self._close_file()
+            raise Misuse(f"cannot write the results: {e.strerror}") from None
 
     def _use(self, namespace: str) -> None:
         if not namespace:
@@ -348,21 +392,32 @@ class Shell:
         self._timing = not self._timing
         self.say(f"timing: {'on' if self._timing else 'off'}")
 
+    def _toggle_multi_line(self, _: str) -> None:
+        self.endings.multi_line = not self.endings.multi_line
+        self.say(f"multi-line: {'on, SQL waits for its ;' if self.endings.multi_line else 'off'}")
+
     def _toggle_vi(self, _: str) -> None:
         self.vi = not self.vi
         self.say(f"editing keys: {'vi' if self.vi else 'emacs'}")
 
     def _help(self, topic: str) -> None:
-        from kvql_shell.display.pager import Pager, default_pager
-
-        size = screen.screen_size(self.output.out)
-        columns = min(size.columns, manual.COLUMNS_MAX) if size else manual.COLUMNS_MAX
         try:
-            text = manual.answer(topic, columns)
+            text = manual.answer(topic, self._text_columns())
         except LookupError as e:
             raise Misuse(screen.safe(str(e))) from None
-        with Pager(self.output.out, self.output.pager or default_pager() if size else None) as pager:
-            pager.write(text + "\n")
+        self._page(text + "\n")
+
+    def _text_columns(self) -> int:
+        size = screen.screen_size(self.output.out)
+        return min(size.columns, manual.COLUMNS_MAX) if size else manual.COLUMNS_MAX
+
+    def _page(self, text: str) -> None:
+        """Show a text, in a pager if it does not fit on the screen."""
+        from kvql_shell.display.pager import Pager, default_pager
+
+        is_screen = screen.screen_size(self.output.out) is not None
+        with Pager(self.output.out, self.output.pager or default_pager() if is_screen else None) as pager:
+            pager.write(text)
 
     def _reconnect(self, *, shows_error: bool = True) -> None:
         was_open = self.session.client.transaction_state != "none"
@@ -377,6 +432,16 @@ class Shell:
             self.output.info("not connected; the next statement tries again")
             return
         self.output.info("connected again" + (", the open transaction was rolled back" if was_open else ""))
+
+
+def _table(argument: str, command: str) -> ast.Name | None:
+    """Return the name behind a command, or None if there is none."""
+    from kvql_shell.commands.tables import name_in
+
+    name = name_in(argument)
+    if argument and name is None:
+        raise Misuse(f"write the name of one table: {command} orders")
+    return name
 
 
 def _path(name: str) -> str:

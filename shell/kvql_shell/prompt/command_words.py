@@ -34,7 +34,7 @@ def completions(typed: str, namespaces: Iterable[str]) -> Iterator[Completion]:
         yield from files(path, -len(path))
     elif name in ("\\format", "\\last"):
         yield from _words(((form, "format") for form in Format), rest)
-    elif name in ("\\d", "\\diff"):
+    elif name in ("\\d", "\\di", "\\diff", "\\schema"):
         yield from _words(((namespace, "namespace") for namespace in namespaces), rest)
     elif name in _HELP:
         yield from _words(((topic.lower(), "topic") for topic in (*LISTS, *names())), rest)

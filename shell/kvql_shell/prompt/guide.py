@@ -15,8 +15,10 @@ from prompt_toolkit.utils import get_cwidth
 
 from kvql import parser
 from kvql.manual import forms
-from kvql_shell.scripts.questions import NEEDS_END, lacks_end
+from kvql_shell.commands import entries
+from kvql_shell.commands.endings import Endings
 
+TAB_WIDTH: Final = 4
 _PREFIXES: Final = (["EXPLAIN"], ["ANALYZE"], ["DRY", "RUN"])
 _MENU_LINES: Final = 7
 _OTHER_LINES: Final = 2
@@ -26,22 +28,23 @@ _KEYWORDS_MAX: Final = 3
 
 
 class MissingEnd(Processor):
-    """Shows behind the last line what the entry waits for: the end of a text in quotes, or the ``;`` of a write in
-    SQL form."""
+    """Shows behind the last line what the entry waits for: the end of a text in quotes, or a ``;``."""
+
+    def __init__(self, endings: Endings) -> None:
+        self._endings = endings
 
     def apply_transformation(self, given: TransformationInput) -> Transformation:
         text, fragments = given.document.text, given.fragments
         if given.lineno == given.document.line_count - 1 and text.endswith("\n"):
-            fragments = [*fragments, ("class:auto-suggestion", _missing(text))]
+            fragments = [*fragments, ("class:auto-suggestion", self._missing(text))]
         return Transformation(fragments)
 
-
-@lru_cache(maxsize=1)
-def _missing(text: str) -> str:
-    """Return what an entry waits for after Enter, or an empty string."""
-    if mark := parser.open_quote(text):
-        return f"a text has no closing {mark} yet"
-    return NEEDS_END if lacks_end(text) else ""
+    def _missing(self, text: str) -> str:
+        """Return what an entry waits for after Enter, or an empty string."""
+        statements = entries.last_statements(text)
+        if mark := parser.open_quote(statements):
+            return f"a text has no closing {mark} yet"
+        return self._endings.reason_to_wait(statements)
 
 
 def show_syntax(prompt: PromptSession[str]) -> None:
@@ -69,7 +72,9 @@ def place_menu(prompt: PromptSession[str]) -> None:
         """
         size, first = prompt.output.get_size(), margin()
         lines = buffer.text.split("\n", size.rows)
-        rows = sum([(first + get_cwidth(line)) // size.columns + 1 for line in lines[: size.rows]])
+        rows = sum(
+            [(first + get_cwidth(line.expandtabs(TAB_WIDTH))) // size.columns + 1 for line in lines[: size.rows]]
+        )
         prompt.reserve_space_for_menu = min(rows + _MENU_LINES, size.rows - _OTHER_LINES) if buffer.text else 0
 
     def position() -> int | None:

@@ -15,7 +15,7 @@ from prompt_toolkit.lexers import Lexer
 from prompt_toolkit.styles import Style
 
 from kvql import parser
-from kvql_shell.commands import programs
+from kvql_shell.commands import entries
 
 STYLE: Final = Style.from_dict(
     {
@@ -51,12 +51,12 @@ def _lines(text: str) -> list[StyleAndTextTuples]:
     if not text:
         return lines
     at = 0
-    statements, _ = programs.split(text)
-    for token in parser.tokens(statements):
-        if token.start > at:
-            _append(lines, "", text[at : token.start])
-        _append(lines, f"class:kvql.{token.kind}", text[token.start : token.end])
-        at = token.end
+    for part in entries.parts(text):
+        for token in parser.tokens(part.statements):
+            start, end = part.start + token.start, part.start + token.end
+            _append(lines, "", text[at:start])
+            _append(lines, f"class:kvql.{token.kind}", text[start:end])
+            at = end
     _append(lines, "", text[at:])
     return lines
 

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from prompt_toolkit.filters import completion_is_selected, emacs_mode, has_selection, vi_navigation_mode
+from prompt_toolkit.application import get_app
+from prompt_toolkit.filters import Condition, completion_is_selected, emacs_mode, has_selection, vi_navigation_mode
 from prompt_toolkit.key_binding import KeyBindings, KeyPressEvent
 from prompt_toolkit.keys import Keys
 
 from kvql import parser
+from kvql_shell.commands import entries
 from kvql_shell.commands.dispatch import Shell
 from kvql_shell.scripts.questions import lacks_end
 
@@ -14,6 +16,7 @@ from kvql_shell.scripts.questions import lacks_end
 def bindings(shell: Shell) -> KeyBindings:
     keys = KeyBindings()
     _add_enter(keys, shell)
+    _add_indentation(keys)
     _add_history(keys, shell)
     _add_editor(keys)
     return keys
@@ -53,7 +56,7 @@ def _add_enter(keys: KeyBindings, shell: Shell) -> None:
         text = event.data.replace("\r\n", "\n").replace("\r", "\n")
         shell.pasted += text
         buffer = event.current_buffer
-        if parser.is_complete(buffer.document.text_before_cursor + text):
+        if parser.is_complete(entries.last_statements(buffer.document.text_before_cursor + text)):
             text = text.rstrip("\n") or text
         buffer.insert_text(text, fire_event=False)
 
@@ -62,7 +65,7 @@ def _add_enter(keys: KeyBindings, shell: Shell) -> None:
     def _(event: KeyPressEvent) -> None:
         """Run the entry even if it is incomplete. This shows the syntax error."""
         buffer = event.current_buffer
-        if lacks_end(buffer.text):
+        if lacks_end(entries.last_statements(buffer.text)):
             buffer.newline(copy_margin=False)
         else:
             buffer.validate_and_handle()
@@ -70,6 +73,18 @@ def _add_enter(keys: KeyBindings, shell: Shell) -> None:
 
 def _follows_tab(event: KeyPressEvent) -> bool:
     return [press.key for press in event.previous_key_sequence] == [Keys.Tab]
+
+
+def _add_indentation(keys: KeyBindings) -> None:
+    @Condition
+    def begins_later_line() -> bool:
+        document = get_app().current_buffer.document
+        return document.cursor_position_row > 0 and not document.current_line_before_cursor.strip()
+
+    @keys.add("tab", filter=begins_later_line & ~vi_navigation_mode)
+    def _(event: KeyPressEvent) -> None:
+        """Indent the line. Some terminals send a pasted text as keys, and its tabs must not complete words."""
+        event.current_buffer.insert_text("\t", fire_event=False)
 
 
 def _add_history(keys: KeyBindings, shell: Shell) -> None:

@@ -10,7 +10,7 @@ from typing import Final
 
 from kvql_shell import exits
 from kvql_shell.commands.dispatch import Shell
-from kvql_shell.scripts.questions import ANSWERS, NEEDS_END, QUIET_S, lacks_end
+from kvql_shell.scripts.questions import ANSWERS, QUIET_S
 
 _LINE_BYTES_MAX: Final = 4096
 """The longest line that a terminal passes on to a program, in bytes (``man 3 termios``, canonical mode)."""
@@ -24,7 +24,7 @@ def loop(shell: Shell) -> int:
     pending = ""
     while not shell.left:
         try:
-            line = ahead.popleft() if ahead else input(_continuation(pending) if pending else shell.prompt())
+            line = ahead.popleft() if ahead else input(_continuation(shell, pending) if pending else shell.prompt())
         except EOFError:
             print()
             break
@@ -40,8 +40,9 @@ def loop(shell: Shell) -> int:
     return exits.FINE
 
 
-def _continuation(pending: str) -> str:
-    return f"... {NEEDS_END}: " if lacks_end(pending) else "... "
+def _continuation(shell: Shell, pending: str) -> str:
+    reason = shell.endings.reason_to_wait(pending)
+    return f"... {reason}: " if reason else "... "
 
 
 def _ask(question: str, ahead: deque[str]) -> bool:

@@ -25,7 +25,7 @@ from prompt_toolkit.history import History as BaseHistory
 from prompt_toolkit.history import InMemoryHistory
 from prompt_toolkit.input.typeahead import get_typeahead, store_typeahead
 from prompt_toolkit.key_binding import KeyPress
-from prompt_toolkit.layout.processors import ConditionalProcessor
+from prompt_toolkit.layout.processors import ConditionalProcessor, TabsProcessor
 from prompt_toolkit.output.color_depth import ColorDepth
 
 from kvql.imports import load_all
@@ -113,7 +113,10 @@ def make_prompt(shell: Shell, names: Names, history: BaseHistory, **streams: Any
         multiline=True,
         # a line that the terminal wraps gets no mark, so that it can be copied
         prompt_continuation=lambda width, number, wrapped: "" if wrapped else " " * max(width - 4, 0) + "... ",
-        input_processors=[ConditionalProcessor(guide.MissingEnd(), ~is_done)],
+        input_processors=[
+            ConditionalProcessor(guide.MissingEnd(shell.endings), ~is_done),
+            TabsProcessor(guide.TAB_WIDTH, " ", " "),
+        ],
         key_bindings=key_bindings.bindings(shell),
         tempfile_suffix=".kvql",
         enable_suspend=True,

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeGuard
 
 from kvql import ast, parser
@@ -116,16 +117,24 @@ def _is_sql_write(statement: ast.Statement | None) -> bool:
     return type(statement).__name__ in _WRITES and not isinstance(statement, ast.ShortWrite | ast.RestoreNamespace)
 
 
+@lru_cache(maxsize=1)
+def unended(text: str) -> tuple[ast.Statement | None, ...]:
+    """Return the statements of ``text`` if the last one has no ``;`` yet. One with a syntax error is None."""
+    statements = list(parser.read_statements(iter((text,))))
+    if not statements or is_ended(text[statements[-1].span.start :]):
+        return ()
+    return tuple([parsed.statement for parsed in statements])
+
+
+def is_ended(text: str) -> bool:
+    """Return whether only comments follow the last ``;`` of ``text``, or it has nothing else."""
+    code = [text[token.start : token.end] for token in parser.tokens(text) if token.kind != "comment"]
+    return code[-1:] in ([], [";"])
+
+
 def lacks_end(text: str) -> bool:
     """Return whether the last statement of ``text`` is a write in SQL form and has no ``;`` yet."""
-    last = None
-    for parsed in parser.read_statements(iter((text,))):
-        last = parsed
-    if last is None or not _is_sql_write(last.statement):
-        return False
-    tail = text[last.span.start :]
-    code = [tail[token.start : token.end] for token in parser.tokens(tail) if token.kind != "comment"]
-    return code[-1] != ";"
+    return any(map(_is_sql_write, unended(text)[-1:]))
 
 
 def question(client: Client, statement: ast.Statement, source: str, host: Host) -> str | None:
@@ -170,7 +179,7 @@ def _may_hide_changes(client: Client, write: ast.Statement, change: Change | Non
 
 
 def _may_cascade(client: Client, change: Change) -> bool:
-    with _outside(client) as other:
+    with outside(client) as other:
         return side_effects.may_cascade(other, ast.Name(change.namespace.text or client.namespace))
 
 
@@ -223,7 +232,7 @@ def _question(client: Client, statement: ast.Statement, source: str, host: Host)
     elif isinstance(write, ast.Import):
         from kvql.files.overwriting import overwritten
 
-        with _outside(client) as other:
+        with outside(client) as other:
             count, is_exact = overwritten(replace(host, session=other), write)
         total = _committed(client, change.namespace) if count else 0
         effect = effect if is_exact else effect.replace("overwrites", "may overwrite")
@@ -308,7 +317,7 @@ def _number(client: Client, statement: ast.Statement, source: str, parameters: d
     return int(count)
 
 
-def _outside(client: Client) -> AbstractContextManager[Client]:
+def outside(client: Client) -> AbstractContextManager[Client]:
     """Return a connection outside of the user's transaction, whose COMMIT would otherwise fail if another user changed
     a counted pair meanwhile."""
     return client.sibling() if client.transaction_state == "open" else nullcontext(client)
@@ -316,10 +325,10 @@ def _outside(client: Client) -> AbstractContextManager[Client]:
 
 def _committed(client: Client, namespace: ast.Name) -> int | None:
     """Return the number of pairs in a namespace, or None if it does not exist."""
-    with _outside(client) as other:
+    with outside(client) as other:
         return {name: count for name, _, count in other.run(ast.ShowNamespaces()).rows}.get(namespace.text)
 
 
 def _forgets(client: Client, namespace: ast.Name) -> bool:
-    with _outside(client) as other:
+    with outside(client) as other:
         return ("setting", "history", "0 seconds") in other.run(ast.Describe(namespace)).rows

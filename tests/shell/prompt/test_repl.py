@@ -69,6 +69,11 @@ def test_enter_begins_a_new_line_in_an_incomplete_statement(typed: Callable[[str
     assert typed("PUT a 'x\ry';\r") == "PUT a 'x\ny';"
 
 
+def test_a_query_waits_for_its_from(typed: Callable[[str], str]) -> None:
+    assert typed("SELECT count(*)\r\tFROM orders\r") == "SELECT count(*)\n\tFROM orders"
+    assert typed("SELECT count(*)\x1b\r") == "SELECT count(*)"
+
+
 def test_alt_enter_submits_in_any_case(typed: Callable[[str], str]) -> None:
     assert typed("PUT a\x1b\r") == "PUT a"
 

@@ -1,0 +1,79 @@
+"""The command ``\\schema``: the statements that create tables and views again, in an order in which they run."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from kvql import ast, parser
+from kvql.client import Client
+from kvql.node import changed, found
+from kvql.printer import unparse
+from kvql.result import Notice
+
+_BUILT_IN: Final = "CREATE NAMESPACE main;"
+"""Each store has this namespace from its start."""
+
+
+def schema(client: Client, name: ast.Name | None) -> tuple[list[list[str]], list[Notice]]:
+    """Return the statements for one table, or for each that the user may read, and the notices about them."""
+    names = [ast.Name(row[0]) for row in client.run(ast.ShowTables()).rows] if name is None else [name]
+    texts: dict[str, list[str]] = {}
+    notices: list[Notice] = []
+    for one in names:
+        result = client.run(ast.ShowCreate(one))
+        texts[one.text] = [text for (text,) in result.rows if name is not None or text != _BUILT_IN]
+        notices += result.notices
+    return [group for group in _in_order(texts) if group], notices
+
+
+def _in_order(texts: Mapping[str, list[str]]) -> Iterator[list[str]]:
+    """Yield the statements of each table after those of the tables that it needs.
+
+    If tables reference each other, their foreign keys are added at the end.
+    """
+    trees = {name: [_tree(text) for text in group] for name, group in texts.items()}
+    waiting = {name: _needed(group) - {name} for name, group in trees.items()}
+    later: list[str] = []
+    while waiting:
+        ready = [name for name, needed in waiting.items() if needed.isdisjoint(waiting)]
+        for name in ready:
+            del waiting[name]
+            yield texts[name]
+        if not ready:
+            name = min(waiting, key=lambda one: bool(found(tuple(trees[one]), ast.CreateView)))
+            del waiting[name]
+            keys = [key for key in found(tuple(trees[name]), ast.Constraint) if _parent(key) in waiting]
+            later += [_adding(name, key) for key in keys]
+            yield [text for one in zip(texts[name], trees[name], strict=True) if (text := _without(*one, keys))]
+    yield later
+
+
+def _tree(text: str) -> ast.Statement | None:
+    return next(parser.parse_script(text)).statement
+
+
+def _parent(constraint: ast.Constraint) -> str:
+    return "" if constraint.parent is None else constraint.parent.text
+
+
+def _needed(statements: list[ast.Statement | None]) -> set[str]:
+    """Return the tables that statements reference or read."""
+    trees = tuple(statements)
+    sources: list[ast.Source | ast.Join] = [*found(trees, ast.Source), *found(trees, ast.Join)]
+    return {source.namespace.text for source in sources} | set(map(_parent, found(trees, ast.Constraint)))
+
+
+def _adding(table: str, key: ast.Constraint) -> str:
+    return unparse(ast.Alter("TABLE", ast.Name(table), (ast.Alteration("ADD_CONSTRAINT", constraints=(key,)),))) + ";"
+
+
+def _without(text: str, statement: ast.Statement | None, keys: list[ast.Constraint]) -> str:
+    """Return a statement without these foreign keys. It is empty if the statement only adds one of them."""
+    if not any(one in keys for one in found(statement, ast.Constraint)):
+        return text
+    if not isinstance(statement, ast.CreateNamespace):
+        return ""
+    return (
+        unparse(changed(statement, constraints=tuple([one for one in statement.constraints if one not in keys]))) + ";"
+    )
