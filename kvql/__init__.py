@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from kvql import ast as ast
     from kvql.dbapi import *  # noqa: F403 - the names in ``_HOME``
     from kvql.errors import MetadataWarning as MetadataWarning
+    from kvql.errors import ResultWarning as ResultWarning
     from kvql.mapping import Store as Store
     from kvql.mapping import open as open
     from kvql.parser import parse as parse
@@ -40,7 +41,7 @@ _HOME: Final = {
         "kvql.dbapi": "connect Connection Cursor Binary Date Time Timestamp DateFromTicks TimeFromTicks "
         "TimestampFromTicks STRING BINARY NUMBER DATETIME ROWID Watch Event Position",
         "kvql.errors": "Warning Error InterfaceError DatabaseError DataError OperationalError IntegrityError "
-        "InternalError ProgrammingError NotSupportedError KeyNotFound MetadataWarning",
+        "InternalError ProgrammingError NotSupportedError KeyNotFound MetadataWarning ResultWarning",
         "kvql.mapping": "open Store",
         "kvql.parser": "parse",
         "kvql.pool": "ConnectionPool",

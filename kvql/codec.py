@@ -18,7 +18,7 @@ from zlib import crc32
 from kvql import errors
 from kvql.changes import Changes, of_table
 from kvql.errors import Error
-from kvql.result import Notice, ResultColumn, column_of
+from kvql.result import Notice, ResultColumn, WarningNotice, column_of
 from kvql.span import Span
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, check_decimal, from_micros, interval_of, to_interval_micros, to_micros
@@ -319,7 +319,7 @@ def error_in_status(metadata: Any) -> errors.Error | None:
 def encode_notices(notices: Iterable[Notice], into: Any) -> None:
     """Encode notices (messages to the user that are not errors), and append them to a list of a protobuf message."""
     for notice in notices:
-        into.add(sqlstate=notice.sqlstate, message=notice.message, hint=notice.hint or "")
+        into.add(sqlstate=notice.sqlstate, message=notice.message, hint=notice.hint or "", severity=notice.severity)
 
 
 @lru_cache(maxsize=1024)
@@ -337,4 +337,7 @@ def decode_changes(done: pb.Done) -> Changes:
 
 
 def decode_notices(messages: Iterable[pb.Notice]) -> list[Notice]:
-    return [Notice(m.message, m.hint or None, m.sqlstate or "00000") for m in messages]
+    return [
+        (WarningNotice if m.severity == pb.Notice.WARNING else Notice)(m.message, m.hint or None, m.sqlstate or "00000")
+        for m in messages
+    ]

@@ -73,6 +73,7 @@ CANNOT_CONNECT: Final = "08001"
 NOT_SUPPORTED: Final = "0A000"
 OTHER_SYSTEM: Final = "58000"
 NO_SUCH_FILE: Final = "58P01"
+WARNING: Final = "01000"
 CORRUPTED: Final = "XX001"
 INTERNAL: Final = "XX000"
 
@@ -105,7 +106,11 @@ class Warning(Exception):
     """The class for important messages to the user that are not errors. PEP 249 requires it."""
 
 
-class MetadataWarning(Warning, UserWarning):
+class ResultWarning(Warning, UserWarning):
+    """A statement has succeeded, but its answer may be wrong, for example because rows of a file were rejected."""
+
+
+class MetadataWarning(ResultWarning):
     """A statement has read a field such as ``version`` that no row has. It probably means ``key.version``."""
 
 

@@ -24,11 +24,12 @@ from typing import Any, Final
 
 _PACKAGES: Final = ("kvql", "kvql_server", "kvql_shell")
 LATER: Final = """
-    asyncio difflib hashlib kvql.client.bare_names kvql.client.event_loop kvql.client.frames kvql.client.pipeline
+    asyncio difflib hashlib kvql.client.doubts kvql.client.event_loop kvql.client.frames kvql.client.pipeline
     kvql.compiler.administration kvql.compiler.inserts kvql.compiler.places kvql.compiler.single_keys
     kvql.compiler.templates kvql.inputs kvql.parser.assist kvql.parser.build.postgres kvql.parser.dumps
     kvql.parser.dumps.reader kvql.parser.explain kvql.parser.rights_hints kvql.printer.words kvql.transport.failures
     kvql.node_fields kvql.transport.repeats logging random urllib.parse
+    kvql._async.script kvql._sync.script kvql.scripts.copy_rows kvql.scripts.variables
 """
 _BLAS_THREADS: Final = "OPENBLAS_NUM_THREADS"
 _BLAS_MEBIBYTES: Final = 48

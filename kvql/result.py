@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from msgspec import Struct
 
@@ -51,6 +51,17 @@ class Notice(NamedTuple):
     message: str
     hint: str | None = None
     sqlstate: str = "00000"
+
+    @property
+    def severity(self) -> Literal["NOTICE", "WARNING"]:
+        """``WARNING`` if the answer or the change may not be what the user meant, and otherwise ``NOTICE``."""
+        return "WARNING" if isinstance(self, WarningNotice) else "NOTICE"
+
+
+class WarningNotice(Notice):
+    """A notice that the answer may be wrong. Programs unpack a notice into three values, so it has no fourth."""
+
+    __slots__ = ()
 
 
 class Result(Struct):

@@ -235,6 +235,7 @@ class AsyncConnection:
         try:
             result = await client.run(statement, None, timeout)
             tally.row_count += result.row_count
+            tally.notices += result.notices
             tally.changes = summed(tally.changes, result.changes)
         except (errors.DataError, errors.IntegrityError, errors.ProgrammingError):
             await client.run("ROLLBACK TO kvql_many", None, timeout)

@@ -236,6 +236,7 @@ class Connection:
         try:
             result = client.run(statement, None, timeout)
             tally.row_count += result.row_count
+            tally.notices += result.notices
             tally.changes = summed(tally.changes, result.changes)
         except (errors.DataError, errors.IntegrityError, errors.ProgrammingError):
             client.run("ROLLBACK TO kvql_many", None, timeout)

@@ -42,6 +42,8 @@ class Cursor:
         self._stream: Rows | None = None
         self._statement: str | ast.Statement | None = None
         """The statement of a large result, whose notices arrive after the last row."""
+        self._warned = 0
+        """The number of its notices that came before the first row."""
         self._count = -1
         self._changes: Changes = ()
         self._closed = False
@@ -89,7 +91,7 @@ class Cursor:
 
     @property
     def notices(self) -> list[Notice]:
-        """Notices that the server sent with the result."""
+        """The notices of the result. Those with the ``severity`` WARNING are also emitted as ``ResultWarning``."""
         return [] if self._result is None else self._result.notices
 
     @property
@@ -136,11 +138,9 @@ class Cursor:
             self._stream, self._statement = rows, statement
             # end a cycle of references, so that the statement stops as soon as nobody uses the cursor
             result.rows = ()
-            return
-        if result.notices and statement is not None:
-            from kvql.client import bare_names
-
-            bare_names.warn(result.notices, statement)
+            self._warned = len(result.notices)
+        if result.notices:
+            _warn(result.notices, statement)
 
     def _converted(self, rows: list[Row]) -> list[Row]:
         if not self.connection._client.declared_types:
@@ -157,15 +157,13 @@ class Cursor:
         With autocommit, all sets are executed, even if some fail; then the first error is raised. In a transaction,
         execution stops at the first error. The error's ``statement`` is the index of the set that failed.
         """
-        from kvql.client import bare_names
-
         self._begin()
         tally = self.connection._run_rows(statement, rows, timeout)
         self._count = tally.row_count
         self._changes = tally.changes
         if tally.error is not None:
             raise tally.first_error()
-        bare_names.warn(list(dict.fromkeys(tally.notices)), statement)
+        _warn(list(dict.fromkeys(tally.notices)), statement)
         return self
 
     def executescript(
@@ -285,10 +283,8 @@ class Cursor:
             self._stream = stream
             self._before += len(self._rows)
             self._rows, self._index = self._converted(rows), 0
-        elif self._statement is not None:
-            from kvql.client import bare_names
-
-            bare_names.warn(self.notices, self._statement)
+        else:
+            _warn(self.notices[self._warned :], self._statement)
         return bool(rows)
 
     def __iter__(self) -> Cursor:
@@ -327,3 +323,10 @@ class Cursor:
 
     def __exit__(self, kind: type[BaseException] | None, e: BaseException | None, tb: TracebackType | None) -> None:
         self.close()
+
+
+def _warn(notices: list[Notice], statement: str | ast.Statement | None) -> None:
+    if notices:
+        from kvql.client import doubts
+
+        doubts.warn(notices, statement)

@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.result import Notice
+from kvql.result import Notice, WarningNotice
 from kvql.values import Json
 from kvql.values.date_texts import TimeForm
 
@@ -131,6 +131,10 @@ class Findings:
 
     def note(self, message: str, hint: str | None = None) -> None:
         self.notices.append(Notice(message, hint))
+
+    def warn(self, message: str, hint: str | None = None) -> None:
+        """Add a notice that rows or values may be lost or misread."""
+        self.notices.append(WarningNotice(message, hint))
 
 
 NAME: Final = "\0name"

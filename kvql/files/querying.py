@@ -20,7 +20,7 @@ from kvql.files.reading import Active, DataFile
 from kvql.inputs import Input, Piece
 from kvql.names import exact, listed, quoted, short
 from kvql.node import changed, found, replaced
-from kvql.result import Notice
+from kvql.result import Notice, WarningNotice
 from kvql.values import Json
 from kvql.values.date_texts import TimeForm
 from kvql.visible import safe
@@ -157,7 +157,8 @@ def _notices(files: dict[str, DataFile], name: str, *, is_alone: bool) -> list[N
         rejecting = [path for path, file in files.items() if file.rejected]
         rows = f"; {sum([file.rejected for file in files.values()]):,} rows were rejected in {listed(rejecting)}"
         more = f"{name}: {len(out) - _NOTICES_MAX:,} more notices{rows if rejecting else ''}"
-        out[_NOTICES_MAX:] = [Notice(more, "to see those of a file, name it alone")]
+        kind = WarningNotice if any(one.severity == "WARNING" for one in out[_NOTICES_MAX:]) else Notice
+        out[_NOTICES_MAX:] = [kind(more, "to see those of a file, name it alone")]
     return [*out, *_differences({path: file for path, file in files.items() if file.types and file.count})]
 
 
@@ -171,14 +172,14 @@ def _differences(tables: dict[str, DataFile]) -> Iterator[Notice]:
                 own.setdefault(_NUMBERS.get(kind, kind), path)
     for path, file in tables.items():
         if lacking := [short(quoted(column)) for column in kinds if column not in file.types]:
-            yield Notice(
+            yield WarningNotice(
                 f"the files have different columns: {path} lacks {listed(lacking)}, so its rows have NULL there"
             )
             break
     if mixed := [column for column, own in kinds.items() if len(own) > 1]:
         where = ", ".join([f"{kind} in {path}" for kind, path in kinds[mixed[0]].items()])
         hint = f"to read all as text, add WITH (types = {Json.dump(dict.fromkeys(mixed, 'text')).text})"
-        yield Notice(f"the files have different types: column {short(quoted(mixed[0]))} is {where}", hint)
+        yield WarningNotice(f"the files have different types: column {short(quoted(mixed[0]))} is {where}", hint)
 
 
 def _named(statement: ast.Statement, node: ast.File, alias: ast.Name | None, columns: Sequence[str]) -> Sequence[int]:

@@ -52,7 +52,8 @@ class Rejected:
             verb = "would be" if is_dry else "was" if self.count == 1 else "were"
             rows = f"{counted(self.count, 'row')} {verb} rejected{':' if self.count == 1 else ', such as'}"
             hints = [error.hint, hint, self.path and f"all rejected rows are in {self.path}"]
-            findings.note(f"{rows} line {origin.line}: {reason(error)}", "; ".join(filter(None, hints)) or None)
+            tell = findings.note if is_dry else findings.warn
+            tell(f"{rows} line {origin.line}: {reason(error)}", "; ".join(filter(None, hints)) or None)
 
     def _open(self, path: str) -> TextIO:
         try:

@@ -112,7 +112,7 @@ class Target:
                         raise
                     message = f"table {self.name} did not get its {part}: {e.message}"
                     rules = "" if step.dialect is KVQL else f"PRAGMA rules = {step.dialect.name}; "
-                    self._findings.note(message, f"to add it later: {rules}{unparse(step.statement)}")
+                    self._findings.warn(message, f"to add it later: {rules}{unparse(step.statement)}")
 
     def highest_generated(self) -> int:
         """Return the highest key that looks like a generated one, as a number. It is 0 if there is no such key."""

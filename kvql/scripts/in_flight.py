@@ -74,6 +74,10 @@ def is_client_side(statement: ast.Statement) -> bool:
     return isinstance(statement, ast.Let | ast.SourceFile | ast.UseRules | ast.Skipped) or transfers(statement)
 
 
+def _is_quiet(statement: ast.Statement) -> bool:
+    return isinstance(statement, ast.Put) and all(type(pair.value) is ast.Literal for pair in statement.pairs)
+
+
 class Flight:
     """Iterates over the statements of a text, so that they can be sent, and remembers those that have no result yet.
 
@@ -101,6 +105,8 @@ class Flight:
         """
         self.copy: Iterator[Parsed] | None = None
         """The rest of the text, if the iteration has stopped at the rows of a COPY. Take these, and set it to None."""
+        self.awaits_notices = False
+        """Whether a statement that can have notices is held, so that nothing is sent before they are known."""
         self._positions = text.positions
         self._unsent: int | None = None
         self._failed: Position | None = None
@@ -123,7 +129,11 @@ class Flight:
                 if not self._carry_on:
                     return
                 continue
-            if is_client_side(statement) or has_files(statement, source):
+            if (
+                is_client_side(statement)
+                or has_files(statement, source)
+                or (self.awaits_notices and not _is_quiet(statement))
+            ):
                 self.held = (start, statement, source)
                 return
             self._sent.append((start, statement, source))

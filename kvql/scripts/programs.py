@@ -105,7 +105,7 @@ def beside_script(
     if prefix == os.curdir:
         return statement
 
-    def moved(node: ast.File | ast.Import | ast.Export) -> Any:
+    def moved(node: Any) -> Any:
         name = text_of(node.path, Parameters.of(parameters), "the name of a file")
         if name == "-" or "://" in name:
             return node

@@ -3978,22 +3978,40 @@ Global___TableChanges: _TypeAlias = TableChanges  # noqa: Y015
 class Notice(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    class _Severity:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _SeverityEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[Notice._Severity.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        NOTICE: Notice._Severity.ValueType  # 0
+        WARNING: Notice._Severity.ValueType  # 1
+        """The statement has succeeded, but its answer or its change may not be what the user meant."""
+
+    class Severity(_Severity, metaclass=_SeverityEnumTypeWrapper): ...
+    NOTICE: Notice.Severity.ValueType  # 0
+    WARNING: Notice.Severity.ValueType  # 1
+    """The statement has succeeded, but its answer or its change may not be what the user meant."""
+
     SQLSTATE_FIELD_NUMBER: _builtins.int
     MESSAGE_FIELD_NUMBER: _builtins.int
     HINT_FIELD_NUMBER: _builtins.int
+    SEVERITY_FIELD_NUMBER: _builtins.int
     sqlstate: _builtins.str
     message: _builtins.str
     hint: _builtins.str
+    severity: Global___Notice.Severity.ValueType
     def __init__(
         self,
         *,
         sqlstate: _builtins.str = ...,
         message: _builtins.str = ...,
         hint: _builtins.str = ...,
+        severity: Global___Notice.Severity.ValueType = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["hint", b"hint", "message", b"message", "sqlstate", b"sqlstate"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["hint", b"hint", "message", b"message", "severity", b"severity", "sqlstate", b"sqlstate"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -148,7 +148,7 @@ class Delimited:
         count, line = len(self._above) + self._comments[0], [*self._above, self._comments[1]][0]
         if count and self._options.comment is None:
             message = f"{counted(count, 'comment')} left out, {'first ' * (count > 1)}in line {line}"
-            self._findings.note(message, "if the file has no comments, add WITH (comment = '')")
+            self._findings.warn(message, "if the file has no comments, add WITH (comment = '')")
 
     def _block(self, text: str, line: int, widths: range, *, is_whole: bool) -> tuple[Block, int]:
         """Return the rows of a text, and the length of their text. The rest belongs to a row that goes on later.

@@ -71,10 +71,11 @@ class MemberTimes:
             times = self._as_given(name) if name in self._examples else survey.decide(name)
             if times.convert is not None and not converts:
                 message = f"the dates or times of column {short(name)} are kept as written, and do not sort by time"
-                findings.note(message, f"to convert them, add WITH (date_format = {quote(AUTOMATIC)})")
+                findings.warn(message, f"to convert them, add WITH (date_format = {quote(AUTOMATIC)})")
                 continue
             if times.notice:
-                findings.note(times.notice, times.hint or "to keep them, add WITH (date_format = '')")
+                tell = findings.warn if times.hint else findings.note
+                tell(times.notice, times.hint or "to keep them, add WITH (date_format = '')")
             if times.form is not None:
                 findings.times[name] = times.form
             if times.convert is not None:

@@ -68,7 +68,7 @@ class ParquetRows:
         findings.times = {name: TimeForm(kind) for name, kind in self._file.times.items()}
         for name in self._file.rounded:
             message = f"column {short(name)} has decimals of more than 38 digits, which DuckDB rounds to floats"
-            findings.note(message, "to read them exactly: pip install pyarrow")
+            findings.warn(message, "to read them exactly: pip install pyarrow")
         self._kinds = findings.types = dict(self._file.columns)
         if len(self._kinds) < len(self._file.columns):
             raise errors.error(errors.DUPLICATE_COLUMN, f"{source.name}: several columns have the same name")

@@ -126,7 +126,7 @@ class Sniffer:
         others = [mark for mark in fits if mark != best and fits[mark][:2] == fits[best][:2] and fits[mark][0] == 1]
         if others and not prefers_tabs:
             message = f"the delimiter is taken to be {shown(best)}, but {shown(others[0])} fits, too"
-            self._findings.note(message, f"for that, add WITH (delimiter = {shown(others[0])})")
+            self._findings.warn(message, f"for that, add WITH (delimiter = {shown(others[0])})")
         return best
 
     def _try_spaces(self, start: str, *, is_given: bool, is_one: bool) -> None:
@@ -245,7 +245,7 @@ class Sniffer:
             if line.startswith(mark) and self.dialect.standard(line).strip():
                 mark = mark.strip()
                 message = f"line {first_line + at} begins with {mark}, but is read as a row"
-                self._findings.note(message, f"if it is a comment, add WITH (comment = {quote(mark)})")
+                self._findings.warn(message, f"if it is a comment, add WITH (comment = {quote(mark)})")
                 return
 
     # ── quotes ────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -293,7 +293,7 @@ class Sniffer:
             message = f"quotes are read as a part of the cells, because the one in {where} would enclose whole rows"
             self._findings.note(message, "if they enclose cells, add WITH (quote = '\"')")
         elif '"' in enclosed[0]:
-            self._findings.note(f"the quotes of a cell in {where} enclose lines that look like rows", quote_hint(""))
+            self._findings.warn(f"the quotes of a cell in {where} enclose lines that look like rows", quote_hint(""))
 
 
 def _is_in_apostrophes(cell: str) -> bool:

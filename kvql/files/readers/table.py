@@ -100,7 +100,7 @@ class Table:
             line = rows[0].line
             where = f"line {line}" if count == 1 else f"lines {line} to {rows[count - 1].line}"
             hint = f"to begin with line {line}, add WITH (skip = {line - 1})"
-            self._findings.note(f"{where} above the header left out: {self._shown(rows[0])}", hint)
+            self._findings.warn(f"{where} above the header left out: {self._shown(rows[0])}", hint)
         return rows[count:]
 
     def _shown(self, row: Row) -> str:
@@ -112,7 +112,7 @@ class Table:
             return 0
         if self._options.skip is None and (later := header.later_header(rows)) is not None:
             message = f"line {later.line} is read as a row, but may be the header: {self._shown(later)}"
-            self._findings.note(message, f"to begin there, add WITH (skip = {later.line - 1})")
+            self._findings.warn(message, f"to begin there, add WITH (skip = {later.line - 1})")
         if len(rows) < 3 or len(rows[1].cells) != len(rows[0].cells) or rows[1].cells == rows[0].cells:
             return 1
         row, nulls = rows[1], self._options.null or frozenset()
@@ -120,11 +120,11 @@ class Table:
             return 1
         if header.has_only_units(row) and rows[0].cells[0] != KEY:
             message = f"line {row.line} is left out, because it has the units of the columns: {self._shown(row)}"
-            self._findings.note(message, "if it is a row, add WITH (header = 1)")
+            self._findings.warn(message, "if it is a row, add WITH (header = 1)")
             return 2
         message = f"line {row.line} is read as a row, but may be a second row of the header: {self._shown(row)}"
         hint = f"to leave it out, add WITH (header = 2); to take the names from it, WITH (skip = {row.line - 1})"
-        self._findings.note(message, hint)
+        self._findings.warn(message, hint)
         return 1
 
     def _fewest(self, rows: Sequence[Row]) -> int:
@@ -135,7 +135,7 @@ class Table:
         if fewest < self._least:
             line = next(row.line for row in rows if fewest <= len(row.cells) < self._least)
             message = f"the missing cells at the end of short rows are read as NULL, as in line {line}"
-            self._findings.note(message, "to reject such rows, add WITH (fill = false)")
+            self._findings.warn(message, "to reject such rows, add WITH (fill = false)")
         return fewest
 
     # ── all rows ──────────────────────────────────────────────────────────────────────────────────────────────────

@@ -66,7 +66,10 @@ def last_total(
             if is_likely and (is_clear if drops is None else drops):
                 row = tail.row(at)
                 message = f"line {row.line} is left out, because it is the total of the rows above: {shorten(row.text)}"
-                findings.note(message, None if drops else "to keep it, add WITH (totals = true)")
+                if drops:
+                    findings.note(message)
+                else:
+                    findings.warn(message, "to keep it, add WITH (totals = true)")
                 doubtful, left_out = [other for other in doubtful if other != at], len(block) - len(rows) + at
             elif is_likely:
                 doubtful = sorted({*doubtful, at})
@@ -74,7 +77,7 @@ def last_total(
         row, more = tail.row(doubtful[0]), len(doubtful) - 1
         message = f"line {row.line} looks like a total, but is read as a row: {shorten(row.text)}"
         message += f"; so {'is' if more == 1 else 'are'} {counted(more, 'later row')}" * bool(more)
-        findings.note(message, "to leave out totals, add WITH (totals = false)")
+        findings.warn(message, "to leave out totals, add WITH (totals = false)")
     return left_out
 
 

@@ -73,7 +73,7 @@ class Sheet:
         self.sample = list(islice(self._rows(1 + (options.skip or 0)), SAMPLE_ROWS))
         if without_value:
             message = f"the workbook has {counted(without_value, 'cell')} with an error or a formula without a result"
-            findings.note(f"{message}; such cells are read as NULL", "to compute formulas, save it in a spreadsheet")
+            findings.warn(f"{message}; such cells are read as NULL", "to compute formulas, save it in a spreadsheet")
         if self._sheet is not None:
             findings.options["sheet"] = name = self._sheet.name
             others = [quote(other) for other in wanted if other != name]

@@ -248,7 +248,7 @@ class Survey:
         if sorts and sorts <= good:
             if doubt := _doubt(seen):
                 hint = f"to read them as numbers, add {_types(name, 'decimal')}"
-                self._note("text", f"column {short(name)} stays text: {doubt}", hint)
+                self._note("code", f"column {short(name)} stays text: {doubt}", hint)
                 return Reading(Type.TEXT)
             return self._of_numbers(name, seen, mark)
         self._note_text(name, seen, sorts, good)
@@ -258,7 +258,11 @@ class Survey:
         if times.form is not None:
             self._findings.times[name] = times.form
         if times.notice:
-            self._note("date", times.notice, times.hint or f"to keep them, add {_types(name, 'text')}")
+            self._note(
+                "ambiguous" if times.hint else "date",
+                times.notice,
+                times.hint or f"to keep them, add {_types(name, 'text')}",
+            )
         return Reading(Type.TEXT, date=times.convert)
 
     def _numbers(self, seen: _Counts, mark: str | None) -> set[Hashable]:
@@ -356,10 +360,11 @@ class Survey:
     def _tell(self, unnamed: dict[str, int]) -> None:
         note = self._findings.note
         for topic, notes in self._notes.items():
+            tell = self._findings.warn if topic in _DOUBTFUL else note
             for message, hint in notes[:_NOTICES_MAX]:
-                note(message, hint)
+                tell(message, hint)
             if len(notes) > _NOTICES_MAX:
-                note(f"{_OF_TOPIC[topic]} in {counted(len(notes) - _NOTICES_MAX, 'more column')}")
+                tell(f"{_OF_TOPIC[topic]} in {counted(len(notes) - _NOTICES_MAX, 'more column')}")
         if "" in unnamed:
             message = f"column {unnamed['']} has no name in the header, so its field has the empty name: value['']"
             note(message, f"to use it as the key, add KEY column{unnamed['']}")
@@ -386,9 +391,13 @@ _OF_TOPIC: Final = {
     "mark": "points or commas are read in the same way",
     "null": "cells are read as NULL",
     "text": "cells stay text",
+    "code": "cells stay text",
+    "ambiguous": "dates stay text",
     "date": "there are such dates",
     "unit": "cells are read as numbers",
 }
+_DOUBTFUL: Final = frozenset({"mark", "text", "ambiguous"})
+"""The topics of notices which mean that values may be misread, or compare wrongly."""
 _OF_SORT: Final = {"number": "a number", "boolean": "true or false", "date": "a date of this format", "JSON": "JSON"}
 
 

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Callable
 from hashlib import blake2b
 from typing import Any, Final
 
-from kvql.result import Notice, Result, ResultColumn
+from kvql.result import Result, ResultColumn, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.records import PUBLIC
@@ -121,5 +121,5 @@ async def _namespaces(transaction: Transaction, call: Call) -> Result:
                 rows.append((name, record.owner, await transaction.count(name, call.work.turn)))
             except DamagedLayer as e:
                 rows.append((name, record.owner, call.engine.size(record.storage_of(name))[0]))
-                notices.append(Notice(f"the count of namespace {name} is an estimate: {e}"))
+                notices.append(WarningNotice(f"the count of namespace {name} is an estimate: {e}"))
     return Result(NAMESPACES, rows, len(rows), notices=notices + await dropped.listed(transaction, call))

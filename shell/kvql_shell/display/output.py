@@ -54,6 +54,8 @@ class Output:
     terminal: Output | None = None
     """Gets the messages if ``out`` is a file that the command ``\\o`` has opened."""
     has_told_formulas: bool = False
+    doubt: str | None = None
+    """The first notice which meant that an answer may be wrong, since ``--strict`` has last looked."""
     declared_types: bool = False
     """Whether the formats for programs show dates as those for people do."""
 
@@ -144,7 +146,7 @@ class Output:
         if self.shows_messages and (counts := changes(statement, result)):
             self.tell(counts)
         for notice in (*result.notices, *documents.notices):
-            self.notice(notice)
+            self.notice(notice, statement)
         self.tell_formulas()
 
     def tell_formulas(self) -> None:
@@ -195,7 +197,11 @@ class Output:
         if self.shows_messages:
             (self.terminal or self).out.write(text + "\n")
 
-    def notice(self, notice: Notice) -> None:
+    def notice(self, notice: Notice, statement: ast.Statement | None = None) -> None:
+        from kvql.client.doubts import doubts
+
+        if self.doubt is None and any(doubts([notice], statement)):
+            self.doubt = notice.message
         hint = [f"HINT: {notice.hint}"] if notice.hint else []
         self.info(errors.join_lines(f"NOTICE: {notice.message}", *hint), screen.YELLOW)
 

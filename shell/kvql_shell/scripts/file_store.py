@@ -15,7 +15,7 @@ from kvql.codec import encode_values
 from kvql.errors import Error
 from kvql.files.pages import ROWS_MAX
 from kvql.names import counted, is_metadata
-from kvql.result import Notice, Result
+from kvql.result import Notice, Result, WarningNotice
 from kvql.transport import OnCommit
 from kvql.transport.local import LocalSession, LocalStore
 from kvql.v1 import kvql_pb2 as pb
@@ -64,7 +64,9 @@ class FileStore:
                 before += len(piece)
             if refused:
                 (row, error), count = refused[0], counted(len(refused), "row")
-                self.rejections.append(Notice(f"the store has rejected {count}, such as row {row}: {error.message}"))
+                self.rejections.append(
+                    WarningNotice(f"the store has rejected {count}, such as row {row}: {error.message}")
+                )
             self.rows = None
         finally:
             session.close()

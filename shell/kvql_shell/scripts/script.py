@@ -70,6 +70,7 @@ class Runner(runner.Runner):
         waiting: AbstractContextManager[Any] | None = None,
         undo: Undo | None = None,
         folders: Sequence[str] = (),
+        is_strict: bool = False,
     ) -> None:
         super().__init__(client, {} if parameters is None else parameters, carry_on=carry_on)
         self.output = output
@@ -83,6 +84,8 @@ class Runner(runner.Runner):
         """The statement that undoes the last change at the prompt."""
         self.folders = folders
         """The folders whose files a script may read, besides its own."""
+        self.is_strict = is_strict
+        """Whether a statement fails if a notice means that its answer may be wrong."""
 
     def show_waiting(self) -> None:
         """Show the progress of long statements outside the prompt, if somebody watches."""
@@ -146,6 +149,7 @@ class Runner(runner.Runner):
 
     def carry_out(self, statement: ast.Statement, source: str) -> Result | None:
         """At the prompt, ask before a large change, and print advice after it."""
+        self._fail_in_doubt("the statement was not run")  # its files are open, and their notices printed
         if self.ask is None or self.text.name is not None:
             return super().carry_out(statement, source)
         from kvql.files.host import Host
@@ -169,10 +173,25 @@ class Runner(runner.Runner):
             self.interrupt.check()
             return super().result(statement, source)
 
+    def query(self, select: ast.Statement, source: str | None) -> Result:
+        result = self.result(select, source)
+        result.rows = list(result.rows)
+        for notice in result.notices:
+            self.output.notice(notice, select)
+        self._fail_in_doubt("the variable was not set")
+        return result
+
+    def _fail_in_doubt(self, outcome: str = "the statement has run") -> None:
+        if self.is_strict and (doubt := self.output.doubt) is not None:
+            self.output.doubt = None
+            raise errors.error(errors.WARNING, f"--strict does not accept this notice: {doubt}", hint=outcome)
+
     def flight(self) -> Flight:
         # send many PUTs as one request only if no message is printed for each of them
-        columnar = not self.carry_on and not self.output.shows_messages
-        return Flight(self.text, self.interrupt, self.output.refusal, carry_on=self.carry_on, columnar=columnar)
+        columnar = not (self.carry_on or self.is_strict or self.output.shows_messages)
+        flight = Flight(self.text, self.interrupt, self.refusal, carry_on=self.carry_on, columnar=columnar)
+        flight.awaits_notices = self.is_strict
+        return flight
 
     def results(self, flight: Flight) -> Iterator[tuple[int, Result | Error]]:
         results = super().results(flight)
@@ -198,7 +217,9 @@ class Runner(runner.Runner):
     def transfer(self, statement: ast.Statement, source: str) -> Result:
         from kvql_shell.scripts import transfer
 
-        return transfer.run(self, statement, source)
+        result = transfer.run(self, statement, source)
+        self._fail_in_doubt()
+        return result
 
     def source(self, statement: ast.SourceFile, run: Callable[[Text], None]) -> str:
         position, before = self.progress.position, self.client.namespace
@@ -239,6 +260,7 @@ class Runner(runner.Runner):
             self.progress.clear()
             outside = self.client.transaction_state == "none"
             self.output.result(statement, result, self._watched, may_stop=outside)
+            self._fail_in_doubt()
 
     def _watched(self, rows: Iterable[Any]) -> Iterator[Any]:
         """Yield the rows of a result until Ctrl-C. Show the progress while they are written to a file."""
@@ -254,7 +276,11 @@ class Runner(runner.Runner):
         error.hint = self._hint(error, source)
         if text.name is None and outcome.mistake is None and error.span is not None:
             outcome.mistake = start + error.span.start
-        self.output.error(error, text.name, text.positions.at(start) if text.name is not None else None)
+        self.output.doubt = None
+        self.show(error, text.name, text.positions.at(start) if text.name is not None else None)
+
+    def show(self, error: Error, where: str | None, first: Position | None) -> None:
+        self.output.error(error, where, first)
 
     def _hint(self, error: Error, source: str) -> str | None:
         """Return the hint of an error, in the terms of the command line or the prompt."""

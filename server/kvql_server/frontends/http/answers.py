@@ -18,7 +18,7 @@ from starlette.types import Send
 from kvql import errors
 from kvql.errors import Error
 from kvql.files.writers import delimited
-from kvql.result import Result, ResultColumn
+from kvql.result import Notice, Result, ResultColumn
 from kvql.values import as_json
 from kvql.values.dates import as_texts
 from kvql_server.executor import Pages, Work
@@ -162,7 +162,7 @@ class Results(Answer):
         if self._tells_changes and result.changes:
             end["changes"] = [one._asdict() for one in result.changes]
         if result.notices:
-            end["notices"] = [{k: v for k, v in one._asdict().items() if v} for one in result.notices]
+            end["notices"] = list(map(_notice, result.notices))
         if self._caller.in_transaction:
             end["transaction"] = "open"
         if result.namespace:
@@ -280,3 +280,8 @@ class EventStream(Answer):
     async def fail(self, error: Error) -> None:
         self._parts.append(f"event: failed\ndata: {dumps(described(error))}\n\n")
         await self._flush(more=False)
+
+
+def _notice(notice: Notice) -> dict[str, str]:
+    members = {name: text for name, text in notice._asdict().items() if text}
+    return members | {"severity": notice.severity} if notice.severity == "WARNING" else members

@@ -269,7 +269,10 @@ class Session(LaneSession):
                 self.close_portal(name)
 
     def tell(self, notice: Notice) -> None:
-        severity = "NOTICE" if notice.sqlstate[:2] in ("00", "42") else "WARNING"
+        # PostgreSQL also warns about statements of transactions that have no effect (class 25)
+        severity = "WARNING" if notice.sqlstate.startswith("25") else notice.severity
+        if severity == "WARNING" and notice.sqlstate == "00000":
+            notice = notice._replace(sqlstate=errors.WARNING)
         level = self.settings.values["client_min_messages"]
         if level != "error" and (level != "warning" or severity == "WARNING"):
             self.connection.out += wire.notice(notice, severity)

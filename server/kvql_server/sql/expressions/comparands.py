@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.result import Notice
+from kvql.result import WarningNotice
 from kvql.values import Json, Type
 from kvql.values.json_text import JSON_NULL
 from kvql_server.sql.expressions.constants import Known
@@ -330,6 +330,6 @@ def _kinds(item: Item) -> str:
 
 def note(builder: Builder, message: str, hint: str) -> None:
     """Add a notice that does not depend on the rows."""
-    notice = Notice(message, hint)
+    notice = WarningNotice(message, hint)
     if len(builder.notes) < _NOTES_MAX and notice not in builder.notes:
         builder.notes.append(notice)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final, TypeAlias
 
 from kvql.names import ABSENT_FIELD, RESERVED, nearest, short
-from kvql.result import Notice
+from kvql.result import Notice, WarningNotice
 from kvql.values import Type
 from kvql.values.texts import shorten
 from kvql_server.engines.base import Page
@@ -73,7 +73,7 @@ def notices(builder: Builder) -> list[Notice]:
     for kind, count in sorted(builder.skipped.types.items()):
         rows = "1 row" if count == 1 else f"{count:,} rows"
         hint = _NO_TIME if builder.reads_times and kind is Type.TEXT else builder.unquoted.get(kind)
-        out.append(Notice(f"{rows} skipped: {name} is {kind.name}", hint))
+        out.append(WarningNotice(f"{rows} skipped: {name} is {kind.name}", hint))
     if builder.searched and builder.skipped.types.keys() - {Type.TEXT}:
         out[-1] = out[-1]._replace(hint=f"to search every type as text, write {builder.searched}")
     declared = {(field.name,) for field in builder.scope.fields}
@@ -100,4 +100,6 @@ def absent(path: FieldPath, scope: Scope) -> Notice:
         hints.append(f"if it belongs to another source, write {other}")
     elif path.may_be_text and not (near and near.startswith("key.")):
         hints.append(f"text needs single quotes: {shorten(dotted)}")
-    return Notice(ABSENT_FIELD + short(shown(path.steps)), " ".join(hints) or None)
+    # documents often lack a field; whether the metadata was meant depends on the text (``kvql.client.doubts``)
+    kind = WarningNotice if hints and not (near and near.startswith("key.")) else Notice
+    return kind(ABSENT_FIELD + short(shown(path.steps)), " ".join(hints) or None)

@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Any, NamedTuple
 
 from kvql import errors
-from kvql.result import Notice
+from kvql.result import Notice, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, type_of
 from kvql_server.sql.expressions.library.arrays import items_of
@@ -147,7 +147,7 @@ class Members:
                 if type(ends[1]) not in (str, datetime):
                     if self._notice is None:
                         message = f"keys are TEXT, but the subquery after IN returns {type_of(ends[1]).name}"
-                        self._notice = Notice(message, "cast its values: key IN (SELECT id::text …)")
+                        self._notice = WarningNotice(message, "cast its values: key IN (SELECT id::text …)")
                     notices += [self._notice] * (self._notice not in notices)
                     return None
         return found

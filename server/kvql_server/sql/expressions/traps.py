@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
-from kvql.result import Notice
+from kvql.result import WarningNotice
 from kvql.values import Type
 from kvql_server.sql.expressions.comparands import note
 from kvql_server.sql.expressions.items import Item
@@ -30,15 +30,15 @@ _BEYOND: Final = {
     "punct": _SIGNS,
 }
 """For each class of a regular expression, the characters that it has in PostgreSQL, but not in RE2."""
-_ASCII: Final = Notice(
+_ASCII: Final = WarningNotice(
     "classes such as \\w and [:alpha:] match only ASCII, but a text has other characters",
     "write \\pL for any letter, [\\pL\\pN_] for \\w, and \\pZ for any space",
 )
-_ZONE: Final = Notice(
+_ZONE: Final = WarningNotice(
     "AT TIME ZONE reads a time without a zone as UTC, and gives the time on the clocks of the zone",
     "for a local time, write its offset: '2026-07-01 12:00+02'; if UTC is meant, cast it with ::timestamptz",
 )
-_BLANK: Final = Notice(
+_BLANK: Final = WarningNotice(
     "the default '{}' is stored as an object, but other pairs have arrays", "for an array, write '[]'"
 )
 _WITHOUT_ZONE: Final = re.compile(r"[0-9-]{10}[T ][0-9:.]+")

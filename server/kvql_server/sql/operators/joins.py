@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, cast
 from kvql import errors
 from kvql.errors import Error
 from kvql.names import counted
-from kvql.result import Notice
+from kvql.result import Notice, WarningNotice
 from kvql.values import Type, type_of
 from kvql.values.limits import KEY_BYTES_MAX
 from kvql_server.catalog.records import Index
@@ -492,7 +492,9 @@ class KeyJoin(Join):
         hint = f"keys are TEXT; write CAST({shown} AS TEXT) = {self._source}.key"
         notes[:] = [notice for notice in notes if notice not in self._notices]
         self._notices = [
-            Notice(f"{counted(rows, 'row')} found no pair of {self.scan.table.namespace}: {shown} is {kind.name}", hint)
+            WarningNotice(
+                f"{counted(rows, 'row')} found no pair of {self.scan.table.namespace}: {shown} is {kind.name}", hint
+            )
             for kind, rows in sorted(self._others.items())
         ]
         notes += self._notices

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from kvql import errors
 from kvql.errors import Error
 from kvql.names import CLOCKS, exact, short
-from kvql.result import Notice
+from kvql.result import WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import INTEGER_MAX
 from kvql_server.request import expiry
@@ -332,7 +332,7 @@ class ClauseBinder:
                 continue
             written = f"value.{name}" if found.path and len(self._names.members) == 1 else f"{owner.name}.{name}"
             hint = f"for the field, write {written}; to avoid this notice, choose another name after AS"
-            notice = Notice(f"{name} in {clause} means the result column, not the field of that name", hint)
+            notice = WarningNotice(f"{name} in {clause} means the result column, not the field of that name", hint)
             if not owner.has_documents or any(one.identity == field.identity for one in walk([alias], bool)):
                 note(context.builder, notice.message, hint)
             elif isinstance(owner, Pairs):

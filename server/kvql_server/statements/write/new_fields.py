@@ -12,7 +12,7 @@ from itertools import islice
 from typing import Any, Final
 
 from kvql.names import is_slip, short
-from kvql.result import Notice
+from kvql.result import Notice, WarningNotice
 from kvql_server.sql.expressions.fields import MISSING, reach, shown
 from kvql_server.statements.write.targets import Path, Target
 
@@ -59,7 +59,9 @@ class NewFields:
 
     def notices(self) -> list[Notice]:
         return [
-            Notice(f"field {short(shown(path))} is new: no updated pair had it", f"did you mean {short(shown(near))}?")
+            WarningNotice(
+                f"field {short(shown(path))} is new: no updated pair had it", f"did you mean {short(shown(near))}?"
+            )
             for path in self.missing
             if (near := self._near.get(path)) is not None
         ]

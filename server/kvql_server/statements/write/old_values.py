@@ -11,7 +11,7 @@ from decimal import Decimal
 from typing import Final
 
 from kvql.errors import Error
-from kvql.result import Notice
+from kvql.result import Notice, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Value, literal, sum_in, type_of
 from kvql_server.catalog.records import Field
@@ -61,7 +61,7 @@ async def fill_in(
             notices += expressions.notices(builder)
             old = None if entry is None else entry.value
             if old is None and new is None:
-                notices.append(Notice(f"key {key} had no value, so the result is NULL", _FROM_NOTHING))
+                notices.append(WarningNotice(f"key {key} had no value, so the result is NULL", _FROM_NOTHING))
             if builder.paths:
                 notices += _lost_fields(namespace, key, value, old, new)
         steps += count_steps(value)
@@ -75,7 +75,7 @@ def _became_text(key: str, new: Value, entry: Entry | None) -> list[Notice]:
     if found is None or entry is None or type(entry.value) not in _NUMBERS:
         return []
     return [
-        Notice(
+        WarningNotice(
             f"the value of key {key} was {type_of(entry.value).name} and is now the text {literal(new)}",
             f"to compute, use parentheses: (value {found[1]} {found[2]})",
         )
@@ -94,7 +94,7 @@ def _lost_fields(namespace: str, key: str, expression: pb.Expression, old: Value
     ]
     change = f"SET {fields[0]} = {sql.text(expression)}" if fields else "SET field = …"
     return [
-        Notice(
+        WarningNotice(
             f"the value of key {key} was JSON and is now {type_of(new).name}",
             f"to change one field: UPDATE {namespace} {change} WHERE key = {literal(key)}",
         )

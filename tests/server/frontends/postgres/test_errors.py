@@ -62,3 +62,15 @@ def test_the_fields_of_a_broken_constraint(child, statement, fields):
     with pytest.raises(psycopg.IntegrityError) as raised:
         child.execute(statement)
     assert {name: getattr(raised.value.diag, name) for name in fields} == fields
+
+
+def test_a_notice_has_its_severity(con):
+    told = []
+    con.add_notice_handler(lambda notice: told.append((notice.severity, notice.sqlstate)))
+    con.execute("CREATE NAMESPACE mixed")
+    con.execute("""INSERT INTO mixed VALUES ('a', {"total": 1}), ('b', {"total": "many"})""")
+    told.clear()
+    for statement in ("DROP TABLE IF EXISTS nothing", "COMMIT", "SELECT key FROM mixed WHERE total > 0"):
+        con.execute(statement)
+    con.execute("DROP NAMESPACE mixed")
+    assert told[:3] == [("NOTICE", "00000"), ("WARNING", "25P01"), ("WARNING", "01000")]

@@ -17,7 +17,7 @@ from redis.exceptions import ResponseError
 from kvql import errors
 from kvql.errors import Error
 from kvql.names import short
-from kvql.result import Notice
+from kvql.result import Notice, WarningNotice
 from kvql_server.engines.foreign import EXPIRES_AT, SIZE, VALUE, ForeignEntry, entry_type
 from kvql_server.engines.foreign.redis import large_values, originals
 from kvql_server.engines.foreign.redis.large_values import ITEM_BYTES, READS, Measured, Unreadable
@@ -224,7 +224,7 @@ class Reader:
             if notes is not None:
                 pairs = "1 pair" if count == 1 else f"{count:,} pairs"
                 keys = ", ".join(self._first[what, why]) + (" and others" if count > _SHOWN else "")
-                notes.append(Notice(f"{pairs} {what} ({keys}): {why}"))
+                notes.append(WarningNotice(f"{pairs} {what} ({keys}): {why}"))
             elif what == "skipped":
                 raise errors.error(
                     errors.NOT_SUPPORTED, why, hint="SHOW KEYS lists the key, and DELETE FROM can delete it"

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.result import Notice
+from kvql.result import Notice, WarningNotice
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import display, type_of
 from kvql.values.texts import shorten
@@ -189,14 +189,14 @@ _WORDS: Final = {str: "the text", int: "the number", bool: "the truth value"}
 def _of_types(name: str, value: Any, constant: Any) -> Notice:
     own, other = _CLASSES[type(constant)], _CLASSES[type(value)]
     kind = "TEXT" if own is str else type_of(constant).name
-    return Notice(
+    return WarningNotice(
         f"{name} can be {_WORDS[other]} {_shown(value)}, which is not equal to {_WORDS[own]} {_shown(constant)}",
         f"for {_WORDS[other]}, write {_shown(value)}; for {_WORDS[own]}, write {_shown(constant)}::{kind.lower()}",
     )
 
 
 def _of_times(name: str, value: str, constant: str) -> Notice:
-    return Notice(
+    return WarningNotice(
         f"{name} is compared as a text, and {_shown(value)} would have another result as a time",
         f"to compare times, write TIMESTAMP {_shown(constant)}; to compare texts, write {_shown(constant)}::text",
     )

@@ -1,7 +1,7 @@
-"""Warn if a statement reads a field such as ``version`` that no row has, because it probably means ``key.version``.
+"""Emit the notices which mean that an answer may be wrong as Python warnings, because programs rarely read notices.
 
-In the first release these names were the metadata of a pair. Programs rarely read notices, so they would get NULL
-without noticing. The warning is derived from the server's notice, so that it also works with older servers.
+Most have the severity WARNING. One depends on how the statement is written: a field such as ``version`` that no row has
+probably means ``key.version``, because in the first release these names were the metadata of a pair.
 """
 
 from __future__ import annotations
@@ -13,20 +13,28 @@ from types import FrameType
 
 import kvql
 from kvql import ast
-from kvql.errors import MetadataWarning
+from kvql.errors import MetadataWarning, ResultWarning
 from kvql.names import ABSENT_FIELD, RESERVED, VALUE, exact, metadata_meant
 from kvql.node import Node
 from kvql.result import Notice
 
 
-def warn(notices: Sequence[Notice], statement: str | ast.Statement) -> None:
-    """Emit a ``MetadataWarning`` for each such field in the notices of ``statement``, at the line of the caller."""
+def doubts(notices: Sequence[Notice], statement: str | ast.Statement | None) -> Iterator[ResultWarning]:
+    """Yield a warning for each notice of ``statement`` which means that its answer may be wrong."""
     for notice in notices:
         name = notice.message.removeprefix(ABSENT_FIELD)
         meant = metadata_meant(notice.message, notice.hint)
-        if meant is not None and _is_bare(name, statement):
-            message = f"{notice.message}: write {meant} for the metadata of the pair, or {VALUE}.{name} for the field"
-            warnings.warn(message, MetadataWarning, _caller_level())
+        if notice.severity == "WARNING":
+            yield ResultWarning(notice.message + (f"\nHINT: {notice.hint}" if notice.hint else ""))
+        elif meant is not None and statement is not None and _is_bare(name, statement):
+            advice = f"write {meant} for the metadata of the pair, or {VALUE}.{name} for the field"
+            yield MetadataWarning(f"{notice.message}: {advice}")
+
+
+def warn(notices: Sequence[Notice], statement: str | ast.Statement | None) -> None:
+    """Emit these warnings at the line of the caller."""
+    for warning in doubts(notices, statement):
+        warnings.warn(warning, stacklevel=_caller_level())
 
 
 def _is_bare(name: str, statement: str | ast.Statement) -> bool:
