@@ -84,6 +84,26 @@ def _statement_tokens(text: str) -> tuple[Token, ...]:
     return tuple(out)
 
 
+def words_of(statement: str, *, postgres: bool = False) -> list[Token]:
+    """Split a correct statement into words, signs and comments. A JSON value is one word of the kind ``json``."""
+    out: list[Token] = []
+    at = 0
+    for token in trace(statement, 0, None, postgres).tokens:
+        _gap(statement, at, token.start, out)
+        if _is_json(token):
+            out.append(Token("json", token.start, token.end))
+        elif token.term in KEYWORDS and _KINDS.get(NAMES[token.term]) == "constant":
+            out.append(Token("keyword", token.start, token.end))
+        else:
+            _token(statement, token, out)
+        at = token.end
+    return out
+
+
+def _is_json(token: Seen) -> bool:
+    return NAMES[token.term] in ("LBRACE", "LSQB") and token.end - token.start > 1
+
+
 def _gap(text: str, start: int, end: int, out: list[Token]) -> None:
     """Add the comments and semicolons between two words of a text to ``out``, the list of coloured pieces."""
     for m in _GAP.finditer(text, start, end):
@@ -93,7 +113,7 @@ def _gap(text: str, start: int, end: int, out: list[Token]) -> None:
 
 def _token(text: str, token: Seen, out: list[Token]) -> None:
     name = NAMES[token.term]
-    if name in ("LBRACE", "LSQB") and token.end - token.start > 1:
+    if _is_json(token):
         _json(text, token.start, token.end, out)
         return
     kind = _KINDS.get(name) or ("keyword" if token.term in KEYWORDS else "punctuation")

@@ -19,7 +19,7 @@ from kvql_shell.render import Format
 
 SUBCOMMANDS: Final = {
     "run": "run the statements of a file",
-    "check": "report syntax errors and unknown functions without running anything",
+    "check": "report the statements of files that can never run",
     "fmt": "print files in the standard format",
     "ping": "test the connection and the login",
     "copy": "copy a namespace or all of them, also from Redis",
@@ -51,6 +51,13 @@ Statements run in order, and each one commits. The first error ends the script,
 also a syntax error. The statements before it stay in effect, and the last line
 shows how many there were."""
 
+_CHECK: Final = """\
+Report the statements that can never run, and exit with 4 if there are any. No
+store is changed. A folder means all files below it that end in .kvql or .sql."""
+
+_FMT: Final = """\
+Print the files in the standard format. Only white space and the letter case of
+keywords change. A folder means all files below it that end in .kvql or .sql."""
 
 _COPY: Final = """\
 Copy the pairs and the definition of a namespace from SOURCE to TARGET, and
@@ -266,13 +273,15 @@ def _run() -> _Parser:
 
 
 def _check() -> _Parser:
-    parser = _Parser("kvql check", "Report syntax errors and unknown functions in the files, without running anything.")
+    parser = _Parser("kvql check", _CHECK)
     parser.add_argument("files", nargs="+", metavar="FILE")
+    parser.add_argument("--store", dest="target", metavar="TARGET", help="also check names against this store")
+    _connection(parser)
     return parser
 
 
 def _fmt() -> _Parser:
-    parser = _Parser("kvql fmt", "Print the files in the standard format: one statement a line, with comments.")
+    parser = _Parser("kvql fmt", _FMT)
     parser.add_argument("files", nargs="+", metavar="FILE")
     parser.add_argument("-w", "--write", action="store_true", help="change the files instead of printing them")
     parser.add_argument(

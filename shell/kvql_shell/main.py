@@ -251,14 +251,28 @@ def _check(options: Arguments) -> int:
     from kvql_shell.subcommands import tools
 
     output = Output.standard(None)
-    return max([tools.check(file, output) for file in options.files])
+    files, access = tools.scripts_in(options.files), _named_store(options, output)
+    return tools.check(files, output, None if access is None else tools.schema_of(access))
+
+
+def _named_store(options: Arguments, output: Output) -> Access | None:
+    """Return the access to the store of ``--store``, which is only read. No default target takes its place."""
+    if options.target is None:
+        if options.for_server:
+            raise Misuse(f"a login needs --store ({', '.join(options.for_server)})")
+        return None
+    _check_named(options.target, "TARGET")
+    access = _access(options, config.load(os.environ), output)
+    access.target.check_exists()
+    return replace(access, read_only=access.target.parsed.kind == "folder")
 
 
 def _fmt(options: Arguments) -> int:
     from kvql_shell.subcommands import tools
 
     output = Output.standard(None)
-    return max([tools.fmt(file, output, write=options.write, only_check=options.only_check) for file in options.files])
+    files = tools.scripts_in(options.files)
+    return max([tools.fmt(file, output, write=options.write, only_check=options.only_check) for file in files])
 
 
 def _ping(options: Arguments) -> int:

@@ -8,8 +8,8 @@ import random
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from kvql_shell.subcommands import layout
-from kvql_shell.subcommands.tools import reformat
+from kvql_shell.formatting import layout
+from kvql_shell.formatting.script import reformat
 
 from kvql.errors import Error
 from kvql.parser import parse
@@ -98,7 +98,7 @@ def test_lines_keep_the_meaning(monkeypatch: pytest.MonkeyPatch) -> None:
         except Error:
             continue
         for statement in statements:
-            lines = layout.broken(unparse(statement) + ";")
+            lines = reformat(iter([unparse(statement)]))[1].removesuffix("\n")
             broken += "\n" in lines
             assert parse(lines) == (statement,), lines
             assert reformat(iter([lines]))[1] == lines + "\n"

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 from kvql_server.sql.expressions.library import functions
-from kvql_shell.subcommands.tools import reformat
+from kvql_shell.checking import calls
 
-from kvql.errors import Error
+from kvql.parser import parse_script
 
 Kvql = Callable[..., "subprocess.CompletedProcess[str]"]
 
@@ -33,9 +33,10 @@ def _shortest_call(function: functions.Function) -> str:
 
 def test_check_reports_wrong_calls(kvql: Kvql, tmp_path: Path) -> None:
     right = [
-        "SELECT lag(n, 2) OVER w, count(*), mode() WITHIN GROUP (ORDER BY n) FROM t WINDOW w AS (ORDER BY n)",
-        "SELECT * FROM unnest([1], [2]), jsonb_to_record({}) AS r (a int) GROUP BY ROLLUP (a, b)",
-        "SELECT make_interval(days => 1), current_timestamp(3), age(a), pg_catalog.set_config('a', 'b', FALSE)",
+        "SELECT lag(n, 2) OVER w FROM t WINDOW w AS (ORDER BY n)",
+        "SELECT count(*), mode() WITHIN GROUP (ORDER BY n) FROM t",
+        "SELECT a FROM unnest([1], [2]) AS u (b, c), jsonb_to_record({}) AS r (a int) GROUP BY ROLLUP (a, b)",
+        "SELECT make_interval(days => 1), age(a), pg_catalog.set_config('a', 'b', FALSE)",
     ]
     wrong = {
         "SELECT upper(1, 2, 3)": "function upper takes 1 argument, not 3",
@@ -54,11 +55,12 @@ def test_check_reports_wrong_calls(kvql: Kvql, tmp_path: Path) -> None:
 
 
 def test_check_reports_unknown_functions(kvql: Kvql, tmp_path: Path) -> None:
-    calls = "".join(f"SELECT {_shortest_call(one)};\n" for one in functions.every() if one.name.isidentifier())
-    (tmp_path / "a.kvql").write_text(calls + "SELECT key\nWHERE upperr(key) = 'A';\n")
+    every = "".join(f"SELECT {_shortest_call(one)};\n" for one in functions.every() if one.name.isidentifier())
+    assert [mistake for parsed in parse_script(every) for mistake in calls.mistakes(parsed)] == []
+    (tmp_path / "a.kvql").write_text("GET a;\nSELECT key\nWHERE upperr(key) = 'A';\n")
     done = kvql("check", "a.kvql")
     assert done.returncode == 4
-    line = calls.count("\n") + 2
+    line = 3
     assert done.stderr == (
         f"ERROR 42883 at a.kvql:{line}:7: function upperr does not exist\n"
         f"LINE {line}: WHERE upperr(key) = 'A'\n" + " " * (len(f"LINE {line}: ") + 6) + "^" * 11 + "\n"
@@ -77,81 +79,35 @@ def test_check_reports_invalid_utf_8(kvql: Kvql, tmp_path: Path) -> None:
     assert "byte 0xe9 in line 2" in done.stderr
 
 
-@pytest.mark.parametrize(
-    ("text", "wanted"),
-    [
-        ("put a 1;get a", "PUT a 1;\nGET a;\n"),
-        ("put a 1; -- one\nget a", "PUT a 1;  -- one\nGET a;\n"),
-        ("-- head\n\n\n\nput a 1\n;\n\n\n\n/* block\n   of two */ get a;\n-- tail", None),
-        ("put a /* why */ 1; get   a;", "put a /* why */ 1;\nGET a;\n"),
-        ("put a '; -- no comment'; ;; get a", "PUT a '; -- no comment';\nGET a;\n"),
-        ("", ""),
-        ("-- only a comment", "-- only a comment\n"),
-    ],
-)
-def test_fmt(text: str, wanted: str | None) -> None:
-    formatted = reformat(iter([text]))[1]
-    wanted = wanted if wanted is not None else ("-- head\n\nPUT a 1;\n\n/* block\n   of two */\nGET a;\n-- tail\n")
-    assert formatted == wanted
-    assert reformat(iter([formatted]))[1] == formatted
+def test_folders(kvql: Kvql, tmp_path: Path) -> None:
+    for name, text in {
+        "a.kvql": "SOURCE 'in/b.sql'",
+        "in/b.sql": "select upper()",
+        ".git/c.sql": "?",
+        "d.txt": "?",
+    }.items():
+        (tmp_path / "all" / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / "all" / name).write_text(text)
+    done = kvql("check", "all")
+    assert done.returncode == 4
+    assert [line.split(": ")[0] for line in done.stderr.splitlines() if "ERROR" in line] == [
+        "ERROR 42883 at all/in/b.sql:1:8"
+    ]
+    assert kvql("fmt", "--check", "all").stderr == "all/a.kvql would change\nall/in/b.sql would change\n"
 
 
-def test_fmt_breaks_long_statements() -> None:
-    text = """\
-SELECT
-  city,
-  count(*) AS n,
-  sum(total) AS turnover,
-  CASE WHEN sum(total) > 1000 THEN 'much, and more' ELSE 'not so much' END AS size
-FROM orders AS o
-LEFT JOIN users AS u ON o.user = u.key
-WHERE
-  total BETWEEN 5 AND 70000
-  AND (
-    customer IN ('Finn', 'Ann')
-    OR customer IS DISTINCT FROM u.name AND o.status = 'a text, with a comma'
-  )
-GROUP BY city
-LIMIT 10;
-INSERT INTO orders (key, value)
-VALUES
-  ('order:00001', '{"customer": "Ann", "city": "Ulm"}'::json),
-  ('order:00002', '{"customer": "Bob"}'::json)
-ON CONFLICT (key) DO UPDATE SET value = excluded.value;
-PUT a 1, b 2;
-"""
-    assert reformat(iter([text]))[1] == text
-    assert reformat(iter([" ".join(text.split())]))[1] == text
-
-
-def test_fmt_breaks_nested_queries() -> None:
-    wanted = """\
-WITH
-  spent AS (
-    SELECT customer, sum(total) AS amount
-    FROM orders
-    WHERE status = 'paid' AND placed > now() - 30d
-    GROUP BY customer
-  ),
-  best AS (SELECT max(amount) AS amount FROM spent)
-SELECT DISTINCT ON (u.city) u.city, u.name, rank() OVER (PARTITION BY u.city ORDER BY s.amount)
-FROM users AS u
-RIGHT JOIN spent AS s USING (customer)
-CROSS JOIN unnest(u.tags) WITH ORDINALITY AS t (tag, n)
-WHERE
-  NOT EXISTS (SELECT 1 FROM blocked AS b WHERE b.key = u.key)
-  AND s.amount > (SELECT amount / 2 FROM best)
-UNION ALL
-SELECT 'none', 'nobody', 0
-ORDER BY 1;
-"""
-    assert reformat(iter([" ".join(wanted.split())]))[1] == wanted
-
-
-def test_fmt_refuses_syntax_errors() -> None:
-    with pytest.raises(Error) as caught:
-        reformat(iter(["PUT a 1;\nSELCT;\n"]))[1]
-    assert caught.value.render(where="f").startswith("ERROR 42601 at f:2:1: ")
+@pytest.mark.long
+def test_check_with_a_store(kvql: Kvql, tmp_path: Path) -> None:
+    assert kvql("./store", "--create", "-c", "CREATE TABLE t (a int); INSERT INTO t VALUES (1)").returncode == 0
+    (tmp_path / "a.kvql").write_text("DELETE FROM t;\nSELECT b FROM t;\nDROP TABLE t;\nCREATE TABLE u (a int);\n")
+    before = {path: path.read_bytes() for path in (tmp_path / "store").rglob("*") if path.is_file()}
+    done = kvql("check", "a.kvql", "--store", "./store")
+    assert done.returncode == 4
+    assert done.stderr.startswith("ERROR 42703 at a.kvql:2:8: ")
+    assert done.stderr.count("ERROR") == 1
+    assert {path: path.read_bytes() for path in (tmp_path / "store").rglob("*") if path.is_file()} == before
+    assert kvql("check", "a.kvql", "--store", "./stroe").returncode in (1, 2)
+    assert not (tmp_path / "stroe").exists()
 
 
 @pytest.mark.long

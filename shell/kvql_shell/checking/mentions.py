@@ -1,0 +1,78 @@
+"""Find the tables, views and namespaces that a statement names."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from kvql import ast
+from kvql.node import Node, found
+
+_FIELDS: Final[dict[type[Node], tuple[str, ...]]] = {
+    ast.Constraint: ("parent",),
+    ast.FieldDef: ("like",),
+    ast.SequenceOptions: ("table",),
+    ast.Truncate: ("namespace", "others"),
+}
+"""The fields with names of tables. Other nodes have them in ``namespace``."""
+_OF_SEQUENCES: Final = frozenset({"nextval", "currval", "setval", "pg_get_serial_sequence"})
+
+
+def defined(statement: ast.Statement) -> list[ast.Name]:
+    """Return the names of the tables and views that a definition creates, changes or drops."""
+    match statement:
+        case ast.CreateNamespace() | ast.AlterNamespace() | ast.DropNamespace() | ast.CreateIndex() | ast.DropIndex():
+            return [statement.namespace]
+        case ast.CreateView() | ast.CommentOn() if not _is_about_other_object(statement):
+            return [statement.name]
+        case ast.Alter() if not _is_about_other_object(statement):
+            renamed = [
+                one.new_name for one in statement.actions if one.new_name and one.action == "RENAME" and not one.name
+            ]
+            return [statement.name, *renamed]
+        case ast.Drop() if not _is_about_other_object(statement):
+            return list(statement.names)
+    return []
+
+
+def new_name(statement: ast.Statement) -> ast.Name | None:
+    """Return the name that a definition gives to a table or a view."""
+    names = defined(statement)
+    if isinstance(statement, ast.CreateNamespace | ast.CreateView):
+        return names[0]
+    return names[1] if isinstance(statement, ast.Alter) and len(names) > 1 else None
+
+
+def tables(statement: ast.Statement, nodes: list[Node]) -> list[ast.Name]:
+    """Return the names of all tables and views of a statement with these nodes, but not the names of its WITH."""
+    names = defined(statement)
+    for node in nodes:
+        for field in _FIELDS.get(type(node), ("namespace",)):
+            value = getattr(node, field, None)
+            names += value if isinstance(value, tuple) else [value]
+    queries = {name.text.lower() for node in nodes if isinstance(node, ast.With) for name in _hiding_names(node)}
+    return [name for name in names if isinstance(name, ast.Name) and name.text.lower() not in queries]
+
+
+def _hiding_names(clause: ast.With) -> list[ast.Name]:
+    """Return the names of WITH, except those whose query reads a table of the same name."""
+    return [
+        query.name
+        for query in clause.queries
+        if clause.recursive or all(getattr(node, "namespace", None) != query.name for node in found(query, Node))
+    ]
+
+
+def has_other_objects(nodes: list[Node]) -> bool:
+    """Return whether the nodes of a statement name a sequence or an index, or a table inside a text."""
+    return any(
+        _is_about_other_object(node)
+        or (isinstance(node, ast.Call) and node.name in _OF_SEQUENCES)
+        or (isinstance(node, ast.TypeName) and node.name.lower() == "regclass")
+        for node in nodes
+    )
+
+
+def _is_about_other_object(node: Node) -> bool:
+    if isinstance(node, ast.Alter | ast.Drop | ast.CommentOn):
+        return node.kind in ("INDEX", "SEQUENCE")
+    return isinstance(node, ast.CreateSequence)

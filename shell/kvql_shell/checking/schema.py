@@ -1,0 +1,37 @@
+"""Read the definitions of a store, without changing it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from kvql import ast, errors
+from kvql.errors import Error
+from kvql.parser import parse
+
+if TYPE_CHECKING:
+    from kvql.client import Client
+
+
+class Schema(NamedTuple):
+    """The statements that create each table, view and namespace. They are empty if the user may not see them."""
+
+    tables: dict[str, tuple[ast.Statement, ...]]
+    sequences: list[str]
+    namespace: str
+    """The namespace that a script uses first."""
+
+
+def read(client: Client) -> Schema:
+    names = [row[0] for row in client.run(ast.ShowTables()).rows]
+    sequences = [name for (name,) in client.run("SELECT sequence_name FROM information_schema.sequences").rows]
+    return Schema({name: _definition(client, name) for name in names}, sequences, client.namespace)
+
+
+def _definition(client: Client, name: str) -> tuple[ast.Statement, ...]:
+    try:
+        rows = client.run(ast.ShowCreate(ast.Name(name))).rows
+        return parse("\n".join([text for (text,) in rows]))
+    except Error as e:
+        if not e.sqlstate.startswith(("42", errors.NOT_SUPPORTED, errors.NO_SUCH_NAMESPACE)):
+            raise
+        return ()

@@ -1,0 +1,95 @@
+"""Split a statement into words, each with its standard spelling, the space before it, and its comments."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from kvql.parser.assist import words_of
+
+_OPERANDS: Final = frozenset({"name", "key", "number", "text", "parameter", "constant", "type", "json"})
+_ENDS_OF_OPERANDS: Final = frozenset({")", "]", "END", "NULL", "TRUE", "FALSE"})
+_BEFORE_BRACKET: Final = frozenset(
+    {
+        "AND", "AS", "CHECK", "CONFLICT", "EXISTS", "FILTER", "FROM", "IN", "JOIN", "KEY", "NOT", "ON", "OR", "OVER",
+        "SELECT", "SET", "UNIQUE", "USING", "VALUES", "WHERE", "WITH",
+    }
+)  # fmt: skip
+"""The keywords that have a space before a bracket. Others can be written like a function, as ``CAST(`` is."""
+
+
+@dataclass(slots=True)
+class Word:
+    """A word or a sign. ``text`` includes the comments in ``/* */`` that follow it within its line."""
+
+    text: str
+    kind: str
+    sign: str = ""
+    """The word in upper case if it is a keyword, an operator or a punctuation mark."""
+    space: str = ""
+    """The white space before the word, unless it begins a line."""
+    began_line: bool = False
+    """Whether the word was written at the beginning of a line."""
+    above: tuple[str, ...] = ()
+    """The comments that have lines of their own before the word."""
+    remark: str = ""
+    """The comment that ends the line after the word."""
+    is_infix: bool = False
+
+
+def words(statement: str, *, postgres: bool, respell: bool) -> list[Word]:
+    """Return the words of a correct statement, and a last one for its ``;``.
+
+    Without ``respell``, keywords keep their letter case, and words that touch each other stay so.
+    """
+    found: list[Word] = []
+    above: list[str] = []
+    at = 0
+    for kind, start, end in words_of(statement, postgres=postgres):
+        text, gap = statement[start:end], statement[at:start]
+        at = end
+        if kind == "comment":
+            _add_comment(text.rstrip(), found[-1], above, begins_line="\n" in gap)
+            continue
+        sign = text.upper() if kind in ("keyword", "punctuation", "operator") else ""
+        word = Word(sign if sign and respell else text, kind, sign, " " if gap else "", "\n" in gap)
+        if found and respell:
+            word.is_infix = kind == "operator" and sign != "::" and _ends_operand(found[-1])
+            word.space = _space(found[-1], word)
+        if sign == ",":  # a comma that follows a comment moves before it
+            word.remark, found[-1].remark = found[-1].remark, ""
+        else:
+            word.above = tuple(above)
+            above.clear()
+        found.append(word)
+    return [*found, Word(";", "punctuation", ";")]
+
+
+def _add_comment(comment: str, before: Word, above: list[str], *, begins_line: bool) -> None:
+    if begins_line or above or before.remark:
+        above.append(comment)
+    elif comment.startswith("--") or "\n" in comment:
+        before.remark = comment
+    else:
+        before.text += f" {comment}"
+
+
+def _ends_operand(word: Word) -> bool:
+    return word.kind in _OPERANDS or word.sign in _ENDS_OF_OPERANDS
+
+
+def _space(before: Word, word: Word) -> str:
+    """Return the standard space between two words. Where there is no standard, keep that of the author."""
+    if word.sign in (",", ")", "]"):
+        return ""
+    if before.text.endswith("*/"):
+        return " "
+    if before.sign in ("(", "["):
+        return ""
+    if before.sign == "," or before.is_infix or word.is_infix:
+        return " "
+    if word.sign == "(" and (before.sign in _BEFORE_BRACKET or before.kind == "name"):
+        return " "
+    if word.kind == "keyword" and _ends_operand(before):
+        return " "
+    return word.space
