@@ -93,6 +93,7 @@ class Arguments:
     folders: list[str] = field(default_factory=list)
     limit: list[str] = field(default_factory=list)
     carry_on: bool = False
+    strict: bool = False
     ca: str | None = None
     plain_text: bool = False
     read_only: bool = False
@@ -204,6 +205,7 @@ def _scripts(parser: _Parser) -> None:
         metavar="FOLDER",
         help="let scripts read the files in FOLDER, too; may be repeated",
     )
+    add("--strict", action="store_true", help="fail at a notice that an answer may be wrong, such as for rejected rows")
 
 
 def _folder(name: str) -> str:

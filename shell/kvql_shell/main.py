@@ -113,7 +113,9 @@ def _shell(options: Arguments) -> int:
                     folders=options.folders,
                 )
             )
-        runner = script.Runner(session.client, output, parameters, options.carry_on, folders=options.folders)
+        runner = script.Runner(
+            session.client, output, parameters, options.carry_on, folders=options.folders, is_strict=options.strict
+        )
         runner.show_waiting()
         for opener in texts or [sources.standard_input()]:
             with opener as text:
@@ -235,7 +237,13 @@ def _run(options: Arguments) -> int:
             progress = Progress(sys.stderr, shown=watched, bytes_total=sources.size(file))
             session.client.on_commit(progress.changed if watched else None)
             runner = script.Runner(
-                session.client, output, parameters, options.carry_on, progress, folders=options.folders
+                session.client,
+                output,
+                parameters,
+                options.carry_on,
+                progress,
+                folders=options.folders,
+                is_strict=options.strict,
             )
             runner.show_waiting()
             outcome = runner.run(text, start)
