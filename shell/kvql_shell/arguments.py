@@ -21,6 +21,7 @@ SUBCOMMANDS: Final = {
     "run": "run the statements of a file",
     "check": "report the statements of files that can never run",
     "fmt": "print files in the standard format",
+    "migrate": "apply each numbered script of a folder once",
     "ping": "test the connection and the login",
     "copy": "copy a namespace or all of them, also from Redis",
     "ui": "open the console for a store or a file in the browser",
@@ -28,7 +29,7 @@ SUBCOMMANDS: Final = {
 _EPILOG: Final = "\n".join(
     [
         "subcommands (for a folder of the same name, write ./run):",
-        *(f"  kvql {name:<6} {what}" for name, what in SUBCOMMANDS.items()),
+        *(f"  kvql {name:<7} {what}" for name, what in SUBCOMMANDS.items()),
         "to reach a store from other machines, run: kvql-server start --data FOLDER",
         "",
     ]
@@ -67,6 +68,13 @@ namespace main.
 
 Pairs that cannot be copied exactly are written to a file, with the reason. Then
 the exit code is 3. --user and --password-file concern only TARGET."""
+
+_MIGRATE: Final = """\
+Apply the scripts of FOLDER that TARGET has not had yet, in the order of their
+numbers: 001_users.kvql, 002_orders.kvql, ...
+
+Each script runs in one transaction, which also records it in a table. If a
+recorded script has changed, nothing runs."""
 
 _UI: Final = """\
 Open the console for TARGET in the browser: a folder, a data file such as
@@ -111,6 +119,9 @@ class Arguments:
     allow_empty: bool = False
     source_password_file: str | None = None
     rejected: str = "copy.rejected.jsonl"
+    status: bool = False
+    dry_run: bool = False
+    table: str = "kvql_migrations"
     port: int = 0
     no_browser: bool = False
 
@@ -130,9 +141,9 @@ class Arguments:
 def parse(words: Sequence[str]) -> Arguments:
     """Parse the command line. Raise ``Misuse`` if it is invalid, and ``SystemExit`` after --help and --version."""
     first = words[0] if words else ""
-    if first not in SUBCOMMANDS or (first == "ui" and _means_folder(words)):
+    if first not in SUBCOMMANDS or _means_folder(first, words):
         options = _shell().parse_args(list(words), Arguments())
-        if options.target in SUBCOMMANDS and not (options.target == "ui" and _means_folder(words)):
+        if options.target in SUBCOMMANDS and not _means_folder(options.target, words):
             raise Misuse(
                 f"'{options.target}' is a subcommand and must come first; write ./{options.target} for a folder"
             )
@@ -140,12 +151,12 @@ def parse(words: Sequence[str]) -> Arguments:
     return _PARSERS[first]().parse_args(list(words[1:]), Arguments(first))
 
 
-def _means_folder(words: Sequence[str]) -> bool:
-    """Return whether ``ui`` is the target of the shell, as it was before there was a subcommand of this name."""
-    if not (os.path.isdir("ui") or "--create" in words):
+def _means_folder(name: str, words: Sequence[str]) -> bool:
+    """Return whether ``name`` is the target of the shell, as it was before there was a subcommand of this name."""
+    if name not in ("ui", "migrate") or not (os.path.isdir(name) or "--create" in words):
         return False
     try:
-        return {"-h", "--help"}.isdisjoint(words) and _shell().parse_args(list(words), Arguments()).target == "ui"
+        return {"-h", "--help"}.isdisjoint(words) and _shell().parse_args(list(words), Arguments()).target == name
     except Misuse:
         return False
 
@@ -292,6 +303,23 @@ def _fmt() -> _Parser:
     return parser
 
 
+def _migrate() -> _Parser:
+    parser = _Parser("kvql migrate", _MIGRATE)
+    parser.add_argument("files", nargs=1, metavar="FOLDER")
+    parser.add_argument("target", nargs="?", metavar="TARGET")
+    only = parser.add_mutually_exclusive_group().add_argument
+    only("--status", action="store_true", help="list the scripts as applied, pending, changed or missing")
+    only("--dry-run", action="store_true", help="run the pending scripts in one transaction, and roll it back")
+    parser.add_argument("--table", metavar="NAME", help="the table of the records (kvql_migrations)")
+    parser.add_argument(
+        "--format", dest="form", choices=[str(f) for f in Format], metavar="NAME", help="the format of rows"
+    )
+    _scripts(parser)
+    _own_store(parser)
+    _connection(parser)
+    return parser
+
+
 def _ping() -> _Parser:
     parser = _Parser("kvql ping", "Log in at TARGET, run one statement, and print how long each took.")
     parser.add_argument("target", nargs="?", metavar="TARGET")
@@ -331,6 +359,7 @@ _PARSERS: Final[dict[str, Callable[[], _Parser]]] = {
     "run": _run,
     "check": _check,
     "fmt": _fmt,
+    "migrate": _migrate,
     "ping": _ping,
     "copy": _copy,
     "ui": _ui,

@@ -192,7 +192,7 @@ def _access(options: Arguments, settings: Config, output: Output) -> Access:
 
 
 def _for_person(access: Access, output: Output) -> Access:
-    """Prepare the access of the prompt or the console. They announce a new store, and make none among other files."""
+    """Prepare the access of the prompt, the console or migrate: announce a new store, make none among other files."""
     from kvql.transport.target import has_other_files
 
     if access.read_only or not access.target.is_new:
@@ -283,6 +283,31 @@ def _fmt(options: Arguments) -> int:
     return max([tools.fmt(file, output, write=options.write, only_check=options.only_check) for file in files])
 
 
+def _migrate(options: Arguments) -> int:
+    from kvql_shell.subcommands import migrate, migration_files
+
+    settings = config.load(os.environ)
+    output = _output(options, settings)
+    output.messages = False
+    migrations = migration_files.find(options.files[0], output)
+    _check_named(options.target, "TARGET")
+    if not options.dry_run and not config.target(options.target, os.environ, settings).named:
+        raise Misuse("no target given; write: kvql migrate FOLDER TARGET")
+    access = _access(options, settings, output)
+    namespace = access.target.parsed.namespace
+    if access.target.is_new and (options.status or options.dry_run):  # these must not create a store
+        output.info(f"NOTICE: {access.target.parsed.place} has no store yet")
+        access = replace(access, target=config.Target(config.MEMORY))
+    else:
+        access = _for_person(access, output)
+    with closing(Session(access)) as session:
+        session.client.namespace = namespace or session.client.namespace
+        command = migrate.Command(session.client, migrations, options, output)
+        if options.status:
+            return command.status()
+        return command.dry_run() if options.dry_run else command.apply()
+
+
 def _ping(options: Arguments) -> int:
     from kvql_shell.subcommands import tools
 
@@ -337,6 +362,7 @@ _COMMANDS: Final[dict[str, Callable[[Arguments], int]]] = {
     "run": _run,
     "check": _check,
     "fmt": _fmt,
+    "migrate": _migrate,
     "ping": _ping,
     "copy": _copy,
     "ui": _ui,
