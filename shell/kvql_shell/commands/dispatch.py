@@ -350,8 +350,7 @@ class Shell:
     def _schema(self, argument: str) -> None:
         from kvql_shell.commands.schema import schema
 
-        groups, notices = schema(self.session.client, _table(argument, "\\schema"))
-        text = "\n".join(["".join([f"{statement}\n" for statement in group]) for group in groups])
+        text, notices = schema(self.session.client, _table(argument, "\\schema"))
         if not text:
             self.say("there are no tables")
         elif self._file is None:

@@ -10,12 +10,13 @@ from kvql.client import Client
 from kvql.node import changed, found
 from kvql.printer import unparse
 from kvql.result import Notice
+from kvql_shell.formatting.script import reformat
 
 _BUILT_IN: Final = "CREATE NAMESPACE main;"
 """Each store has this namespace from its start."""
 
 
-def schema(client: Client, name: ast.Name | None) -> tuple[list[list[str]], list[Notice]]:
+def schema(client: Client, name: ast.Name | None) -> tuple[str, list[Notice]]:
     """Return the statements for one table, or for each that the user may read, and the notices about them."""
     names = [ast.Name(row[0]) for row in client.run(ast.ShowTables()).rows] if name is None else [name]
     texts: dict[str, list[str]] = {}
@@ -24,7 +25,8 @@ def schema(client: Client, name: ast.Name | None) -> tuple[list[list[str]], list
         result = client.run(ast.ShowCreate(one))
         texts[one.text] = [text for (text,) in result.rows if name is not None or text != _BUILT_IN]
         notices += result.notices
-    return [group for group in _in_order(texts) if group], notices
+    script = "\n\n".join(["\n".join(group) for group in _in_order(texts) if group])
+    return reformat(iter((script,)))[1], notices
 
 
 def _in_order(texts: Mapping[str, list[str]]) -> Iterator[list[str]]:

@@ -84,7 +84,7 @@ def test_the_schema_creates_the_same_tables(shop: Prompt) -> None:
         assert "ERROR" not in other.run("\\i schema.kvql")
         assert other.run("\\schema") == schema
     assert schema.count("CREATE TABLE") == schema.count("CREATE VIEW") == schema.count("FOREIGN KEY") == 2
-    assert shop.run("\\schema people").count("CREATE TABLE") == 1
+    assert shop.run("\\schema people").startswith("CREATE TABLE people (\n  id ")
 
 
 def test_a_store_without_tables_has_no_schema(prompt: Prompt) -> None:
