@@ -25,6 +25,7 @@ SUBCOMMANDS: Final = {
     "ping": "test the connection and the login",
     "copy": "copy a namespace or all of them, also from Redis",
     "ui": "open the console for a store or a file in the browser",
+    "lsp": "serve an editor by the Language Server Protocol",
 }
 _EPILOG: Final = "\n".join(
     [
@@ -124,6 +125,7 @@ class Arguments:
     table: str = "kvql_migrations"
     port: int = 0
     no_browser: bool = False
+    stdio: bool = False
 
     @property
     def for_server(self) -> list[str]:
@@ -153,7 +155,7 @@ def parse(words: Sequence[str]) -> Arguments:
 
 def _means_folder(name: str, words: Sequence[str]) -> bool:
     """Return whether ``name`` is the target of the shell, as it was before there was a subcommand of this name."""
-    if name not in ("ui", "migrate") or not (os.path.isdir(name) or "--create" in words):
+    if name not in ("ui", "migrate", "lsp") or not (os.path.isdir(name) or "--create" in words):
         return False
     try:
         return {"-h", "--help"}.isdisjoint(words) and _shell().parse_args(list(words), Arguments()).target == name
@@ -355,6 +357,15 @@ def _ui() -> _Parser:
     return parser
 
 
+def _lsp() -> _Parser:
+    parser = _Parser("kvql lsp", "Serve an editor by the Language Server Protocol, on standard input and output.")
+    add = parser.add_argument
+    add("--store", dest="target", metavar="TARGET", help="also check and complete the names of this store")
+    add("--stdio", action="store_true", help="start the server even if there is a folder called lsp")
+    _connection(parser)
+    return parser
+
+
 _PARSERS: Final[dict[str, Callable[[], _Parser]]] = {
     "run": _run,
     "check": _check,
@@ -363,4 +374,5 @@ _PARSERS: Final[dict[str, Callable[[], _Parser]]] = {
     "ping": _ping,
     "copy": _copy,
     "ui": _ui,
+    "lsp": _lsp,
 }

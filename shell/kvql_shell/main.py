@@ -357,6 +357,17 @@ def _ui(options: Arguments) -> int:
         return ui.run(serve, session, file, output, opens=not options.no_browser)
 
 
+def _lsp(options: Arguments) -> int:
+    from importlib.util import find_spec
+
+    if find_spec("pygls") is None:
+        raise Misuse("the language server needs pygls; pip install 'kvql[lsp]'")
+    from kvql_shell.lsp.server import Server
+
+    Server(_named_store(options, Output.standard(None))).serve()
+    return exits.FINE
+
+
 _COMMANDS: Final[dict[str, Callable[[Arguments], int]]] = {
     "": _shell,
     "run": _run,
@@ -366,6 +377,7 @@ _COMMANDS: Final[dict[str, Callable[[Arguments], int]]] = {
     "ping": _ping,
     "copy": _copy,
     "ui": _ui,
+    "lsp": _lsp,
 }
 
 if __name__ == "__main__":

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvql import ast, errors
 from kvql.compiler.places import span_of
@@ -23,6 +23,9 @@ from kvql_shell.checking.queries import STAND_IN
 if TYPE_CHECKING:
     from kvql.client import Client
     from kvql_shell.checking.schema import Schema
+
+Descriptions: TypeAlias = dict[str, list[tuple[Any, ...]]]
+"""The rows of DESCRIBE for some tables."""
 
 _TIMEOUT_S: Final = 5.0
 _AMBIGUOUS_MAX: Final = 20
@@ -54,6 +57,7 @@ class Rehearsal:
         """Whether the empty store has all sequences and indexes of the real one."""
         self._present: set[str] = set()
         """Some names that need no new stand-in."""
+        self._defined: set[str] = set()
         self._by_columns: dict[frozenset[str], ast.Name] = {}
         self._in_transaction = False
         self._has_uncommitted = False
@@ -74,7 +78,16 @@ class Rehearsal:
         self.is_unchanged = False
         self._known.clear()
         self._present.clear()
+        self._defined.clear()
         self._by_columns.clear()
+
+    def descriptions(self) -> Descriptions:
+        """Describe the tables that the script has defined or changed, as they are now."""
+        described: Descriptions = {}
+        for name in self._defined:
+            with suppress(Error):  # it was dropped
+                described[name] = self._run(ast.Describe(ast.Name(name)))
+        return described
 
     def check(self, statement: ast.Statement, dialect: Dialect) -> None:
         """Raise an error if a statement can never run after the earlier ones."""
@@ -204,6 +217,7 @@ class Rehearsal:
             finally:
                 self._lose_track(targets)
         else:
+            self._defined.update(name.text for name in targets)
             self._record(statement, names, may_exist=may_exist)
 
     def _record(self, statement: ast.Statement, names: list[ast.Name], *, may_exist: bool) -> None:
@@ -235,11 +249,11 @@ class Rehearsal:
 
     # ── the empty store ───────────────────────────────────────────────────────────────────────────────────────────
 
-    def _run(self, statement: ast.Statement, dialect: Dialect = KVQL) -> None:
+    def _run(self, statement: ast.Statement, dialect: Dialect = KVQL) -> list[tuple[Any, ...]]:
         assert self._client is not None
         self._client.dialect = dialect
         try:
-            list(self._client.run(statement, timeout=_TIMEOUT_S).rows)
+            return list(self._client.run(statement, timeout=_TIMEOUT_S).rows)
         except Error as e:
             raise e.at(span_of(statement, e.item, e.part, e.message) if e.item or e.part else None) from None
 

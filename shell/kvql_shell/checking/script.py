@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvql import ast, errors
 from kvql.dialects import KVQL, POSTGRES
@@ -15,10 +15,13 @@ from kvql.parser.scripts import Rows
 from kvql.scripts.reading import DEPTH_MAX, Text, open_file
 from kvql.span import Position
 from kvql_shell.checking import calls
-from kvql_shell.checking.rehearsal import Rehearsal
+from kvql_shell.checking.rehearsal import Descriptions, Rehearsal
 
 if TYPE_CHECKING:
     from kvql_shell.checking.schema import Schema
+
+ERRORS_MAX: Final = 1000
+"""The number of errors after which the rest of a script is left unchecked."""
 
 
 class Mistake(NamedTuple):
@@ -41,6 +44,10 @@ class Checker:
 
     def close(self) -> None:
         self._rehearsal.close()
+
+    def descriptions(self) -> Descriptions:
+        """Describe the tables that the last script has defined."""
+        return self._rehearsal.descriptions()
 
     def mistakes(self, text: Text) -> Iterator[Mistake]:
         """Yield the errors of the statements that can never run, in order."""

@@ -204,6 +204,11 @@ class KvqlCompleter(Completer):
         return self._names.fields(source.namespace, source.path + (path[1:] if path[:1] == (VALUE,) else path))
 
 
+def at(text: str, cursor: int, names: Names) -> Iterable[Completion]:
+    """Return the completions that Tab offers at an offset of a text."""
+    return KvqlCompleter(names).get_completions(Document(text, cursor), CompleteEvent(completion_requested=True))
+
+
 def _matching(words: Iterable[str], prefix: str, *, exact: bool = False) -> list[str]:
     """Return the words that fit what the user has typed (``prefix``).
 

@@ -21,7 +21,6 @@ from kvql_shell.session import Access
 if TYPE_CHECKING:
     from kvql_shell.checking.schema import Schema
 
-_ERRORS_MAX: Final = 1000
 _SUFFIXES: Final = (".kvql", ".sql")
 
 
@@ -58,14 +57,14 @@ def schema_of(access: Access) -> Schema:
 
 def check(names: Sequence[str], output: Output, schema: Schema | None) -> int:
     """Report the statements of some files that can never run, and return the exit code."""
-    from kvql_shell.checking.script import Checker
+    from kvql_shell.checking.script import ERRORS_MAX, Checker
 
     reported: set[tuple[str, int, object, str]] = set()  # a file can also be reached through SOURCE
     with closing(Checker(schema)) as checker:
         for name in names:
             with sources.opener(name) as text:
                 for count, (error, where, start, position) in enumerate(checker.mistakes(text)):
-                    if count >= _ERRORS_MAX:
+                    if count >= ERRORS_MAX:
                         output.info(f"NOTICE: after {count:,} errors, the rest of {text.name} is not checked")
                         break
                     mistake = (os.path.realpath(where.name or ""), start, error.span, error.message)
