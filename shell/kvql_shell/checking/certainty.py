@@ -6,7 +6,7 @@ from typing import Final
 
 from kvql import ast, errors
 from kvql.errors import Error
-from kvql.node import Node
+from kvql.node import Node, found
 
 _OF_STATEMENTS: Final = ("42", "22", "0A", "2B", "3F", errors.NOT_NULL, errors.CHECK_VIOLATION)
 """The codes and classes of errors that depend neither on other rows, nor on limits or the session."""
@@ -24,7 +24,11 @@ def is_certain(error: Error, nodes: list[Node], *, knows_tables: bool, knows_val
         return False
     if not knows_values and code.startswith(_OF_VALUES):
         return False
-    if knows_tables or code in _OF_FORM:
+    if knows_tables:
+        return True
+    if code in (errors.GROUPING, errors.WINDOWING) and _is_behind_alias(error, nodes):
+        return False
+    if code in _OF_FORM:
         return True
     match code:
         case errors.GROUPING:  # if GROUP BY has the primary key, the other columns may be missing there
@@ -40,6 +44,16 @@ def is_certain(error: Error, nodes: list[Node], *, knows_tables: bool, knows_val
         case errors.NOT_SUPPORTED:
             return not any(isinstance(node, ast.Constraint | ast.FieldDef | ast.CreateIndex) for node in nodes)
     return False
+
+
+def _is_behind_alias(error: Error, nodes: list[Node]) -> bool:
+    """Return whether the error is about an item of SELECT whose alias is used. A column of that name would hide it."""
+    bare = {node.parts[0].lower() for node in nodes if isinstance(node, ast.Column)}
+    return any(
+        item.alias.text.lower() in bare and error.span in [one.span for one in found(item, Node)]
+        for item in nodes
+        if isinstance(item, ast.Item) and item.alias is not None
+    )
 
 
 def _needs_width(node: Node) -> bool:
