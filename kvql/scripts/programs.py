@@ -113,6 +113,7 @@ def beside_script(
         path = os.path.join(glob.escape(prefix) if is_pattern else prefix, os.path.expanduser(name))
         return changed(node, path=ast.Literal(path, span=node.path.span))
 
-    for kind in (ast.File, ast.Import, ast.Export):
+    kinds: tuple[type[ast.File | ast.Import | ast.Export], ...] = (ast.File, ast.Import, ast.Export)
+    for kind in kinds:
         statement = replaced(statement, kind, moved)
     return statement
