@@ -7,6 +7,9 @@ from typing import Final
 
 KEY: Final = "key"
 VALUE: Final = "value"
+TABLE_NAME: Final = r"\w(?:[\w $-]{0,62}[\w$])?"
+"""The pattern for the name of a table, view or sequence."""
+_DATA_ENDINGS: Final = ("csv", "tsv", "txt", "json", "jsonl", "ndjson", "geojson", "parquet", "xlsx", "xls", "ods")
 RESERVED: Final = frozenset({KEY, VALUE})
 """The column names ``key`` and ``value``, which never mean a field of a JSON value. Without quotes this is also true
 for ``Key`` or ``VALUE``. In double quotes, only the lower-case names are reserved: ``"Value"`` is a field."""
@@ -129,3 +132,11 @@ def is_slip(name: str, known: str) -> bool:
 def counted(number: int, noun: str) -> str:
     """Return a number with its noun in the singular or plural, such as ``1 pair`` or ``2,000 pairs``."""
     return f"1 {noun}" if number == 1 else f"{number:,} {noun}s"
+
+
+def is_data_file(name: str) -> bool:
+    """Return whether a name ends as those of data files do, such as ``sales.csv`` or ``log.jsonl.gz``."""
+    stem, _, ending = name.lower().rpartition(".")
+    if ending in ("gz", "bz2", "xz", "zip"):
+        stem, _, ending = stem.rpartition(".")
+    return bool(stem) and ending in _DATA_ENDINGS

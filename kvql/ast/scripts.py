@@ -40,7 +40,7 @@ class Skipped(Node):
 
 @node
 class Import(Node):
-    """The statement IMPORT. ``key`` is the column or the expression that gives each row its key."""
+    """The statement IMPORT or COPY … FROM. ``key`` is the column or the expression that gives each row its key."""
 
     path: Operand
     namespace: Name | None = None
@@ -50,6 +50,9 @@ class Import(Node):
     on_conflict: OnConflict | None = None
     comment: Operand | None = None
     options: tuple[Option, ...] = ()
+    is_copy: bool = False
+    """Whether it is written ``COPY table FROM``. Then the cells can go to ``columns``, by their positions."""
+    columns: tuple[Name, ...] = ()
 
 
 @node

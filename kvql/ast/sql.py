@@ -80,6 +80,8 @@ class File(Node):
     alias: Name | None = None
     columns: tuple[Name, ...] = ()
     rows: Any = None
+    is_described: bool = False
+    """Whether the rows describe the columns of the file. ``DESCRIBE 'a.csv'`` is a query of such a source."""
 
 
 @node

@@ -190,7 +190,7 @@ _WITH_SOURCES: Final = frozenset(
     {ast.Select, ast.Insert, ast.Update, ast.Delete, ast.Assert, ast.Let, ast.Export, ast.Merge, ast.CreateNamespace}
 )
 _PREFIXES: Final = (ast.Explain, ast.DryRun, ast.CheckAccess)
-_MAY_NAME_FILE: Final = re.compile(r"(?:from|using|summarize)\b", re.IGNORECASE).search
+_MAY_NAME_FILE: Final = re.compile(r"(?:from|using|summarize|describe)\b", re.IGNORECASE).search
 
 
 def transfers(statement: ast.Statement) -> bool:

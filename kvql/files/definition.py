@@ -208,7 +208,8 @@ def _creation(
         if own is not dialect and one.default:
             later.append((own, ast.Alteration("SET_DEFAULT", one.name, field=one)))
     later += [(own, ast.Alteration("ADD_COLUMN", field=one)) for own, one in columns[count:]]
-    create = ast.CreateNamespace(name, tuple(first), options, if_not_exists=True, table=bool(columns))
+    is_table = bool(columns) or not (name.text.isascii() and name.text.isalnum())  # only a table has other names
+    create = ast.CreateNamespace(name, tuple(first), options, if_not_exists=True, table=is_table)
     return [Step(create, dialect), *[Step(ast.Alter("TABLE", name, (action,)), own) for own, action in later]]
 
 

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from kvql import ast, errors
 from kvql.errors import Error
-from kvql.files import formats, options
+from kvql.files import copying, formats, options
 from kvql.files.definition import Definition
 from kvql.files.host import Host, Report
 from kvql.files.json_columns import admitted, respelt
@@ -36,6 +36,7 @@ def import_file(host: Host, statement: ast.Import, *, dry_run: bool = False, is_
 
     ``is_opening`` means that the pairs will not be kept. Then rejected rows get no file, and generated keys no notice.
     """
+    statement = copying.as_import(statement) if statement.is_copy else statement
     chosen, session = options.read(statement.options), host.session
     before = session.namespace
     source = Source(host, statement.path)
@@ -53,6 +54,7 @@ def import_file(host: Host, statement: ast.Import, *, dry_run: bool = False, is_
 
 def keys_of(host: Host, statement: ast.Import) -> Iterator[Sequence[Any]]:
     """Yield the keys whose pairs an IMPORT replaces if they exist, in lists. Some keys may be expressions."""
+    statement = copying.as_import(statement) if statement.is_copy else statement
     with Source(host, statement.path) as source:
         chosen = options.read(statement.options)
         yield from _Import(host, statement, chosen, source, dry_run=True, is_opening=False).replacing()
@@ -78,10 +80,12 @@ class _Import:
             raise errors.error(errors.SYNTAX, "KEY, TTL and ON CONFLICT do not apply to a file of statements")
         self._findings = Findings()
         try:
-            self._target = Target(host.session, self._findings, is_script=self._form == formats.KVQL)
+            self._target = Target(host.session, self._findings, must_exist=statement.is_copy)
         except Error as e:
             e.item = e.part = 0
             raise e.at(None if statement.namespace is None else statement.namespace.span) from None
+        if statement.is_copy:
+            self._options = chosen = copying.placed(chosen, statement, self._form, list(self._target.declared))
         if statement.key is not None and chosen.generate_keys:
             raise errors.error(errors.SYNTAX, "KEY and the option generate_keys exclude each other")
         if statement.on_conflict is not None and chosen.generate_keys is None:

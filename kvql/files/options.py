@@ -5,7 +5,7 @@ from __future__ import annotations
 import codecs
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from kvql import ast, errors
 from kvql.errors import Error
@@ -23,6 +23,14 @@ AUTOMATIC: Final = "auto"
 LAYOUTS: Final = ("members", "record", "columns", "arrays")
 _NOT_OF_FILES: Final = ("idna", "punycode", "unicode-escape", "raw-unicode-escape", "utf-7")
 """Codecs that cannot read a part of a file, or that can give invalid Unicode."""
+
+
+class Placement(NamedTuple):
+    """The columns of a table into which COPY puts the cells of a row, in their order."""
+
+    names: tuple[str, ...]
+    is_listed: bool
+    """Whether the statement lists them. Otherwise they are all columns, and a header can choose among them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +60,8 @@ class Options:
     layout: str | None = None
     generate_keys: bool | None = None
     hive_partitioning: bool | None = None
+    placement: Placement | None = None
+    """Set by COPY. It is not an option of the language."""
 
 
 class _Wrong(Exception):

@@ -64,7 +64,7 @@ class Files:
         self.close()
 
     def _opened(self, node: ast.File) -> ast.File:
-        plain = ast.File(node.path, node.format, node.options)
+        plain = ast.File(node.path, node.format, node.options, is_described=node.is_described)
         plain = replaced(plain, ast.Param, lambda param: ast.Literal(self._given.get(param), span=param.span))
         name = text_of(plain.path, self._given, "the name of a file")
         if plain not in self._inputs:
@@ -109,6 +109,10 @@ class Files:
         rows = Input("standard input" if name == STANDARD_INPUT else safe(name), names, pieces)
         for column, form in _times(list(files.values())).items():
             rows.declare_times(column, *form)
+        if node.is_described:
+            from kvql.files.describing import described
+
+            return described(rows)
         return rows
 
 

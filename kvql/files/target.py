@@ -12,6 +12,7 @@ from kvql.errors import Error
 from kvql.files.definition import Definition
 from kvql.files.host import Session
 from kvql.files.pages import Findings
+from kvql.names import TABLE_NAME
 from kvql.node import found
 from kvql.values import display
 from kvql.values.sql_types import TYPE_NAMES
@@ -29,15 +30,17 @@ _HIGHEST: Final = (
 class Target:
     """The namespace in use. ``declared`` has the types of its declared fields."""
 
-    def __init__(self, session: Session, findings: Findings, *, is_script: bool = False) -> None:
-        """Raise 22023 if the name of the namespace is invalid. A script may declare a table with another name."""
+    def __init__(self, session: Session, findings: Findings, *, must_exist: bool = False) -> None:
+        """Raise 22023 if the name of the namespace is invalid, and 3F000 if it must exist but does not."""
         self._session, self._findings = session, findings
         self.name = name = session.namespace
         if not name:
             session.run("COUNT")  # the server says that no namespace is in use
         self._node = ast.Name(name)
         self.exists = any(row[0] == name for row in list(session.run(ast.ShowNamespaces()).rows))
-        if not (self.exists or is_script or re.fullmatch("[A-Za-z0-9]{1,64}", name)):
+        if must_exist and not self.exists:
+            session.run(ast.Describe(self._node))  # only for its error, which suggests a similar name
+        if not (self.exists or re.fullmatch(TABLE_NAME, name)):
             session.run(ast.Use(self._node))  # only for its error: the server would remember a valid name
         self.found = Definition.of_namespace(session, self._node, None) if self.exists else Definition()
         self.declared = {field: _read_as(kind) for field, kind in self.found.fields.items()}

@@ -28,6 +28,8 @@ def _body(node: ast.Select) -> str:
         return values(node.source.rows)
     if isinstance(node.source, ast.Combined):
         return _combined(node.source)
+    if isinstance(node.source, ast.File) and node.source.is_described:
+        return f"DESCRIBE {_file(node.source)}"
     if isinstance(node.source, ast.Summary):
         return f"SUMMARIZE {select(node.source.select)}"
     windows = ", ".join(f"{name(w.name.text)} AS {window(w.window)}" for w in node.windows)

@@ -231,6 +231,9 @@ def _session(node: ast.Session | ast.Import) -> str:
             return f"{text} TO {operand(path)}{_format(form)}" + (
                 f" WITH {_options(node.options)}" * bool(node.options)
             )
+        case ast.Import(path=path, namespace=ast.Name() as table, is_copy=True):
+            columns = f" ({', '.join([name(column.text) for column in node.columns])})" if node.columns else ""
+            return f"COPY {namespace(table)}{columns} FROM {operand(path)}{_copy_options(node)}"
         case ast.Import(path=path, namespace=target, format=form, key=key, on_conflict=conflict):
             text = f"IMPORT FROM {operand(path)}{_clause('INTO', target)}{_format(form)}"
             if key is not None:
@@ -248,7 +251,7 @@ def _format(node: Name | None) -> str:
 # ── namespaces, users, rights ─────────────────────────────────────────────────────────────────────────────────────
 
 
-def _copy_options(node: ast.Export) -> str:
+def _copy_options(node: ast.Export | ast.Import) -> str:
     parts = [f"FORMAT {quote(node.format.text)}"] if node.format else []
     for option in node.options:
         is_on = option.value == ast.Literal(True)

@@ -9,7 +9,7 @@ from decimal import Decimal
 from typing import Final
 
 from kvql.ast import Name, Operand, Param
-from kvql.names import in_quotes
+from kvql.names import in_quotes, is_data_file
 from kvql.values import Value, bare_value, display, literal, quote
 
 _BAREWORD: Final = re.compile(r"""(?![?:]|[^\s]*(?:--|/\*))[^\s;,'"()\[\]{}]+""")
@@ -82,6 +82,7 @@ def namespace(node: Name, *keywords: str) -> str:
         _PLAIN_NAME.fullmatch(text)
         and not isinstance(text, Quoted)
         and "--" not in text
+        and not is_data_file(text)
         and text.upper() not in _RESERVED_NAMES
         and first not in keywords
     ):

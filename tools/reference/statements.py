@@ -41,6 +41,7 @@ _NODES: Final[dict[str, tuple[type, ...]]] = {
     "drop_table": (ast.Drop,),
     "pragma": (ast.SetConstraints, ast.UseRules),
     "copy": (ast.Export,),
+    "copy_from": (ast.Import,),
     "from_first": (ast.Select,),
     "summarize": (ast.Select,),
     "grant": (ast.Grant, ast.GrantRole),
@@ -100,7 +101,8 @@ def _titles(forms: dict[str, str]) -> dict[str, str]:
     keywords = {rule: re.findall(r"\b(?!AS\b)[A-Z]{2,}", form) for rule, form in forms.items()}
     short = {rule: re.match(r"[A-Z]+( [A-Z]{2,}(?!\S))*", form) for rule, form in forms.items()}
     titles = {rule: match[0] for rule, match in short.items() if match}
-    titles |= {rule: rule.replace("_", " ").upper() for rule in ("create_view", "comment_on", "set_constraints")}
+    named_by_rule = ("create_view", "comment_on", "set_constraints", "copy_from")
+    titles |= {rule: rule.replace("_", " ").upper() for rule in named_by_rule}
     count = Counter(titles.values())
     return {
         rule: f"{title} … {keywords[rule][1]}" if count[title] > 1 and len(keywords[rule]) > 1 else title

@@ -61,6 +61,16 @@ def is_header(first: Row, below: Sequence[Row]) -> bool:
     return not alike or are_years or (numbers[:3] == [0, 1, 2] and steps == {1})
 
 
+def is_surely_header(rows: Sequence[Row], names: Collection[str]) -> bool:
+    """Return whether the first row names the columns of a table, or has only texts above a column of other values."""
+    cells = [cell.strip().lower() for cell in rows[0].cells]
+    if 2 * len({name.lower() for name in (KEY, *names)}.intersection(cells)) > len(cells):
+        return True
+    below = as_columns([row.cells for row in rows[1:] if len(row.cells) == len(cells)], len(cells))
+    has_values = any(shapes and "text" not in shapes for shapes in [set(map(shape, one)) - {""} for one in below])
+    return has_values and set(map(shape, cells)) == {"text"} and MARKERS.isdisjoint(rows[0].cells)
+
+
 def is_one_column(sample: Sequence[Row], key_names: Collection[str], options: Options) -> bool:
     """Return whether the first row has one cell, and is the header. The delimiter is then a part of the other cells."""
     rows = [row for row in sample if length(row.cells)]

@@ -11,7 +11,7 @@ from typing import Final, Protocol
 from kvql import errors
 from kvql.errors import Error
 from kvql.files import formulas
-from kvql.files.options import ALIGNED, Options
+from kvql.files.options import ALIGNED, Options, Placement
 from kvql.files.pages import COLUMNS_MAX, Findings, Origin
 from kvql.files.readers import header, totals
 from kvql.files.readers.blocks import EMPTY_TEXT, Block, Row, is_blank, length
@@ -56,7 +56,12 @@ class Table:
         if first.error and options.header != 0:
             message = f"the names of the columns are not valid CSV: in line {first.line}, {first.error}"
             raise errors.error(errors.SYNTAX, message, hint=quote_hint(first.text))
-        heads = self._header_rows(rows, key_names) if options.header is None else options.header
+        if options.header is not None:
+            heads = options.header
+        elif options.placement is not None:
+            heads = int(header.is_surely_header(rows, options.placement.names))
+        else:
+            heads = self._header_rows(rows, key_names)
         self.width = len(first.cells) if heads else header.usual_width(rows)
         if self.width > COLUMNS_MAX:
             message = f"the file has {self.width:,} columns; the limit is {COLUMNS_MAX:,}"
@@ -64,6 +69,8 @@ class Table:
         self._header = written = [cell.replace(EMPTY_TEXT, "").strip() for cell in first.cells] if heads else []
         names = list(map(formulas.plain, written)) if options.escape_formulas else written
         self.escaped_names = sum([a != b and b[0] == "'" for a, b in zip(names, written, strict=True)])
+        if options.placement is not None:
+            names = _placed(names, self.width, options.placement)
         self.names = _completed(names or [""] * self.width, first.line, key_names, findings)
         self.unnamed = [at for at, name in enumerate(names) if not name]
         """The columns without a name in the header."""
@@ -76,7 +83,7 @@ class Table:
         self._total: int | None = None
         """The number of rows above a row of totals that is left out."""
         findings.options |= {"header": heads if heads > 1 else bool(heads), "skip": first.line - 1}
-        if options.header is None and not heads:
+        if options.header is None and not heads and options.placement is None:
             message = f"line {first.line} looks like data, so the columns are called {listed(self.names[:3])}"
             findings.note(message + " …" * (self.width > 3), "if it has their names, add WITH (header = true)")
 
@@ -240,6 +247,20 @@ class Table:
             hint = f"if it is a comment, add WITH (comment = '{mark[0]}'); otherwise, {hint}"
         what = "the header has" if self._header else "the other rows have"
         return errors.error(errors.INVALID, f"{counted(count, 'cell')}, but {what} {self._least}", hint=hint)
+
+
+def _placed(written: list[str], width: int, placement: Placement) -> list[str]:
+    """Return the names for the columns of a file that COPY reads. Raise 22P04 if their number is wrong."""
+    wanted = list(placement.names)
+    known = {name.lower(): name for name in (KEY, *wanted)}
+    by_header = [known.get(name.lower(), "") for name in written]
+    is_named = bool(by_header) and all(by_header) and len(set(by_header)) == width
+    if is_named and (not placement.is_listed or by_header == [KEY, *wanted]):
+        return by_header
+    if width != len(wanted):
+        message = f"the file has {counted(width, 'column')}, but COPY expects {len(wanted)}: {listed(wanted)}"
+        raise errors.error("22P04", message, hint="list the columns that the file has: COPY table (a, b) FROM …")
+    return wanted
 
 
 def _completed(names: list[str], line: int, key_names: Collection[str], findings: Findings) -> list[str]:

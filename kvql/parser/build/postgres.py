@@ -132,6 +132,7 @@ BUILDERS: Final[dict[str, Builder]] = {
     **{name: partial(_folded, build.BUILDERS[name]) for name in ("name", "table_name", "column", "part")},
     **{name: partial(_word_or_parameter, build.BUILDERS[name]) for name in ("word", "bare_value")},
     **{f"{name}_only": partial(_only, build.BUILDERS[name]) for name in ("table", "update", "delete")},
+    "table_or_file": queries.table,  # a dot follows the name of a schema
     "float": literals.decimal,
     "any_timestamp": partial(zoned_timestamp, False),
     "any_interval": partial(literals.typed_text, "interval"),

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from kvql import ast, errors
 from kvql.ast import Expression, FromItem, Item, Joined, JoinStep, Name, Order, Select, Source, Star
-from kvql.names import exact, in_quotes
+from kvql.names import exact, in_quotes, is_data_file
 from kvql.node import changed, maker
 from kvql.parser.build.calls import with_arrays
 from kvql.parser.build.expressions import SCHEMAS, bare_word, fixed
@@ -154,9 +154,16 @@ def from_first(
     return ordered(changed(_all_of(source, span), where=where), order, limits, span=span)
 
 
+def describe(described: Name | ast.File, *, span: Span) -> ast.Describe | Select:
+    source = _file_or_name(described) if isinstance(described, Name) else described
+    if isinstance(source, Name):
+        return ast.Describe(source, span=span)
+    return _all_of(changed(source, is_described=True), span)
+
+
 def summarize(query: Select | Name | ast.File, *, span: Span) -> Select:
     if not isinstance(query, Select):
-        query = _all_of(table(query, None, span=span) if isinstance(query, Name) else query, query.span)
+        query = _all_of(table_or_file(query, None, span=span) if isinstance(query, Name) else query, query.span)
     return _all_of(ast.Summary(query, span=span), span)
 
 
@@ -230,6 +237,21 @@ def joined(first: FromItem, steps: list[JoinStep], *, span: Span) -> Joined:
 
 def table(namespace: Name, alias: Name | None, *, history: bool = False, span: Span) -> Source:
     return _source(namespace, None, history, alias, (), span)
+
+
+def table_or_file(namespace: Name, alias: Name | None, *, span: Span) -> Source | ast.File:
+    source = _file_or_name(namespace)
+    return table(source, alias, span=span) if isinstance(source, Name) else changed(source, alias=alias, span=span)
+
+
+def _file_or_name(name: Name) -> Name | ast.File:
+    """Read a word such as ``sales.csv`` as a file. No namespace has a dot, but a name of WITH in quotes can."""
+    if "." not in name.text or name.span is None:
+        return name
+    is_bare = name.span.end - name.span.start == len(name.text)
+    if is_bare and is_data_file(name.text):
+        return ast.File(ast.Literal(name.text, span=name.span), span=name.span)
+    return name
 
 
 def after_only(word: str, namespace: Name, alias: Name | None) -> tuple[Name, Name | None]:

@@ -207,11 +207,45 @@ def revoke(
 # ── files ─────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+_OLDER_OPTIONS: Final = ("CSV", "HEADER", "DELIMITER", "NULL", "QUOTE", "ESCAPE", "ENCODING")
+
+
 def copy(source: Name | ast.Select, path: ast.Operand, options: tuple[ast.Option, ...], *, span: Span) -> ast.Export:
     form, options = without_format(options)
     if isinstance(source, Name):
         return ast.Export(path, source, None, form, options, is_copy=True, span=span)
     return ast.Export(path, None, None, form, options, source, span=span)
+
+
+def copy_columns_from(
+    source: Name, columns: tuple[Name, ...], path: ast.Operand, options: tuple[ast.Option, ...], *, span: Span
+) -> ast.Import:
+    form, options = without_format(options)
+    return ast.Import(path, source, form, options=options, is_copy=True, columns=columns, span=span)
+
+
+def copy_from(source: Name, path: ast.Operand, options: tuple[ast.Option, ...], *, span: Span) -> ast.Import:
+    return copy_columns_from(source, (), path, options, span=span)
+
+
+def older_options(words: tuple[Name | Literal, ...], *, span: Span) -> tuple[ast.Option, ...]:
+    """Read the options of COPY without brackets, such as ``DELIMITER AS ';' CSV HEADER``."""
+    options = []
+    rest = iter([word for word in words if not isinstance(word, Name) or word.text.upper() != "AS"])
+    for word in rest:
+        name = word.text.upper() if isinstance(word, Name) else ""
+        if not isinstance(word, Name) or name not in _OLDER_OPTIONS:
+            hint = "write the options in brackets: (FORMAT csv, HEADER)"
+            raise errors.error(errors.SYNTAX, "unknown option of COPY", hint=hint, span=word.span)
+        if name == "CSV":
+            options.append(ast.Option(Name("format", span=word.span), Literal("csv", span=word.span), span=word.span))
+        elif name == "HEADER":
+            options.append(ast.Option(word, Literal(True, span=word.span), span=word.span))
+        elif isinstance(value := next(rest, None), Literal):
+            options.append(ast.Option(word, value, span=word.span))
+        else:
+            raise errors.error(errors.SYNTAX, f"{name} needs a value in single quotes", span=word.span)
+    return tuple(options)
 
 
 class Clause(NamedTuple):

@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.names import TABLE_NAME, is_data_file
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import DECIMAL_DIGITS_MAX, KEY_BYTES_MAX, NAMESPACE_LENGTH_MAX, VALUE_BYTES_MAX, Json, encoded_size
 from kvql.values.json_text import JSON_NULL
@@ -47,7 +48,7 @@ _FORBIDDEN_IN_TEXT: Final = re.compile(
     rf"|(?<![^\x00-\x7f])[{_JOINERS}]"
 )
 _NAMESPACE: Final = re.compile(r"[A-Za-z0-9]{1,64}")
-_TABLE: Final = re.compile(r"\w(?:[\w $-]{0,62}[\w$])?")
+_TABLE: Final = re.compile(TABLE_NAME)
 _SPACE: Final = re.compile(r"\s")
 _PART: Final = 4_096
 """The number of keys or values that are checked at a time. Between two parts, other threads can run."""
@@ -203,6 +204,9 @@ def check_namespace(name: str) -> None:
 
 def namespace_error(name: str) -> Error:
     allowed = "".join(_NAMESPACE.findall(name)) if len(name) <= NAMESPACE_LENGTH_MAX else ""
+    if is_data_file(name):
+        hint = f"to read a file, write its name after FROM in single quotes: {shorten(name)}"
+        return _invalid(f"invalid namespace name {shorten(name)}", hint, 0, pb.PART_NAMESPACE)
     return _invalid(
         f"invalid namespace name {shorten(name)}",
         f"a name is 1 to {NAMESPACE_LENGTH_MAX} letters and digits: A-Z, a-z, 0-9"

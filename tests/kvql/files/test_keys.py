@@ -75,7 +75,7 @@ def test_an_existing_namespace_keeps_its_rule(load: Importer) -> None:
 
 
 def test_an_invalid_namespace(load: Importer) -> None:
-    assert "22023 invalid namespace name 'order_items'" in load.fails(PEOPLE, "INTO order_items")
+    assert "22023 invalid namespace name 'order/items'" in load.fails(PEOPLE, "INTO order/items")
     assert [path.name for path in load.folder.iterdir()] == ["a.csv"]
 
 

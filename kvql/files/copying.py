@@ -1,0 +1,86 @@
+"""Turn ``COPY table FROM 'file'`` into the options of an IMPORT.
+
+As in PostgreSQL, the table must exist, cells go to columns by their positions, and one bad row undoes all.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+from kvql import ast, errors
+from kvql.files import formats
+from kvql.files.options import Options, Placement
+from kvql.names import KEY, listed, short
+from kvql.node import changed
+
+_OTHER_NAMES: Final = {
+    "delim": "delimiter",
+    "sep": "delimiter",
+    "nullstr": "null",
+    "dateformat": "date_format",
+    "decimal_separator": "decimal",
+    "null_padding": "fill",
+}
+"""DuckDB's names for the options of IMPORT."""
+_WITH_POSITIONS: Final = (formats.CSV, formats.TSV, formats.XLSX)
+
+
+def as_import(statement: ast.Import) -> ast.Import:
+    """Return the statement with the options as IMPORT spells them."""
+    given = [_translated(one) for one in statement.options]
+    if not any(one.name.text == "strict" for one in given):
+        given.append(ast.Option(ast.Name("strict"), ast.Literal(True)))
+    translated: ast.Import = changed(statement, options=tuple(given))
+    return translated
+
+
+def _translated(option: ast.Option) -> ast.Option:
+    name, node = option.name.text.lower(), option.value
+    word = str(node.parts[0] if isinstance(node, ast.Column) else getattr(node, "value", "")).lower()
+    name = _OTHER_NAMES.get(name, name)
+    if name == "escape" and word == '"':  # quotes are doubled, which needs no escape
+        node = ast.Literal("")
+    elif name == "encoding" and (code_page := re.fullmatch("win([0-9]+)", word)):
+        node = ast.Literal(f"cp{code_page[1]}")
+    elif (name, word) in (("ignore_errors", "true"), ("ignore_errors", "false"), ("on_error", "ignore")):
+        name, node = "strict", ast.Literal(word == "false")
+    elif (name, word) == ("on_error", "stop"):
+        name, node = "strict", ast.Literal(True)
+    return ast.Option(ast.Name(name, span=option.name.span), node, span=option.span)
+
+
+def placed(chosen: Options, statement: ast.Import, form: str, declared: Sequence[str]) -> Options:
+    """Return the options that put the cells into the columns of the table, and that leave out no line by a guess."""
+    if statement.columns and form not in _WITH_POSITIONS:
+        message = f"a list of columns does not apply to a file in the format {form}"
+        hint = "write INSERT INTO table (columns) SELECT … FROM 'file'"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=statement.columns[0].span)
+    names = [_declared_name(column, declared) for column in statement.columns]
+    for at, name in enumerate(names):
+        if name in names[:at]:
+            message = f"column {short(name)} specified more than once"
+            raise errors.error(errors.DUPLICATE_COLUMN, message, span=statement.columns[at].span)
+    if not (names or declared):
+        return chosen
+    return replace(
+        chosen,
+        placement=Placement(tuple(names or declared), is_listed=bool(names)),
+        skip=chosen.skip or 0,
+        comment=chosen.comment or "",
+        row_names=bool(chosen.row_names),
+        totals=chosen.totals is not False,
+    )
+
+
+def _declared_name(column: ast.Name, declared: Sequence[str]) -> str:
+    if not declared or column.text in declared:
+        return column.text
+    for name in (*declared, KEY):
+        if name.lower() == column.text.lower():
+            return name
+    hint = f"the columns are {listed(declared)}"
+    message = f"column {short(column.text)} does not exist"
+    raise errors.error(errors.UNKNOWN_COLUMN, message, hint=hint, span=column.span)

@@ -1,0 +1,51 @@
+"""Make the rows of ``DESCRIBE 'file'``. They have the columns that DESCRIBE has for a namespace."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+from kvql.files.pages import Texts
+from kvql.inputs import Input
+from kvql.values import Json, Type, type_of
+from kvql.values.date_texts import DATE, TIMESTAMP
+
+_COLUMNS: Final = ("kind", "name", "value")
+_OF_TIMES: Final = {DATE: "text (dates)", TIMESTAMP: "text (timestamps)"}
+
+
+def described(rows: Input) -> Input:
+    """Return a row for each column with the types of its values, as a query sees them, and one with the count."""
+    message = rows.message
+    types: dict[str, set[Type]] = {name: set() for name in message.columns}
+    for piece in rows.pieces:
+        for name, found in types.items():
+            found.update(map(type_of, {type(value): value for value in piece.values(name)}.values()))
+    times = {message.columns[one.column]: _OF_TIMES.get(one.kind, "text (times of day)") for one in message.times}
+    out = [("field", name, times.get(name) or _shown(found)) for name, found in types.items()]
+    return Input(message.name, _COLUMNS, [_Rows([*out, ("count", "rows", str(message.size))])])
+
+
+def _shown(types: set[Type]) -> str:
+    hidden = {Type.NULL, Type.INTEGER} if Type.DECIMAL in types else {Type.NULL}
+    return " or ".join([kind.name.lower() for kind in sorted(types - hidden)]) or "NULL"
+
+
+class _Rows:
+    """The rows of a description, as a piece of an input."""
+
+    def __init__(self, rows: Sequence[tuple[str, str, str]]) -> None:
+        self._rows = rows
+
+    def __len__(self) -> int:
+        return len(self._rows)
+
+    def values(self, name: str) -> list[Any]:
+        return [row[_COLUMNS.index(name)] for row in self._rows]
+
+    def columns(self, names: Sequence[str]) -> list[Texts]:
+        return [Texts(self.values(name)) for name in names]
+
+    def documents(self, rows: Sequence[int] | None = None) -> list[Json]:
+        chosen = self._rows if rows is None else [self._rows[at] for at in rows]
+        return [Json.dump(dict(zip(_COLUMNS, row, strict=True))) for row in chosen]
