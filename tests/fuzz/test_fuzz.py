@@ -9,7 +9,7 @@ import pytest
 from tests.fuzz import driver
 
 
-@pytest.mark.quick(1)
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [1, 2])
 def test_only_documented_errors(seed: int, tmp_path: Path) -> None:
     tally = driver.run(1000, seed)

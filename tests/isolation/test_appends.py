@@ -121,7 +121,7 @@ def test_without_ranges_there_are_phantoms(engine: str, tmp_path: Path, monkeypa
     assert found.isdisjoint({"lost", "incompatible order", "G0", "G1a", "G1b", "G1c"}), "keys were validated"
 
 
-@pytest.mark.quick(1)
+@pytest.mark.long
 @pytest.mark.parametrize("engine", ENGINES)
 def test_a_changing_snapshot_is_noticed(engine: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Read always the newest state, as in READ COMMITTED. Transactions that write are still validated."""

@@ -109,6 +109,7 @@ def random_operation(rng: random.Random, n: int, call: float, returned: float) -
     return Operation(n, kind, argument, rng.choice(outcomes[kind]), call, returned)
 
 
+@pytest.mark.long
 def test_the_search_agrees_with_the_definition() -> None:
     rng = random.Random(7)
     counts = {True: 0, False: 0}
@@ -125,6 +126,7 @@ def test_the_search_agrees_with_the_definition() -> None:
     assert min(counts.values()) > 300, counts
 
 
+@pytest.mark.quick(10)
 @pytest.mark.parametrize("seed", range(20))
 def test_a_long_history_of_a_real_register_with_crashes(seed: int) -> None:
     """In a simulated register each operation takes effect at a moment inside it, so the history is correct. Then one

@@ -97,6 +97,7 @@ def test_intervals_and_expressions_are_decoded_only_where_allowed() -> None:
     assert expression.names == ["now"]
 
 
+@pytest.mark.long
 @given(st.lists(st.binary(max_size=8)), st.binary(max_size=6), st.lists(st.integers(-5, 5)), st.lists(TEXT))
 def test_no_message_makes_a_python_error(
     blobs: list[bytes], types: bytes, integers: list[int], texts: list[str]

@@ -167,6 +167,7 @@ def test_columns_are_of_the_types_of_pep_249(auto: dbapi.Connection) -> None:
         assert all(code != other for other in others), name
 
 
+@pytest.mark.long
 def test_large_results(con: dbapi.Connection) -> None:
     con.executemany("PUT ? ?", ((f"k{i:05}", i) for i in range(30_000)))
     con.commit()
@@ -462,6 +463,7 @@ def test_a_namespace_may_be_given(target: dict[str, Any]) -> None:
         assert con.namespace == "other" and con.execute("COUNT FROM other").fetchone() == (1,)
 
 
+@pytest.mark.quick(2)
 @pytest.mark.parametrize("autocommit", [True, False])
 def test_get_returns_a_large_document_whole(target: dict[str, Any], autocommit: bool) -> None:
     document = {"text": "x" * 900_000}

@@ -115,6 +115,7 @@ def test_incr_takes_only_numbers(store: kvql.Store) -> None:
         assert store["other"] == value
 
 
+@pytest.mark.long
 def test_a_loop_can_change_the_pairs(store: kvql.Store) -> None:
     store.update((f"k{n:04}", n) for n in range(2 * mapping.PAGE_ROWS + 1))
     with store.transaction():
@@ -153,6 +154,7 @@ def test_a_conflict_is_repeated(store: kvql.Store) -> None:
     assert (seen, store["n"]) == ([0, 10], 11)
 
 
+@pytest.mark.long
 def test_threads_share_a_store(store: kvql.Store) -> None:
     with ThreadPoolExecutor(4) as threads:
         assert sorted(threads.map(store.incr, ["n"] * 40)) == list(range(1, 41))
@@ -192,6 +194,7 @@ def test_a_user_who_may_only_read(server: Server) -> None:
             store["a"] = 2
 
 
+@pytest.mark.long
 def test_a_star_import_leaves_the_open_of_python() -> None:
     code = "import io; from kvql import *; print(open is io.open, Store.__name__)"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True).stdout == "True Store\n"

@@ -66,6 +66,7 @@ def test_an_error_is_ours_and_leaves_a_usable_connection(con: dbapi.Connection) 
     assert len(pandas.read_sql("SELECT key FROM main", con)) == 3
 
 
+@pytest.mark.long
 def test_kvql_does_not_import_pandas() -> None:
     code = "import sys, kvql, kvql.aio; kvql.connect(':memory:').execute('COUNT'); print('pandas' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True).stdout == "False\n"

@@ -111,6 +111,7 @@ async def test_a_large_result_is_sent_as_it_is_read(auto: kvql.aio.Connection) -
     assert (await auto.execute("COUNT")).rows == [(30_000,)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("pairs", [1_500, 3_500, 20_000])
 async def test_no_row_is_lost_inside_a_transaction(target: dict[str, Any], pairs: int) -> None:
     """Rows can arrive in one message with the end of the result. They must not be dropped."""

@@ -275,8 +275,8 @@ def compare(grants: tuple[str, ...], steps: list[tuple[str, Any]], back: int) ->
         assert answers[0] == answers[1] or _tells_a_revision(str(what)), what
 
 
-test_hidden_pairs_change_no_answer = settings(max_examples=200, deadline=None, suppress_health_check=list(HealthCheck))(
-    given(**CASES)(compare)
+test_hidden_pairs_change_no_answer = pytest.mark.long(
+    settings(max_examples=200, deadline=None, suppress_health_check=list(HealthCheck))(given(**CASES)(compare))
 )
 
 
@@ -365,6 +365,8 @@ def compare_events(grants: tuple[str, ...], steps: list[tuple[str, Any]], back: 
     asyncio.run(run())
 
 
-test_hidden_pairs_cause_no_events = settings(max_examples=150, deadline=None, suppress_health_check=list(HealthCheck))(
-    given(**CASES, text=WATCHES)(compare_events)
+test_hidden_pairs_cause_no_events = pytest.mark.long(
+    settings(max_examples=150, deadline=None, suppress_health_check=list(HealthCheck))(
+        given(**CASES, text=WATCHES)(compare_events)
+    )
 )

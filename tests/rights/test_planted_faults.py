@@ -96,7 +96,7 @@ FAULTS: Final = (
 )  # fmt: skip
 
 
-@pytest.mark.quick(1)
+@pytest.mark.long
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.what)
 def test_the_fault_is_found(fault: Fault) -> None:
     mutant = Mutant(fault.what, f".{fault.module}", fault.function, fault.old, fault.new)

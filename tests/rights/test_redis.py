@@ -81,7 +81,7 @@ class Replies:
         return "" if got == usual else f"{example}: {got} instead of {usual}"
 
 
-@pytest.mark.quick(3)
+@pytest.mark.long
 @pytest.mark.parametrize("given", GIVEN)
 async def test_rights(given: str, monkeypatch: pytest.MonkeyPatch) -> None:
     async with serving() as here:

@@ -261,6 +261,6 @@ def follow(steps: list[tuple[str, tuple[str, ...]]]) -> None:
             world.check()
 
 
-test_rights_follow_the_model = settings(max_examples=60, deadline=None, suppress_health_check=list(HealthCheck))(
-    given(steps=SEQUENCES)(follow)
+test_rights_follow_the_model = pytest.mark.long(
+    settings(max_examples=60, deadline=None, suppress_health_check=list(HealthCheck))(given(steps=SEQUENCES)(follow))
 )

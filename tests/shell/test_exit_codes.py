@@ -20,6 +20,7 @@ MODULES_MAX = 445
 """Python 3.11 imports about 425 modules. gRPC or prompt_toolkit would add more than a hundred each."""
 
 
+@pytest.mark.long
 def test_fine(kvql: Kvql) -> None:
     done = kvql(":memory:", "-c", "PUT a 1; GET a")
     assert (done.returncode, done.stdout, done.stderr) == (0, "key\tvalue\na\t1\n", "")
@@ -32,6 +33,7 @@ def test_commands_and_files_in_the_order_of_the_command_line(kvql: Kvql, tmp_pat
     assert (done.returncode, done.stdout) == (0, "0\na\t1\n1\n")
 
 
+@pytest.mark.quick(1)
 @pytest.mark.parametrize(
     "arguments", [("--nonsense",), ("--format", "xml"), ("a", "b"), ("run",), (":memory:", "run", "x")]
 )
@@ -82,6 +84,7 @@ def test_a_file_where_a_folder_should_stand(kvql: Kvql, tmp_path: Path) -> None:
         assert done.stderr == "kvql: a.kvql is a file; to run its statements: kvql run a.kvql TARGET\n"
 
 
+@pytest.mark.long
 def test_help_lists_the_exit_codes(kvql: Kvql) -> None:
     for arguments in (("--help",), ("run", "--help"), ("ping", "--help")):
         done = kvql(*arguments)
@@ -101,6 +104,7 @@ def test_version(kvql: Kvql) -> None:
     assert kvql("--version").stdout.startswith("kvql 0.")
 
 
+@pytest.mark.long
 def test_no_server(kvql: Kvql) -> None:
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
@@ -126,12 +130,14 @@ def test_a_password_in_argv_is_warned_of(kvql: Kvql) -> None:
         assert "WARNING: every user of this machine can see a password" in done.stderr
 
 
+@pytest.mark.long
 def test_a_notice_names_the_default_target(kvql: Kvql) -> None:
     done = kvql("-c", "COUNT")
     assert done.returncode == 0
     assert done.stderr.startswith("NOTICE: no target given: using a store in memory")
 
 
+@pytest.mark.long
 def test_a_statement_failed(kvql: Kvql) -> None:
     done = kvql(":memory:", "-c", "PUT a 1; PUT a 2; PUT b 1", "-c", "COUNT")
     assert done.returncode == 3
@@ -139,6 +145,7 @@ def test_a_statement_failed(kvql: Kvql) -> None:
     assert done.stdout == ""
 
 
+@pytest.mark.long
 def test_syntax(kvql: Kvql) -> None:
     done = kvql(":memory:", "-c", "PUT a 1; SELCT key; GET a")
     assert done.returncode == 4
@@ -166,6 +173,7 @@ def test_continue_goes_on_and_still_fails(kvql: Kvql) -> None:
     assert done.stdout == "count\n0\n"
 
 
+@pytest.mark.long
 def test_standard_input_is_run_statement_by_statement(kvql: Kvql) -> None:
     done = kvql(":memory:", input="PUT a 1;\nGET a;\n\n  PUT a 2;\nGET a;\n")
     assert done.returncode == 3
@@ -173,6 +181,7 @@ def test_standard_input_is_run_statement_by_statement(kvql: Kvql) -> None:
     assert done.stderr.startswith("ERROR 23505 at stdin:4:")
 
 
+@pytest.mark.long
 def test_standard_input_answers_before_it_ends(environ: Environ) -> None:
     """A program may read each result before it sends the next statement."""
     process = subprocess.Popen(
@@ -193,6 +202,7 @@ def test_standard_input_answers_before_it_ends(environ: Environ) -> None:
     assert process.wait(WAIT_S) == 0
 
 
+@pytest.mark.long
 def test_no_escape_sequences_and_no_prompt_toolkit_in_a_pipe(kvql: Kvql) -> None:
     done = kvql(":memory:", "-c", "PUT a e'\\u001b[31m'; GET a; GET b", env={"PYTHONPROFILEIMPORTTIME": "1"})
     assert "\x1b[0m" not in done.stdout + done.stderr
@@ -210,6 +220,7 @@ def test_the_option_c_imports_little(environ: Environ) -> None:
     assert done.stdout == "count\n0\n[]\n"
 
 
+@pytest.mark.long
 def test_the_reader_went_away(tmp_path: Path, environ: Environ) -> None:
     script = tmp_path / "many.kvql"
     script.write_text("".join(f"PUT k{i} {'x' * 200};\n" for i in range(3000)) + "SHOW DATA;\n")
@@ -220,6 +231,7 @@ def test_the_reader_went_away(tmp_path: Path, environ: Environ) -> None:
     assert done.stderr == ""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("redirection", "code", "message"),
     [
@@ -233,6 +245,7 @@ def test_streams_that_cannot_be_used(redirection: str, code: int, message: str, 
     assert (done.returncode, done.stderr) == (code, message)
 
 
+@pytest.mark.long
 def test_interrupted(tmp_path: Path, environ: Environ) -> None:
     """SIGINT stops a long result, with the message and the exit code of an interrupt."""
     script = tmp_path / "many.kvql"
@@ -252,6 +265,7 @@ def test_interrupted(tmp_path: Path, environ: Environ) -> None:
     assert len(rest) < 300 << 20, "of a gigabyte and a half"
 
 
+@pytest.mark.long
 def test_json_of_several_statements(kvql: Kvql) -> None:
     done = kvql(":memory:", "--format", "jsonl", "-c", 'PUT a {"x": [1]}; GET a; HAS a, b')
     assert [json.loads(line) for line in done.stdout.splitlines()] == [
@@ -271,6 +285,7 @@ def test_the_output_of_format_kvql_restores_the_pairs(kvql: Kvql) -> None:
     assert second.stdout == first.stdout
 
 
+@pytest.mark.long
 def test_messages_in_a_table(kvql: Kvql) -> None:
     done = kvql(
         ":memory:",
@@ -291,6 +306,7 @@ def test_messages_in_a_table(kvql: Kvql) -> None:
     assert "NOTICE: namespace shop dropped; it can be restored for 1 hour\n" in done.stderr
 
 
+@pytest.mark.long
 def test_a_start_imports_little(environ: Environ) -> None:
     """Count modules instead of measuring time, because the count is the same on every machine."""
     code = (
@@ -323,6 +339,7 @@ def test_two_columns_of_one_name_are_refused_before_the_statement_is_sent(
     assert json.loads(shown.stdout) in ([{"value": 1, "key.version": 1}], {"value": 1, "key.version": 1})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("statement", "names"),
     [

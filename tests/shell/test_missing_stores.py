@@ -21,6 +21,7 @@ def deferred(folder: Path, told: list[str], *, may_mix: bool = True) -> Client:
     return Access(Target(str(folder)), tell=told.append, may_mix=may_mix).connect()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("folder", ["./shpo", "reports"])
 def test_a_read_answers_with_a_notice_and_creates_nothing(kvql: Kvql, tmp_path: Path, folder: str) -> None:
     (tmp_path / "reports").mkdir()
@@ -89,6 +90,7 @@ def test_a_write_among_other_files(tmp_path: Path) -> None:
     assert told == [f"a new store is made among the other files of {tmp_path}"]
 
 
+@pytest.mark.long
 def test_a_store_without_its_manifest_is_not_read_as_empty(kvql: Kvql, tmp_path: Path) -> None:
     with connect(tmp_path / "shop") as client:
         client.run("PUT a 1")
@@ -97,6 +99,7 @@ def test_a_store_without_its_manifest_is_not_read_as_empty(kvql: Kvql, tmp_path:
     assert done.returncode and "MANIFEST" in done.stderr
 
 
+@pytest.mark.long
 def test_export_of_a_missing_store(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "backup.kvql").write_text(GOOD)
     assert kvql("./shpo", "-c", "EXPORT TO 'backup.kvql'").returncode == 3

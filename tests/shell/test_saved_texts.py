@@ -57,6 +57,7 @@ def test_errors_name_the_right_line(
     assert place in capsys.readouterr().err
 
 
+@pytest.mark.long
 def test_a_script_gives_the_same_pairs(save: Save, kvql: Kvql) -> None:
     data = save(SCRIPT.replace("PUT c 3 4 (;", "SHOW DATA;")).read_bytes()
     assert kvql(":memory:", "--no-header", input=data).stdout == "a\té\nb\t2\n"

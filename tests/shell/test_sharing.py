@@ -64,6 +64,7 @@ def test_a_watch_survives_the_first_shell(first: Terminal, store: Path) -> None:
         assert writer.execute("COUNT").fetchone() == (2,)
 
 
+@pytest.mark.long
 def test_read_only(kvql: Kvql, store: Path) -> None:
     with connect(store) as writer:
         writer.execute("PUT a 1")

@@ -17,6 +17,7 @@ from tests.shell.terminal import Terminal
 QUERIES = "SELECT '=1+1' AS a, -5 AS n; SELECT '@x' AS b"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "out", "err"),
     [

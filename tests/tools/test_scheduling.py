@@ -6,6 +6,8 @@ import os
 import subprocess
 import sys
 
+import pytest
+
 from tests.checkout import ROOT
 
 TESTS = """
@@ -29,6 +31,7 @@ def test_in_a_group_N(): note("group")
 """
 
 
+@pytest.mark.long
 def test_a_fixture_of_a_module_starts_once_and_a_group_stays_together(tmp_path):
     slow = "@pytest.mark.timeout(600)\ndef test_slow(): note('slow')"
     (tmp_path / "test_some.py").write_text(TESTS + "".join(EACH.replace("N", str(n)) for n in range(20)) + slow)

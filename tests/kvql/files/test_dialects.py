@@ -93,7 +93,7 @@ def value(rng: random.Random, depth: int) -> Any:
     return None if kind == "null" else cell(rng, kind)
 
 
-@pytest.mark.quick(1)
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(5))
 def test_json(load: Importer, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     rng = random.Random(seed)

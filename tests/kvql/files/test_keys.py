@@ -20,6 +20,7 @@ def test_keys_are_generated_in_the_order_of_the_file(load: Importer) -> None:
     assert "ON CONFLICT has no effect" in done.notices
 
 
+@pytest.mark.long
 def test_generated_keys_after_rows_that_the_store_refuses(load: Importer) -> None:
     load.con.execute("CREATE NAMESPACE main (n INTEGER NOT NULL)")
     wrong = (3, 4100)
@@ -92,6 +93,7 @@ def test_rows_that_cannot_be_written(load: Importer) -> None:
     assert "23505 line 3: key already exists" in load.fails("key,value\nc,1\na,1\n")
 
 
+@pytest.mark.quick(2)
 @pytest.mark.parametrize("wrong", ["k0,1", "x,1,2"])
 @pytest.mark.parametrize("in_transaction", [False, True])
 def test_strict(load: Importer, wrong: str, in_transaction: bool) -> None:

@@ -76,6 +76,7 @@ async def test_asyncio(folder: Path) -> None:
             await con.execute("IMPORT FROM 'none.csv'")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_strict", [False, True])
 async def test_a_cancelled_task_writes_no_more(folder: Path, is_strict: bool) -> None:
     async with kvql.aio.connect(":memory:", files=folder) as con:

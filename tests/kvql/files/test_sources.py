@@ -107,6 +107,7 @@ def test_a_pattern(load: Importer) -> None:
     assert rows(load, """SELECT zip FROM '*.csv' WITH (types = {"zip": "text"})""") == [("00601",), ("10115",)]
 
 
+@pytest.mark.long
 def test_the_files_of_a_pattern_are_not_open_at_once(load: Importer) -> None:
     for number in range(300):
         (load.folder / f"{number:03}.csv").write_text("n,m\n" + f"{number},1\n" * 10 + "1,2,3\n")
@@ -195,6 +196,7 @@ def test_a_file_answers_as_its_import(
             assert repr(list(client.run(query.format(f"'{name}'")).rows)) == repr(expected)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_pairs", [False, True])
 def test_a_sort_with_a_limit_keeps_no_pieces(is_pairs: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(columnar, "_VALUES_MAX", 1)

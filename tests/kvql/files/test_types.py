@@ -82,6 +82,7 @@ def test_decimal_commas_among_commas(load: Importer, content: str, option: str, 
     assert list(load(content, option).values[0].values()) == row
 
 
+@pytest.mark.long
 def test_a_late_text_decides_for_all_rows(load: Importer) -> None:
     done = load(table("|".join(["12345678901234567"] * 8000 + ["x"])))
     assert set(done.column("c")) == {"12345678901234567", "x"} and "'x' in line 8002" in done.notices

@@ -102,7 +102,7 @@ def quick(stream: Iterable[str]) -> tuple[list[Read], int]:
     return found, taken
 
 
-@pytest.mark.quick(15)
+@pytest.mark.quick(6)
 @pytest.mark.parametrize("seed", range(60))
 def test_columns_and_statements_read_the_same(seed: int) -> None:
     rng = random.Random(seed)
@@ -155,6 +155,7 @@ def words(rng: random.Random) -> str:
     return "".join(made)
 
 
+@pytest.mark.quick(6)
 @pytest.mark.parametrize("seed", range(40))
 def test_plain_words_are_read_like_statements(seed: int) -> None:
     rng = random.Random(seed)
@@ -256,6 +257,7 @@ def test_a_long_script_takes_little_memory() -> None:
     assert count > 390_000
 
 
+@pytest.mark.long
 @given(
     st.lists(
         st.one_of(

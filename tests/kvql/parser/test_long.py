@@ -57,7 +57,7 @@ def test_work_grows_with_the_length(form: str) -> None:
         assert many < 8 * few, name  # quadratic work would give 16
 
 
-@pytest.mark.quick(1)
+@pytest.mark.long
 @pytest.mark.parametrize(
     "text", ["SELECT a" + ", (a)" * 5_000, "SELECT a" + ", a" * 5_000 + " )"], ids=["right", "wrong"]
 )

@@ -59,7 +59,7 @@ def same(text: str) -> None:
         assert mine == theirs, text
 
 
-@pytest.mark.quick(275)
+@pytest.mark.quick(40)
 @pytest.mark.parametrize("text", corpus.valid())
 def test_corpus(text: str) -> None:
     same(text)
@@ -72,6 +72,7 @@ def test_derived(seed: int) -> None:
         same(text)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_broken(seed: int) -> None:
     for text in derived.broken(seed, COUNT // 4):

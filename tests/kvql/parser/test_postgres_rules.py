@@ -91,6 +91,7 @@ def test_a_cut_dump_is_an_error() -> None:
     assert "do not end" in str(last.error)
 
 
+@pytest.mark.long
 def test_faults_give_errors_with_a_place() -> None:
     rng = random.Random(1)
     for text in [*DUMPS * 10, *[f"PRAGMA rules = postgres;{one}" for one in SESSIONS]] * 10:

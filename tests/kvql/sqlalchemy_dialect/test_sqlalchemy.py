@@ -45,6 +45,7 @@ def fruit(engine: sa.Engine) -> sa.Table:
     return table
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", [None, "multi"])
 def test_a_frame_comes_back(engine: sa.Engine, method: str | None) -> None:
     frame = pandas.DataFrame(

@@ -96,6 +96,7 @@ sys.stdin.read()
 """
 
 
+@pytest.mark.long
 def test_a_child_does_not_lock_the_folder_of_a_killed_parent(tmp_path: Path) -> None:
     command = [sys.executable, "-c", KILLED, str(tmp_path / "store")]
     with subprocess.Popen([*command, "killed"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:
@@ -105,6 +106,7 @@ def test_a_child_does_not_lock_the_folder_of_a_killed_parent(tmp_path: Path) -> 
             assert connection.get("a") == 1
 
 
+@pytest.mark.long
 def test_a_parent_with_a_child_keeps_its_folder_locked(tmp_path: Path) -> None:
     command = [sys.executable, "-c", KILLED, str(tmp_path / "store")]
     with subprocess.Popen([*command, "alive"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:
@@ -113,6 +115,7 @@ def test_a_parent_with_a_child_keeps_its_folder_locked(tmp_path: Path) -> None:
         assert lock_holder(str(tmp_path / "store"))[:2] == (True, program.pid)
 
 
+@pytest.mark.long
 def test_a_connection_that_is_dropped_in_a_child_stays_open_in_the_parent(tmp_path: Path) -> None:
     connection = kvql.connect(str(tmp_path), autocommit=True)
     connection.execute("PUT a 1")

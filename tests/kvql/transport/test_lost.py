@@ -376,6 +376,7 @@ def test_each_task_gets_its_own_error_when_a_connection_breaks(faulty: FaultySer
     asyncio.run(main())
 
 
+@pytest.mark.long
 def test_a_reader_that_stops_stops_the_server(faulty: FaultyServer, client: Client) -> None:
     client.run_rows(ast.Put((ast.Pair(P(0), P(1)),)), ((f"k{i}", "x" * 1000) for i in range(30_000)))
     rows = iter(client.run(ast.ShowData()).rows)
@@ -444,6 +445,7 @@ if sys.argv[3] == "dropped":
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("server", ["alive", "dead"])
 @pytest.mark.parametrize("end", ["dropped", "at exit"])
 def test_a_blocking_connection_that_nobody_closed(faulty: FaultyServer, server: str, end: str) -> None:

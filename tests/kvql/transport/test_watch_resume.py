@@ -228,6 +228,7 @@ def test_a_pause_longer_than_the_time_for_reconnecting(tmp_path: Path, monkeypat
         server.stop()
 
 
+@pytest.mark.long
 def test_ctrl_c_stops_waiting_but_not_the_watch(tmp_path: Path) -> None:
     server = Server(tmp_path / "server", engine="memory").start()
     before = signal.signal(signal.SIGINT, signal.default_int_handler)  # background processes of a shell ignore SIGINT

@@ -87,6 +87,7 @@ def test_refused_logins(shared: Server, tmp_path: Path) -> None:
         assert refused(shared.url, password=PASSWORD, ca=tmp_path / file).sqlstate == "08001"
 
 
+@pytest.mark.long
 def test_certificates_that_are_not_trusted(shared: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(shared.folder)  # like `make shell`, put this server's certs/ca.pem into the current folder
     command = [str(BIN / "kvql-server"), "certs", "--host=localhost"]
@@ -175,6 +176,7 @@ def test_writers_get_correct_outcomes_under_kill_9(server: Server, monkeypatch: 
     assert {f"k{i}" for i in done} <= there <= {f"k{i}" for i in [*done, *unknown]}
 
 
+@pytest.mark.long
 def test_cancel_from_a_thread_and_from_a_signal_handler(shared: Server) -> None:
     with shared.connect("shop") as con:
         con.executemany("PUT ? ?", ((f"k{i}", "x" * 100) for i in range(100_000)))
@@ -212,6 +214,7 @@ def test_clients_that_stop_reading_are_not_logged_as_errors(shared: Server) -> N
     assert not [line for line in log.splitlines() if " INFO kvql.audit " not in line], log[-3000:]
 
 
+@pytest.mark.long
 def test_an_interrupt_leaves_the_connection_usable(shared: Server) -> None:
     with shared.connect("shop") as con:
         con.executemany("PUT ? ?", ((f"k{i}", i) for i in range(100_000)))

@@ -22,6 +22,7 @@ from kvql.values.intervals import (
 )
 
 
+@pytest.mark.long
 def test_the_stored_text_and_that_of_postgres_give_the_same_parts() -> None:
     choose = random.Random(0)
     for _ in range(2000):

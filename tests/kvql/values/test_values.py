@@ -299,6 +299,7 @@ def test_a_float_in_json_is_unchanged_after_a_round_trip(number: float) -> None:
     assert type(back) is float and repr(back) == repr(number)
 
 
+@pytest.mark.long
 @given(
     st.decimals(allow_nan=False, allow_infinity=False, places=20)
     | st.from_regex(r"\A-?[0-9]{1,20}\.[0-9]{1,20}\Z").map(Decimal)

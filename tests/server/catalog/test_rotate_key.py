@@ -111,6 +111,7 @@ def test_an_idle_connection_goes_on(stored: Server) -> None:
     admin.close()
 
 
+@pytest.mark.long
 async def test_a_busy_connection_sends_a_new_token(here: Here, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each task counts up its own key. No update is lost, and none is carried out twice."""
     monkeypatch.setattr(tokens, "GRACE_US", 3_600_000_000)  # wait for the client, however slow the machine is

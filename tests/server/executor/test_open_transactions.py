@@ -61,6 +61,7 @@ def refused(connection: kvql.Connection, text: str, parameters: Any = None) -> s
 # ── other transactions ────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 def test_readers_do_not_block_writers_and_keep_their_snapshot(engine: Any) -> None:
     """Ten transactions and a half-read result stay open while a writer changes, deletes and truncates their pairs."""
     writer, half, *readers = connections(engine, 12)

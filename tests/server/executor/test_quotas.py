@@ -153,6 +153,7 @@ def test_one_of_two_transactions_gets_the_last_place(admin: Wire) -> None:
     session.close()
 
 
+@pytest.mark.long
 async def test_large_commits_and_small_ones_do_not_use_the_same_space(tmp_path: Path) -> None:
     """Each fits alone. The small writes come while the large ones are measured and applied."""
     engine = as_server(tmp_path, sync="checkpoint")

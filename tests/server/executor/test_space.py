@@ -72,6 +72,7 @@ def fill(session: Session, first: int = 0) -> int:
     raise AssertionError("the store was never full")
 
 
+@pytest.mark.long
 def test_fill_delete_half_and_write_again_at_once(store: SmallStore) -> None:
     bob = user(store, "bob")
     count = fill(bob)
@@ -87,7 +88,7 @@ def test_fill_delete_half_and_write_again_at_once(store: SmallStore) -> None:
     assert store.held <= LIMIT * 1.01
 
 
-@pytest.mark.quick(3)
+@pytest.mark.long
 @pytest.mark.parametrize(
     "statement", ["DELETE FROM bob", "TRUNCATE NAMESPACE bob", "DROP NAMESPACE bob", "DROP NAMESPACE bob PURGE"]
 )
@@ -144,6 +145,7 @@ def test_one_user_cannot_displace_the_history_of_another(store: SmallStore) -> N
     assert carol("SELECT value FROM carol2") == [(TEXT * 20,)]
 
 
+@pytest.mark.long
 def test_after_lowering_the_limit_pairs_can_be_read_and_deleted(tmp_path: Path) -> None:
     store = SmallStore("hashtable", tmp_path)
     bob = user(store, "bob")

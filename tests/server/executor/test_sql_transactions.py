@@ -84,7 +84,7 @@ def _operation(random_: random.Random) -> str:
     )
 
 
-@pytest.mark.quick(18)
+@pytest.mark.quick(1)
 @pytest.mark.parametrize("seed", range(30))
 def test_a_transaction_sees_the_state_after_its_commit(store: Open, seed: int) -> None:
     random_ = random.Random(seed)
@@ -174,6 +174,7 @@ def test_a_generated_key_of_a_dry_run_is_not_used_up(store: Open) -> None:
     assert rows(connection, "INSERT INTO t (name) VALUES ('x') RETURNING key") == [("000000000001",)]
 
 
+@pytest.mark.quick(10)
 @pytest.mark.parametrize("statement", [
     "UPDATE t SET value = value + 1", "INSERT INTO t VALUES ('b', 1)", "DELETE FROM t WHERE key = 'a'", "UPSERT a 7",
     "TRUNCATE NAMESPACE t", "UPDATE a 5", "EXPIRE a 60s", "DELETE a", "PUT c 1, d 2",
@@ -243,6 +244,7 @@ PHANTOMS = (
 )  # fmt: skip
 
 
+@pytest.mark.quick(27)
 @pytest.mark.parametrize(("read", "change", "conflict"), PHANTOMS)
 def test_reads_must_still_hold_at_commit(store: Open, read: str, change: str, conflict: bool) -> None:
     one = store()
@@ -343,6 +345,7 @@ def test_half_read_rows_keep_their_snapshot(store: Open) -> None:
     assert first + reading.fetchall() == [(f"k{i:05}", i) for i in range(20_000)]
 
 
+@pytest.mark.long
 def test_a_failed_statement_changes_nothing(store: Open) -> None:
     connection = store()
     connection.executemany("PUT ? ?", [(f"k{i:05}", i) for i in range(10_000)])

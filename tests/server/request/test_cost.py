@@ -192,6 +192,7 @@ def test_a_row_is_no_longer_than_a_message() -> None:
     assert (error.sqlstate, error.message) == (errors.TOO_COMPLEX, "a row has at most 4,194,304 bytes")
 
 
+@pytest.mark.long
 def test_a_chain_of_constants_keeps_no_partial_result() -> None:
     terms = 4_000
     steps = [op("CONSTANT"), *[op("CONSTANT"), op("CONCAT")] * (terms - 1)]
@@ -202,6 +203,7 @@ def test_a_chain_of_constants_keeps_no_partial_result() -> None:
         assert sum(len(value) for value in builder.variables.values() if type(value) is str) < 1_000_000
 
 
+@pytest.mark.long
 def test_like_is_limited() -> None:
     pattern = "%" + "a_" * 20_000 + "b%"
     assert not Like(pattern).matches("a" * 100_000)

@@ -274,6 +274,7 @@ def test_undoing_many_writes_has_turns(store: Store, text: str, monkeypatch: pyt
     assert len(pauses) >= PAIRS // PAGE_WRITES
 
 
+@pytest.mark.long
 def test_expiry_has_turns_too(store: Store) -> None:
     store.fill(1)
     store.clock.advance(2)
@@ -293,6 +294,7 @@ def test_counting_has_turns_if_pairs_have_expired(store: Store) -> None:
     assert len(rounds.turns) >= 2 * (PAIRS * 2 // 4096)
 
 
+@pytest.mark.long
 def test_the_history_of_many_deleted_pairs_has_turns(store: Store) -> None:
     step(store.engine.commit_many([Transaction((), [Delete("t", f"k0-{n}") for n in range(PAIRS)])]))
     rounds = Rounds()
@@ -314,6 +316,7 @@ def test_a_scan_over_many_deleted_pairs_has_turns(tmp_path: Path) -> None:
     engine.close_now()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("order", ["key", "reverse", "any"])
 def test_many_deleted_pairs_of_an_earlier_state_are_read_in_small_pages(store: Store, order: Order) -> None:
     revision = store.engine.status()["revision"]
@@ -331,6 +334,7 @@ def test_many_deleted_pairs_of_an_earlier_state_are_read_in_small_pages(store: S
     assert max(map(len, found)) <= 2 * KEYED_PAGE_PAIRS
 
 
+@pytest.mark.long
 def test_one_pair_of_an_earlier_state_has_turns(store: Store) -> None:
     for text in ("UPSERT new 1", "UPDATE t SET value = -1"):
         revision = store.engine.status()["revision"]
@@ -341,6 +345,7 @@ def test_one_pair_of_an_earlier_state_has_turns(store: Store) -> None:
     assert len(rounds.turns) >= PAIRS // PAGE_UNDONE, "others can run while the later changes are undone"
 
 
+@pytest.mark.long
 def test_the_events_of_a_large_commit_have_turns(store: Store) -> None:
     revision = store.engine.shown_revision("t")
     step(store.engine.commit_many([Transaction((), [Delete("t", f"k0-{n}") for n in range(PAIRS)])]))

@@ -56,6 +56,7 @@ def test_explain_analyze_executes_and_measures(con: Any) -> None:
     assert con.execute("COUNT").fetchone() == (0,)
 
 
+@pytest.mark.long
 def test_a_write_that_is_too_large_is_refused_whole(con: Any) -> None:
     for n in range(70):
         con.execute("PUT ? ?", [f"k{n:02}", "x" * 1_000_000])

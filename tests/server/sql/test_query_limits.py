@@ -92,6 +92,7 @@ def test_the_rows_that_a_query_keeps_count_as_memory(ann: Any, statement: str) -
     assert ann.execute("SELECT count(DISTINCT n) FROM generate_series(1, 1000) AS n").fetchall() == [(1_000,)]
 
 
+@pytest.mark.quick(2)
 @pytest.mark.parametrize(
     "statement",
     [

@@ -44,6 +44,7 @@ def sessions(tmp_path: Path, hashed: str) -> Iterator[tuple[Any, Any]]:
         yield reader, other
 
 
+@pytest.mark.quick(10)
 @pytest.mark.parametrize(
     ("read", "change"),
     [

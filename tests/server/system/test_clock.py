@@ -26,6 +26,7 @@ def test_it_starts_with_the_system_time() -> None:
 JUMPS = st.sampled_from([0, 1, -1, 30, -30, 3600, -3600, DAY_S, -DAY_S, 10 * YEAR_S, -10 * YEAR_S])
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(JUMPS, st.sampled_from([0.001, 0.7, 3, 11, 1800]), st.integers(1, 5)), max_size=20))
 def test_it_always_advances(moves: list[tuple[int, float, int]]) -> None:
     """It advances at normal speed or up to 1 % slower. It is faster only to catch up with the system clock."""

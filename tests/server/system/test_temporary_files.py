@@ -45,6 +45,7 @@ def open_files() -> list[os.stat_result]:
     return [one.stat() for one in links if os.readlink(one).startswith(os.environ["TMPDIR"])]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("query", QUERIES)
 def test_an_endless_query_fails_at_the_quota(query: str) -> None:
     busy = BusyStore(Settings(query_bytes_max=MEBIBYTE, temp_bytes_max=100_000))

@@ -73,6 +73,7 @@ def sentences() -> Iterator[tuple[str, str]]:
                     yield f"{path.name}:{node.lineno}", text
 
 
+@pytest.mark.long
 def test_every_message_is_on_the_page() -> None:
     prose = re.sub(r"^```.*?^```", "", PAGE, flags=re.MULTILINE | re.DOTALL)
     spans = {re.sub(r"\s+", " ", span) for span in re.findall(r"`([^`]+)`", prose)}

@@ -209,6 +209,7 @@ def test_repair_without_a_terminal_needs_yes(store: Path) -> None:
     assert run("verify", store, "--repair").output.endswith("there is nothing to repair\n")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("answer", ["y", "n"])
 def test_repair_asks_on_a_terminal(store: Path, answer: str) -> None:
     flip(log_of(store), 100)
@@ -315,6 +316,7 @@ def test_a_running_server(tmp_path: Path) -> None:
         server.stop()
 
 
+@pytest.mark.long
 def test_an_interrupted_backup_leaves_no_files(store: Path, tmp_path: Path) -> None:
     log = log_of(store)
     os.truncate(log, log.stat().st_size - 3)  # the backup waits for the rest of the record, here for ever

@@ -163,6 +163,7 @@ def test_connections_without_encryption(tmp_path: Path, arguments: tuple[str, ..
         server.stop()
 
 
+@pytest.mark.long
 def test_a_store_that_another_program_uses(tmp_path: Path) -> None:
     with kvql.connect(str(tmp_path / "data")) as connection:
         connection.execute("PUT a 1")

@@ -169,6 +169,7 @@ def mutated(disk: Disk, rng: random.Random) -> tuple[Disk, str]:
     return disk, f"{what} {os.path.basename(path)} at {at}"
 
 
+@pytest.mark.long
 @seeds(10, quick=1, openers=ALL)
 def test_verify_predicts_what_a_start_does(open_folder: Opener, seed: int) -> None:
     rng = random.Random(seed)

@@ -126,6 +126,7 @@ def test_up_puts_the_cursor_on_the_mistake(shell: Shell, typed: Callable[[str], 
     assert typed("\x1b[A!\x1b\r") == entry.replace("form", "!form") + "!", "another entry"
 
 
+@pytest.mark.long
 def test_an_editor(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The edited text comes back to the prompt. It is not run before the user presses Enter."""
     editor = tmp_path / "editor"

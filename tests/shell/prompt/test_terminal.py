@@ -198,6 +198,7 @@ def test_no_colour(terminal: Callable[..., Terminal]) -> None:
     assert t.leave() == 0
 
 
+@pytest.mark.long
 def test_a_dumb_terminal(terminal: Callable[..., Terminal]) -> None:
     t = terminal(":memory:", TERM="dumb")
     t.wait_for("@main >")

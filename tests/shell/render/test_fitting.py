@@ -77,6 +77,7 @@ def test_a_text_that_is_cut_ends_in_a_mark(text: str, columns: int) -> None:
 # ── results ───────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(TEXT, VALUES), max_size=5), SCREENS)
 @settings(deadline=None)
 def test_no_line_of_a_table_is_wider_than_the_screen(rows: list[tuple[Any, ...]], columns: int) -> None:

@@ -155,6 +155,7 @@ def test_a_result_of_any_length_streams(form: Format) -> None:
 WIDE = st.text(st.sampled_from("ab 名前é🎉👩\u200d👩\u0301\x1b[31m\n\t\r\u202e\u2028\x00\x9b"), max_size=12)
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(WIDE, WIDE, WIDE), min_size=1, max_size=8))
 def test_columns_line_up_and_no_control_character_gets_through(rows: list[tuple[str, str, str]]) -> None:
     lines = rendered(Format.TABLE, rows, ("a", "b", "c")).split("\n")
@@ -179,6 +180,7 @@ def test_safe_text_holds_no_control_character(text: str) -> None:
     assert not any(ord(c) < 32 or 0x7F <= ord(c) < 0xA0 or 0x202A <= ord(c) <= 0x202E for c in screen.safe(text))
 
 
+@pytest.mark.long
 @given(st.lists(st.tuples(st.text(), st.text()), max_size=5))
 def test_csv_reads_back(rows: list[tuple[str, str]]) -> None:
     text = rendered(Format.CSV, rows)

@@ -25,6 +25,7 @@ ORDERS = b"id,city\n1,Ulm\n2,Bonn\n3,Ulm\n"
 LINES = b'{"city": "Ulm"}\n{"city": "Bonn"}\n{"city": "Ulm"}\n'
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "content"),
     [
@@ -49,6 +50,7 @@ def test_the_namespace_is_named_after_the_file(path: str, name: str) -> None:
     assert namespace_of(path) == name
 
 
+@pytest.mark.long
 def test_doubtful_cells_and_rejected_rows_get_notices_and_no_file(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "a.csv").write_text("id,n\n1,1\n2,2\n3,x3\n4,4,4\n")
     done = kvql("a.csv", "--no-header", "-c", "SELECT count(*)")
@@ -59,6 +61,7 @@ def test_doubtful_cells_and_rejected_rows_get_notices_and_no_file(kvql: Kvql, tm
     assert [path.name for path in tmp_path.iterdir()] == ["a.csv"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("text", "is_told"),
     [
@@ -82,6 +85,7 @@ def test_folders_stay_stores(kvql: Kvql, tmp_path: Path) -> None:
     assert kvql("x.csv", "--no-header", "-c", "GET a").stdout == "a\t1\n"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "message"),
     [

@@ -46,6 +46,7 @@ def test_let(script: Callable[[str], tuple[int, str, str]]) -> None:
     assert (code, out.splitlines()) == (exits.FINE, rows), err
 
 
+@pytest.mark.long
 def test_let_reads_the_state_of_its_transaction(script: Callable[[str], tuple[int, str, str]]) -> None:
     code, out, _ = script("PUT a 1; BEGIN; UPDATE a 5; LET x = (SELECT value FROM main); ROLLBACK; SELECT :x;")
     assert (code, out) == (exits.FINE, "5\n")

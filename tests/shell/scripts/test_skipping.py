@@ -52,6 +52,7 @@ def test_skipped_statements_prepare_the_session(kvql: Kvql, tmp_path: Path) -> N
     assert "before" not in kvql("./s", "-c", "SHOW KEYS").stdout
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("place", "message"),
     [
@@ -70,6 +71,7 @@ def test_a_place_that_is_no_beginning(kvql: Kvql, tmp_path: Path, place: str, me
     assert (done.returncode, message in done.stderr) == (exits.USAGE, True), done.stderr
 
 
+@pytest.mark.long
 def test_errors_have_their_line_in_the_file(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "main.kvql").write_text("PUT a 1;\n" * 20_000 + "\n  PUT b 2; DELETE x;")
     done = kvql("run", "main.kvql", ":memory:", "--from", "20002:3")
@@ -109,6 +111,7 @@ LINES = [
 ]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "before", ["PUT a13000 ", "LET x = 1", "PUT b0 ", "PUT b13000 ", "COMMIT; BEGIN", "UPSERT d50 "]
 )

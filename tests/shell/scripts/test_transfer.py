@@ -115,7 +115,7 @@ def test_parquet_of_others(one_package: Kvql, tmp_path: Path) -> None:
     assert '"price": 1.50' in value
 
 
-@pytest.mark.quick(1)
+@pytest.mark.long
 def test_parquet_of_pandas(one_package: Kvql, tmp_path: Path) -> None:
     """The types of Arrow that a file of pandas names beside those of Parquet do not change the result."""
     import pandas as pd

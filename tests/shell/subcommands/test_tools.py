@@ -15,6 +15,7 @@ from kvql.parser import parse_script
 Kvql = Callable[..., "subprocess.CompletedProcess[str]"]
 
 
+@pytest.mark.long
 def test_check_reports_every_error(kvql: Kvql, tmp_path: Path) -> None:
     (tmp_path / "a.kvql").write_text("PUT a 1;\nSELCT key;\n\nGET a;  GET;\nPUT b 'open")
     done = kvql("check", "a.kvql")

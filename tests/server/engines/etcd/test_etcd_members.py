@@ -78,6 +78,7 @@ def opened(found: address.Address) -> tuple[HashTableEngine, EtcdFiles]:
     return HashTableEngine.open(found.name, files=files, clock=ManualClock()), files
 
 
+@pytest.mark.quick(5)
 @pytest.mark.parametrize("options", ["", "user=kvql"])
 @pytest.mark.parametrize("refusal", [
     (Code.FAILED_PRECONDITION, "rpc not supported for learner"), (Code.UNAVAILABLE, "rpc not supported for learner"),
@@ -133,6 +134,7 @@ def test_an_etcd_without_a_quota(member: Served, monkeypatch: pytest.MonkeyPatch
     assert shown in CliRunner().invoke(main, ["status", f"etcd://{member.place}/store?{options}"]).output
 
 
+@pytest.mark.long
 def test_an_etcd_that_hides_its_size(member: Served, caplog: pytest.LogCaptureFixture) -> None:
     """The store opens, and its own files still count."""
     member.refusals["Status"] = DENIED

@@ -90,6 +90,7 @@ def test_pairs_that_do_not_fit_are_listed(store: Redis, tmp_path: Path, monkeypa
     assert copied(tmp_path / "new") == {"good": 1}
 
 
+@pytest.mark.long
 def test_a_copy_may_take_longer_than_a_statement(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A server ends a query whose rows are read too slowly, so all keys are read at once."""
     monkeypatch.setenv("KVQL_SERVER_STATEMENT_TIMEOUT_S", "10")

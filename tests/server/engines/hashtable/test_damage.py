@@ -333,6 +333,7 @@ def test_only_the_owner_can_read_the_files(open_folder: Opener, tmp_path: Path) 
     assert all(path.stat().st_mode & 0o777 == 0o600 for path in (tmp_path / "new").iterdir())
 
 
+@pytest.mark.long
 async def test_many_commits_share_a_sync(tmp_path: Path) -> None:
     engine = as_server(tmp_path)
     syncs = 0

@@ -38,6 +38,7 @@ def test_the_wheel_finds_what_a_search_finds(seed: int, monkeypatch: pytest.Monk
     assert not expected
 
 
+@pytest.mark.long
 def test_a_pair_that_is_written_all_the_time_needs_little_memory() -> None:
     """The server stores the outcome of a client's last write for a day."""
     wheel = ExpiryWheel()

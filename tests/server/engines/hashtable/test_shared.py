@@ -177,6 +177,7 @@ class Programs:
             assert set(counts.values()) <= {BULK_KEYS}, "a bulk commit is there in part"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 30))])
 @pytest.mark.sampled(2)
 def test_kills_failures_and_power_losses(seed: int, tmp_path: Path) -> None:

@@ -55,6 +55,7 @@ def test_the_tour(tmp_path):
         subprocess.run(["make", "shards-down"], cwd=tmp_path, check=False, capture_output=True)
 
 
+@pytest.mark.long
 def test_it_says_how_to_get_mongodb(tmp_path):
     command = [sys.executable, "-m", "tools.shards", "up"]
     done = subprocess.run(command, cwd=checkout.ROOT, env={"PATH": str(tmp_path)}, capture_output=True, text=True)

@@ -117,6 +117,7 @@ async def test_random_queries(sessions, seed, odd, monkeypatch):
     assert pushed > 40
 
 
+@pytest.mark.long
 async def test_few_pairs_are_fetched(sessions, monkeypatch):
     _, asked, _ = sessions
     engine, fetched = asked.executor.engine, []

@@ -80,7 +80,7 @@ def connect(node: Node, store: Store) -> Connection:
     return made
 
 
-@pytest.mark.quick(3)
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(10))
 async def test_no_order_of_fills_and_changes_leaves_an_old_value(seed: int) -> None:
     """A thousand runs with each seed: readers, changes, a slow node, and lost connections in any order."""

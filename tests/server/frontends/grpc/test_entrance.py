@@ -155,6 +155,7 @@ async def test_messages_that_wait_count_as_memory_of_the_user() -> None:
     await waiting
 
 
+@pytest.mark.long
 async def test_a_refused_call_is_freed_at_once(here: Here) -> None:
     """Otherwise, the next large message is parsed while this one is still in memory."""
     message = pb.Request(id=7_777, assertion=pb.AssertCommand(message="x" * 10_000)).SerializeToString()

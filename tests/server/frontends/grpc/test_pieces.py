@@ -51,6 +51,7 @@ def _small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(large_messages, "_TINY_BYTES", 0)
 
 
+@pytest.mark.quick(1)
 @pytest.mark.usefixtures("_small_pieces")
 @pytest.mark.parametrize("seed", range(4))
 def test_pieces_give_the_same_message(seed: int) -> None:
@@ -90,6 +91,7 @@ TINY: dict[str, Callable[[int], pb.ClientBatch]] = {
 """Messages with very many tiny parts."""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("build", TINY.values(), ids=TINY)
 def test_a_message_of_many_tiny_parts(build: Callable[[int], pb.ClientBatch]) -> None:
     few = build(100_000).SerializeToString()

@@ -101,6 +101,7 @@ def die_before_publishing(connection: kvql.Connection, statement: str) -> None:
     assert os.waitpid(child, 0)[1] == 0
 
 
+@pytest.mark.quick(1)
 @pytest.mark.parametrize("read_only", [False, True])
 @pytest.mark.parametrize("is_new", [False, True])
 def test_what_a_read_shows_after_a_death_is_final(program: Program, read_only: bool, is_new: bool) -> None:
@@ -208,6 +209,7 @@ def test_an_exception_at_any_call_loses_no_connection_and_leaves_no_transaction(
 # ── erasing ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("sync", ["always", "interval"])
 @pytest.mark.parametrize("autocommit", [False, True])
 def test_purge_erases_while_many_pairs_have_expired(folder: Path, sync: str, autocommit: bool) -> None:
@@ -435,6 +437,7 @@ def test_a_store_can_be_pickled(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
 # ── a full disk ───────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("sync", ["always", "interval"])
 def test_a_full_disk_can_be_freed(folder: Path, sync: str, monkeypatch: pytest.MonkeyPatch) -> None:
     def used() -> int:
@@ -481,7 +484,7 @@ def test_a_program_reads_on_a_full_disk_and_writes_when_there_is_space(
 # ── damage ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-@pytest.mark.quick(6)
+@pytest.mark.long
 @pytest.mark.parametrize("cure", ["DROP NAMESPACE cache PURGE", "TRUNCATE NAMESPACE cache"])
 @pytest.mark.parametrize("piece", ["block", "bucket", "expiry"])
 @pytest.mark.parametrize(

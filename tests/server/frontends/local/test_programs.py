@@ -320,6 +320,7 @@ def test_a_file_system_without_shared_pages_admits_one_program(
     assert "is in use by process" in refusal(program).message
 
 
+@pytest.mark.long
 def test_a_child_goes_on_with_the_connection_of_its_parent(program: Program, folder: Path) -> None:
     with kvql.connect(folder, autocommit=True, namespace="shop") as connection:
         connection.executemany("PUT ? ?", [(f"k{n}", n) for n in range(20_000)])
@@ -361,6 +362,7 @@ def test_the_example_of_the_readme_in_four_processes(tmp_path: Path) -> None:
 # ── read-only ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.quick(3)
 @pytest.mark.parametrize("old", sorted(path.name for path in (ROOT / "tests/stores").glob("format-*")))
 def test_reading_changes_no_file(program: Program, folder: Path, old: str) -> None:
     shutil.copytree(next((ROOT / "tests/stores" / old).rglob("MANIFEST")).parent, folder)

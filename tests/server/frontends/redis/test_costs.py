@@ -124,6 +124,7 @@ async def test_slow_patterns_let_others_run(door: Door) -> None:
     assert await rounds_during(busy("PSUBSCRIBE", *(f"__keyspace@0__:{n}{'*a' * 490}" for n in range(20))), other) > 10
 
 
+@pytest.mark.long
 async def test_many_subscriptions_let_others_run(door: Door) -> None:
     listening, other, writer = await door.log_in(), await door.log_in(), await door.log_in()
     await writer("SET a 1")

@@ -20,6 +20,7 @@ async def scan(wire: Wire, *options: Any) -> list[bytes]:
             return found
 
 
+@pytest.mark.long
 async def test_keys_and_scan(door: Door) -> None:
     wire = await door.log_in()
     names = [f"user:{n:04}" for n in range(1_000)]

@@ -64,6 +64,7 @@ def test_a_copied_view_gives_the_same_answer(source: Any, tmp_path: Path, capsys
         assert [views[name] for name in views if answer(target, name) != answers[name]] == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("way", ["kvql", "postgres", "copy", "export"])
 @pytest.mark.parametrize("seed", range(3))
 def test_a_table_accepts_and_computes_the_same(tmp_path: Path, seed: int, way: str) -> None:

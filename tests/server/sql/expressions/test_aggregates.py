@@ -88,6 +88,7 @@ def model_sum(values: list[Any], divided: bool = False) -> Any:
     return total
 
 
+@pytest.mark.long
 @given(shuffled(integers | decimals | floats))
 def test_sum_equals_the_model(case: tuple[list[Any], list[Any], Callable[[int], int]]) -> None:
     values, others, cut = case
@@ -114,6 +115,7 @@ def test_avg_is_the_division_of_the_operators(case: tuple[list[Any], list[Any], 
     assert result == (type(expected), str(expected) if count else None)
 
 
+@pytest.mark.long
 @given(shuffled(floats | integers))
 def test_avg_of_floats(case: tuple[list[Any], list[Any], Callable[[int], int]]) -> None:
     values, others, cut = case
@@ -125,6 +127,7 @@ def test_avg_of_floats(case: tuple[list[Any], list[Any], Callable[[int], int]]) 
         assert result == ((expected,) if type(expected) is str else (float, group_key(expected)))
 
 
+@pytest.mark.long
 @given(shuffled(intervals))
 def test_intervals(case: tuple[list[Any], list[Any], Callable[[int], int]]) -> None:
     values, others, cut = case
@@ -133,6 +136,7 @@ def test_intervals(case: tuple[list[Any], list[Any], Callable[[int], int]]) -> N
     assert aggregate("avg", others, cut) == (sum(given_ones, timedelta(0)) / len(given_ones) if given_ones else None)
 
 
+@pytest.mark.long
 @given(shuffled(anything))
 def test_min_and_max_follow_the_order(case: tuple[list[Any], list[Any], Callable[[int], int]]) -> None:
     values, others, cut = case
@@ -143,6 +147,7 @@ def test_min_and_max_follow_the_order(case: tuple[list[Any], list[Any], Callable
         assert order_key(aggregate(name, others, cut)) == order_key(expected)
 
 
+@pytest.mark.long
 @given(shuffled(anything))
 def test_count_and_count_distinct(case: tuple[list[Any], list[Any], Callable[[int], int]]) -> None:
     values, others, cut = case
@@ -159,6 +164,7 @@ def test_sum_distinct(case: tuple[list[Any], list[Any], Callable[[int], int]]) -
     assert outcome("sum", values, cut, distinct=True) == outcome("sum", firsts, whole_list)
 
 
+@pytest.mark.long
 @given(shuffled(texts), st.sampled_from(["", ",", "é", None]))
 def test_string_agg_keeps_the_order(
     case: tuple[list[Any], list[Any], Callable[[int], int]], separator: str | None
@@ -275,6 +281,7 @@ def test_result_types() -> None:
 # ── statistics and collections ────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.long
 @given(st.lists(st.integers(-(10**15), 10**15), min_size=2, max_size=20))
 def test_statistics_agree_with_python(values: list[int]) -> None:
     values = sorted(values)

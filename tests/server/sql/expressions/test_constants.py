@@ -50,7 +50,7 @@ def keys(connection, text, *parameters):
     return [key for (key,) in connection.execute(text, parameters)]
 
 
-@pytest.mark.quick(4)
+@pytest.mark.long
 @pytest.mark.parametrize("kind", STORED)
 @pytest.mark.parametrize("way", ["rows", "index", "columns"])
 def test_a_constant_finds_the_row_into_which_it_was_inserted(connection, kind, way):

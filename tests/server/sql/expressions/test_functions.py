@@ -138,6 +138,7 @@ def types_of(*values: Any) -> list[frozenset[Type]]:
 SCALARS = [one.name for one in functions.every() if isinstance(one, Scalar) and not one.takes_call]
 
 
+@pytest.mark.quick(26)
 @pytest.mark.parametrize("name", SCALARS)
 def test_a_function_returns_a_value_of_its_types_or_a_documented_error(name: str) -> None:
     """If a function can turn NULL into a value, a write that uses it on a field requires the field to exist. So
@@ -176,6 +177,7 @@ def test_an_operator_returns_a_value_of_its_types_or_a_documented_error(name: st
             assert type_of(result) in stored_types(name, *types_of(a, b)), (a, b)
 
 
+@pytest.mark.long
 @given(texts, texts, st.integers(-9, 9).filter(bool))
 def test_split_part_as_a_list_of_pieces(text: str, separator: str, number: int) -> None:
     pieces = text.split(separator) if separator else [text]
@@ -263,6 +265,7 @@ LONG: list[tuple[str, Callable[[], Any]]] = [
 ]
 
 
+@pytest.mark.quick(2)
 @pytest.mark.parametrize("run", [g[1] for g in LONG], ids=[g[0] for g in LONG])
 def test_time_is_linear(run: Callable[[], Any]) -> None:
     start = time.process_time()

@@ -74,6 +74,7 @@ def test_large_pattern_times_long_text_is_refused() -> None:
     assert caught.value.message == "the regular expression is too large for a text of 4,194,304 bytes"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("pattern", ["(a?){900}b", "(?:(?:a?b?){90}){9}c", "(?:[ab]{99}[ab]{99}[ab]{99}){9}c"])
 def test_searching_a_row_never_takes_seconds(pattern: str) -> None:
     """A single search cannot be cancelled. The worst patterns take about 4 ns for each byte and instruction."""

@@ -83,6 +83,7 @@ def test_equal_keys_are_not_distinct(a: Any, b: Any) -> None:
     assert not same or hash(group_key(a)) == hash(group_key(b))
 
 
+@pytest.mark.long
 @given(anything, anything, anything)
 def test_a_total_order(a: Any, b: Any, c: Any) -> None:
     assert order(a, b) == -order(b, a)
@@ -109,6 +110,7 @@ def test_numbers_in_json_compare_as_outside(a: Any, b: Any) -> None:
         assert order(Json.dump([a]), Json.dump([b])) == order(a, b)
 
 
+@pytest.mark.long
 @given(jsons)
 def test_json_python_is_exact(value: Json) -> None:
     content = json_python(value)
@@ -156,6 +158,7 @@ def test_objects_that_are_not_values_have_no_key() -> None:
 # ── sorting many rows ─────────────────────────────────────────────────────────────────────────────────────────────
 
 
+@pytest.mark.quick(4)
 @pytest.mark.parametrize("reverse", [False, True])
 @pytest.mark.parametrize("kinds", [1, 3, 1_000, 10**9])
 def test_rows_are_sorted_as_by_sorted(kinds: int, reverse: bool) -> None:

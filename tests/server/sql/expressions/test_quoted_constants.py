@@ -52,6 +52,7 @@ def read(connection, text, parameters=()):
     return answers[0]
 
 
+@pytest.mark.quick(22)
 @pytest.mark.parametrize(
     ("condition", "keys"),
     [
@@ -112,6 +113,7 @@ def test_conditions(connection, condition, keys):
     assert read(connection, f"SELECT key FROM d WHERE {condition} ORDER BY key") == (list(keys), [])
 
 
+@pytest.mark.quick(24)
 @pytest.mark.parametrize(
     ("query", "values"),
     [
@@ -177,6 +179,7 @@ def test_values(connection, query, values):
     assert read(connection, f"SELECT {query}") == (values, [])
 
 
+@pytest.mark.quick(26)
 @pytest.mark.parametrize(
     ("query", "values", "words"),
     [
@@ -217,6 +220,7 @@ def test_kept_results_have_a_notice(connection, query, values, words):
     assert words in notice.hint
 
 
+@pytest.mark.quick(13)
 @pytest.mark.parametrize(
     ("statement", "sqlstate"),
     [

@@ -87,6 +87,7 @@ def test_pieces_give_the_same_results(busy: BusyStore, monkeypatch: pytest.Monke
     assert _answers(busy, statements) == whole
 
 
+@pytest.mark.long
 def test_a_long_condition_that_explain_cuts_keeps_its_brackets(busy: BusyStore) -> None:
     long = " OR ".join(f"value = 'k{i}'" for i in range(1_000))
     details = [detail for _, detail in busy.rows(f"EXPLAIN DELETE FROM t WHERE value < 0 AND ({long})")]

@@ -26,6 +26,7 @@ def con():
         yield connection
 
 
+@pytest.mark.quick(10)
 @pytest.mark.parametrize(
     ("indexed", "asked"),
     [

@@ -335,6 +335,7 @@ def test_values_of_types_that_no_longer_occur(store: TimedStore) -> None:
         store.reopen()
 
 
+@pytest.mark.long
 def test_the_engine_is_used_only_in_its_own_thread() -> None:
     """Long statements are compiled in another thread. That thread must not read the engine, which may be changing."""
     asked: set[int] = set()

@@ -79,6 +79,7 @@ def test_texts_that_cannot_be_keys_are_not_looked_up() -> None:
     assert [key for storage, key in transaction._reads if storage == store.storage("users")] == []
 
 
+@pytest.mark.long
 def test_rows_that_are_read_later_do_not_show_later_writes() -> None:
     store = TimedStore("memory", Path())
     store("USE users; PUT a 1; INSERT INTO orders VALUES ('o1', 'a'), ('o2', 'b')")
@@ -211,6 +212,7 @@ def test_a_subquery_waits_for_a_join_that_removes_rows(shop: kvql.Connection) ->
     assert [row[2] for row in shop.execute(f"EXPLAIN ANALYZE {text}") if row[0].strip() == "subquery"] == [300]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("join", ["JOIN", "LEFT JOIN", "FULL JOIN"])
 def test_few_rows_find_their_partners_in_large_columns(join: str) -> None:
     few = [7, 7.0, None, "7", 9, -1]

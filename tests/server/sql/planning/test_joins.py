@@ -116,7 +116,7 @@ def test_the_same_rows_as_in_sqlite(tmp_path: Path, engine: str, whole: bool, se
         twins.same(query(chance))
 
 
-@pytest.mark.quick(1)
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 def test_a_transaction_joins_its_own_writes(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tables, "GUARDED_MAX", 5)

@@ -296,6 +296,7 @@ def test_a_pair_that_the_transaction_has_moved_does_not_end_the_search_with_its_
     con.execute("ROLLBACK")
 
 
+@pytest.mark.long
 def test_an_index_that_finds_a_large_part_of_a_table_gives_way_to_a_scan(connections):
     con = connections[0]
     con.executescript(f"{TABLES} CREATE INDEX ON u (a)")

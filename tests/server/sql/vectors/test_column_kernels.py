@@ -51,6 +51,7 @@ def same_without_columns(connection: Any, text: str) -> int:
     return sum(map(int, re.findall(r"(\d+) for ", plan)))
 
 
+@pytest.mark.quick(1)
 @pytest.mark.parametrize("call", ["ln({})", "log({})", "sqrt({})", "power({}, 2)", "(- {}) ^ 3"])
 def test_powers_and_logarithms(connection: Any, call: str) -> None:
     for field in ("long", "tiny", "mixed"):
@@ -84,6 +85,7 @@ def test_constant_arguments_of_windows_have_kernels(connection: Any) -> None:
     assert same_without_columns(connection, text) < FEW
 
 
+@pytest.mark.quick(8)
 @pytest.mark.parametrize(
     "call",
     [
@@ -141,6 +143,7 @@ def test_a_limit_for_each_outer_row(connection: Any) -> None:
         assert same_without_columns(connection, text) < ROWS
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("bits", [62, 63, 64, 100, 130])
 def test_large_ids(bits: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(bits)

@@ -82,6 +82,7 @@ def test_pairs_that_expired_meanwhile_stay_expired(store: TimedStore) -> None:
     assert store("SHOW KEYS") == [("c",)]
 
 
+@pytest.mark.long
 def test_its_pairs_are_not_history(store: TimedStore) -> None:
     """The namespace is restored completely, even if its pairs exceed ``history_bytes``."""
     store("CREATE NAMESPACE s WITH (history_bytes = 1000); USE s")
@@ -184,6 +185,7 @@ def crash(store: TimedStore) -> None:
     store.open()
 
 
+@pytest.mark.quick(4)
 @pytest.mark.parametrize("sync", ["always", "interval", "checkpoint"])
 @pytest.mark.parametrize("end", ["closed", "killed", "checkpoint and killed"])
 def test_it_comes_back_after_a_start(tmp_path: Path, sync: str, end: str) -> None:

@@ -72,6 +72,7 @@ def test_only_administrators_manage_users(ann: Wire, statement: str) -> None:
     assert fails(ann, statement) == "42501"
 
 
+@pytest.mark.quick(5)
 @pytest.mark.parametrize(
     ("statement", "sqlstate"),
     [("CREATE USER ann PASSWORD 'x'", "42710"), ("CREATE USER eve PASSWORD ''", "22023"),
@@ -313,6 +314,7 @@ async def outcomes(password: str) -> list[Any]:
         ]
 
 
+@pytest.mark.long
 async def test_outcomes_do_not_depend_on_the_password() -> None:
     """From a digest of the request, a password could be guessed a million times faster than from its slow hash."""
     one, two = await outcomes("unseen-7"), await outcomes("unseen-8")

@@ -60,6 +60,7 @@ def db(tmp_path: Any) -> Iterator[Any]:
         connection.rollback()
 
 
+@pytest.mark.long
 def test_each_statement_is_checked(db: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kvql_server.statements.write.bulk.BYTES_MIN", 1)
     before = state(db)
@@ -193,6 +194,7 @@ def race(a: Any, b: Any) -> None:
     assert run(a, "BEGIN", "ALTER TABLE teams DROP CONSTRAINT teams_name_key", green, "COMMIT") is None
 
 
+@pytest.mark.long
 def test_one_of_two_racing_connections_loses(db: Any, tmp_path: Any) -> None:
     with kvql.connect(tmp_path / "store", autocommit=True) as other:
         race(db, other)

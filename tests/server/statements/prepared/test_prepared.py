@@ -324,6 +324,7 @@ USUAL = (
 )
 
 
+@pytest.mark.quick(4)
 @pytest.mark.parametrize("in_transaction", [False, True])
 @pytest.mark.parametrize("text", USUAL)
 def test_a_repeated_statement_is_prepared(con, answered, text, in_transaction):
@@ -411,6 +412,7 @@ def test_a_user_with_many_statements_forgets_only_own_functions(con, answered):
     assert kept.SHARE_BYTES // 2 < executor_of(con).kept.size < 2 * kept.SHARE_BYTES
 
 
+@pytest.mark.long
 def test_many_users_forget_the_oldest_functions(con, answered, monkeypatch):
     monkeypatch.setattr(kept, "TOTAL_BYTES", 100_000)
     usual = "SELECT value FROM n WHERE key = 'a'"

@@ -77,6 +77,7 @@ def failure(store: Watched, text: str, position: str) -> kvql.Error:
     return caught.value
 
 
+@pytest.mark.long
 def test_no_damage_leads_to_another_position() -> None:
     store = Watched(":memory:")
     store.run("PUT first 1")

@@ -56,6 +56,7 @@ def test_a_local_time_becomes_a_moment(con: Any, name: str) -> None:
         assert con.execute("SELECT x FROM t").fetchall() == [(datetime(2025, 1, 10, 14, tzinfo=UTC),)]
 
 
+@pytest.mark.long
 def test_a_script_has_no_zone_to_keep(served: Server, con: Any) -> None:
     """Earlier releases stored such definitions, and a copy must not change them."""
     script = """PRAGMA rules = postgres;

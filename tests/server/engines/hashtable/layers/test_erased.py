@@ -64,6 +64,7 @@ def test_purged_values_are_gone_when_the_statement_returns(folder: Path, stateme
     assert checkpoints(folder) == written, "later programs have nothing to remove"
 
 
+@pytest.mark.long
 def test_a_program_that_is_killed_before_its_checkpoint(folder: Path) -> None:
     code = (
         "import kvql, os, sys; from kvql_server.engines.hashtable.shared import SharedEngine\n"

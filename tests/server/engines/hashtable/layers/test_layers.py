@@ -281,6 +281,7 @@ def damage_bytes(open_folder: Opener = as_program, count: int = 120) -> None:
     assert errors > count // 4
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("open_folder", "count"), [case(as_server, 20), case(as_program, 120, is_long=True)])
 def test_damage_is_reported_and_never_answered_from_an_older_layer(open_folder: Opener, count: int) -> None:
     with_tiny_layers(lambda: damage_bytes(open_folder, count))

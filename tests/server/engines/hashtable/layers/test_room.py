@@ -177,6 +177,7 @@ def test_erasure_needs_room_only_for_what_stays(half):
     assert not has_secret(half.folder) and half.disk.used < 5 * MIB
 
 
+@pytest.mark.quick(3)
 @pytest.mark.parametrize(
     "change",
     ["SELECT 1", "UPDATE t SET n = n + 1", "DELETE FROM t WHERE id % 4 > 0", "UPDATE t SET note = ''", "TRUNCATE t"],

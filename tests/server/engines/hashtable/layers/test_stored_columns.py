@@ -49,6 +49,7 @@ def blocks(monkeypatch):
     return read
 
 
+@pytest.mark.long
 def test_a_first_query_reads_columns_and_keeps_none(tmp_path, blocks):
     with kvql.connect(fill(tmp_path), autocommit=True) as con:
         assert con.execute(SUMS.replace("nowhere", "NULL").replace("count(rare)", "g")).fetchall() == EXPECTED

@@ -83,6 +83,7 @@ async def test_a_script_is_repeated_after_a_conflict(door: Door, monkeypatch: py
     assert await listening("PING") == [b"pong", b""]
 
 
+@pytest.mark.long
 async def test_many_clients_count_on_one_key(door: Door) -> None:
     root = await door.log_in("root")
     await root("SET n 0")
@@ -160,6 +161,7 @@ async def test_what_a_script_cannot_reach(door: Door) -> None:
     assert await wire("EVAL", "return type(loadstring(ARGV[1]))", 0, bytecode) == b"nil"
 
 
+@pytest.mark.long
 def test_the_server_does_not_load_lua() -> None:
     code = "import sys, kvql_server.frontends.redis.server; sys.exit('lupa' in sys.modules)"
     subprocess.run([sys.executable, "-c", code], check=True)
