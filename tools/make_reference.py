@@ -11,7 +11,10 @@ above ``-- ---`` are run but not shown. ``tools/reference`` describes the steps.
 from __future__ import annotations
 
 import sys
+import warnings
 from pathlib import Path
+
+from kvql.errors import ResultWarning
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT), str(ROOT / "server"), str(ROOT / "shell")]
@@ -43,6 +46,7 @@ def drifted(files: dict[Path, str]) -> list[str]:
 
 
 def main(arguments: list[str]) -> int:
+    warnings.simplefilter("ignore", ResultWarning)  # some examples show such notices
     if arguments not in ([], ["--check"]):
         print(__doc__, file=sys.stderr)
         return 2

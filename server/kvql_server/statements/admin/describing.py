@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from kvql.dialects import KVQL, Dialect, dialect_of
 from kvql.names import RESERVED, VALUE
-from kvql.result import Result, ResultColumn, WarningNotice
+from kvql.result import Notice, Result, ResultColumn, WarningNotice
 from kvql.values import Type, display, from_micros, sql_types, timestamp_text
 from kvql_server.catalog.records import ON_NULL, Field, Index, Namespace, Sequence
 from kvql_server.request.context import Call
@@ -53,7 +53,9 @@ async def show_create(transaction: Transaction, call: Call) -> Result:
         options.pop(KEYS, None)
     rows = [(f"{text};",) for text in creation.statements(options)]
     hint = "it was declared under other rules; kvql copy and EXPORT keep these"
-    notices = [WarningNotice(f"the meaning may change: {doubt}", hint) for doubt in dict.fromkeys(printer.doubts)]
+    notices: list[Notice] = [
+        WarningNotice(f"the meaning may change: {doubt}", hint) for doubt in dict.fromkeys(printer.doubts)
+    ]
     return Result(_STATEMENTS, rows, len(rows), notices)
 
 
