@@ -7,6 +7,7 @@ from typing import Final
 from kvql import ast, errors
 from kvql.errors import Error
 from kvql.node import Node, found
+from kvql_shell.checking.mentions import has_row_type
 
 _OF_STATEMENTS: Final = ("42", "22", "0A", "2B", "3F", errors.NOT_NULL, errors.CHECK_VIOLATION)
 """The codes and classes of errors that depend neither on other rows, nor on limits or the session."""
@@ -67,7 +68,7 @@ def _needs_width(node: Node) -> bool:
             return not node.columns or _has_star(node.returning)
         case ast.Merge():
             return _has_star(node.returning) or any(one.values and not one.columns for one in node.clauses)
-    return False
+    return has_row_type(node)
 
 
 def _has_star(items: tuple[ast.Item, ...]) -> bool:

@@ -63,13 +63,19 @@ def _hiding_names(clause: ast.With) -> list[ast.Name]:
 
 
 def has_other_objects(nodes: list[Node]) -> bool:
-    """Return whether the nodes of a statement name a sequence or an index, or a table inside a text."""
+    """Return whether the nodes of a statement name a sequence or an index, or a table inside a text or a cast."""
     return any(
         _is_about_other_object(node)
         or (isinstance(node, ast.Call) and node.name in _OF_SEQUENCES)
+        or has_row_type(node)
         or (isinstance(node, ast.TypeName) and node.name.lower() == "regclass")
         for node in nodes
     )
+
+
+def has_row_type(node: Node) -> bool:
+    """Return whether a node is a call that gets a table as a type, as in ``jsonb_populate_record(NULL::t, …)``."""
+    return isinstance(node, ast.Call) and node.name.startswith(("json_populate_", "jsonb_populate_"))
 
 
 def _is_about_other_object(node: Node) -> bool:

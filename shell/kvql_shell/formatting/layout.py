@@ -32,7 +32,7 @@ _CLAUSES: Final = frozenset(
 _CONTINUED: Final = frozenset(
     {
         "CROSS", "DELETE", "DISTINCT", "FULL", "IMPORT", "INNER", "INSERT", "LEFT", "NATURAL", "OUTER", "RENAME",
-        "RESTORE", "RIGHT", "UPDATE", "WHERE", "WITHIN",
+        "RESTORE", "RIGHT", "START", "UPDATE", "WHERE", "WITHIN",
     }
 )  # fmt: skip
 """The keyword after one of these belongs to the same clause, as in ``DELETE FROM`` and ``LEFT JOIN``."""

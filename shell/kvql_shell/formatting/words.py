@@ -16,6 +16,7 @@ _BEFORE_BRACKET: Final = frozenset(
     }
 )  # fmt: skip
 """The keywords that have a space before a bracket. Others can be written like a function, as ``CAST(`` is."""
+_BEFORE_TABLE: Final = frozenset({"EXISTS", "INTO", "NAMESPACE", "ON", "REFERENCES", "TABLE", "VIEW"})
 
 
 @dataclass(slots=True)
@@ -35,6 +36,7 @@ class Word:
     remark: str = ""
     """The comment that ends the line after the word."""
     is_infix: bool = False
+    is_table: bool = False
 
 
 def words(statement: str, *, postgres: bool, respell: bool) -> list[Word]:
@@ -55,6 +57,7 @@ def words(statement: str, *, postgres: bool, respell: bool) -> list[Word]:
         word = Word(sign if sign and respell else text, kind, sign, " " if gap else "", "\n" in gap)
         if found and respell:
             word.is_infix = kind == "operator" and sign != "::" and _ends_operand(found[-1])
+            word.is_table = kind == "name" and found[-1].sign in _BEFORE_TABLE
             word.space = _space(found[-1], word)
         if sign == ",":  # a comma that follows a comment moves before it
             word.remark, found[-1].remark = found[-1].remark, ""
@@ -88,7 +91,7 @@ def _space(before: Word, word: Word) -> str:
         return ""
     if before.sign == "," or before.is_infix or word.is_infix:
         return " "
-    if word.sign == "(" and (before.sign in _BEFORE_BRACKET or before.kind == "name"):
+    if word.sign == "(" and (before.sign in _BEFORE_BRACKET or before.is_table):
         return " "
     if word.kind == "keyword" and _ends_operand(before):
         return " "

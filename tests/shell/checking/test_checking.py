@@ -71,6 +71,7 @@ def test_what_can_never_run(text: str, code: str) -> None:
     [
         "INSERT INTO t VALUES (1, 2, 3)",
         "SELECT name, count(*) FROM t GROUP BY id",
+        "PRAGMA rules = postgres; SELECT a FROM jsonb_populate_recordset(NULL::t, '[]')",
         "SELECT count(*) AS n FROM t WHERE n > 1; SELECT rank() OVER () AS r FROM t WHERE r = 1",
         "SELECT * FROM t UNION SELECT 1, 2, 3 ORDER BY 3",
         "SELECT DISTINCT u.a FROM t JOIN u ON x = y ORDER BY a",

@@ -173,5 +173,10 @@ def test_dumps() -> None:
     assert _formatted(sqlite) == sqlite
 
 
+def test_only_tables_get_a_space_before_their_bracket() -> None:
+    text = "create index on t(lower(a)); insert into t(a) values(pg_catalog.abs(1))"
+    assert _formatted(text) == "CREATE INDEX ON t (lower(a));\nINSERT INTO t (a) VALUES (pg_catalog.abs(1));\n"
+
+
 def test_json_keeps_its_text() -> None:
     assert _formatted('put a {"b":1,  "c":[true]}; put b true') == 'PUT a {"b":1,  "c":[true]};\nPUT b true;\n'
