@@ -46,9 +46,10 @@ class Input:
         self.pieces = pieces
         self.message = pb.Input(name=name, columns=columns, size=sum(map(len, pieces)))
 
-    def declare_times(self, name: str, kind: str, order: str) -> None:
+    def declare_times(self, name: str, kind: str, order: str, spelling: str) -> None:
         """Say that the texts of a column are times. The arguments are those of ``date_texts.TimeForm``."""
-        self.message.times.add(column=list(self.message.columns).index(name), kind=kind, order=order)
+        column = list(self.message.columns).index(name)
+        self.message.times.add(column=column, kind=kind, order=order, spelling=spelling)
 
     def lend(self) -> None:
         """Let a store in this process read the pieces itself."""

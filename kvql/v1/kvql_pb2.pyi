@@ -1021,22 +1021,26 @@ class TimeColumn(_message.Message):
     COLUMN_FIELD_NUMBER: _builtins.int
     KIND_FIELD_NUMBER: _builtins.int
     ORDER_FIELD_NUMBER: _builtins.int
+    SPELLING_FIELD_NUMBER: _builtins.int
     column: _builtins.int
     """The index in the columns of the input."""
     kind: _builtins.str
     """"timestamp" or "date" for ISO 8601. For times of day, their spelling: "H:MM" or "HH:MM", perhaps followed by ":SS"."""
     order: _builtins.str
     """"dmy" or "mdy", if constants such as 01/02/2026 are dates."""
+    spelling: _builtins.str
+    """For timestamps: any text that is equal for two columns if their texts can be compared with each other."""
     def __init__(
         self,
         *,
         column: _builtins.int = ...,
         kind: _builtins.str = ...,
         order: _builtins.str = ...,
+        spelling: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["column", b"column", "kind", b"kind", "order", b"order"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["column", b"column", "kind", b"kind", "order", b"order", "spelling", b"spelling"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

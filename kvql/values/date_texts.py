@@ -59,6 +59,8 @@ class TimeForm(NamedTuple):
     """``TIMESTAMP``, ``DATE``, or for times of day ``H:MM`` or ``HH:MM``, perhaps followed by ``:SS``."""
     order: str = ""
     """``DAY_FIRST`` or ``MONTH_FIRST``, if the file had the years at the end."""
+    spelling: str = ""
+    """For timestamps: a text that differs between two columns if they cannot be compared as texts."""
 
 
 @lru_cache(maxsize=16)

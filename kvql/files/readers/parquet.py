@@ -65,11 +65,12 @@ class ParquetRows:
         self._stamp = self._stamp_now()
         self._file, package = opened(self._path, source.name)
         self._errors = partial(converted_errors, package, source.name)
-        findings.times = {name: TimeForm(kind) for name, kind in self._file.times.items()}
+        types = dict(self._file.columns)
+        findings.times = {name: TimeForm(kind, spelling=types[name]) for name, kind in self._file.times.items()}
         for name in self._file.rounded:
             message = f"column {short(name)} has decimals of more than 38 digits, which DuckDB rounds to floats"
             findings.warn(message, "to read them exactly: pip install pyarrow")
-        self._kinds = findings.types = dict(self._file.columns)
+        self._kinds = findings.types = types
         if len(self._kinds) < len(self._file.columns):
             raise errors.error(errors.DUPLICATE_COLUMN, f"{source.name}: several columns have the same name")
 

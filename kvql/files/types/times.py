@@ -144,7 +144,8 @@ class TimeSurvey:
             hint = f"to convert them, add {options}" if forms else "write all dates of the column in one order"
             return Times(notice=f"{start}; they stay texts that do not sort by time, because {cause}", hint=hint)
         order = self._orders[0] if self._sorts[_YEAR_LAST] else ""
-        form = TimeForm(TIMESTAMP if self._hours else DATE, order)
+        spelling = f"{sorted(self._gaps)} {sorted(self._zones)} {self._has_seconds} {self._is_iso}"
+        form = TimeForm(TIMESTAMP, order, spelling) if self._hours else TimeForm(DATE, order)
         in_utc = len(self._zones) > 1
         is_mixed = len(self._gaps) > 1 or self._sorts[_YEAR_FIRST] < self._sorts.total() - self._sorts[_OTHER]
         if self._is_iso and not in_utc and not is_mixed:

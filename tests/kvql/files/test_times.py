@@ -83,6 +83,17 @@ def test_a_column_sorts_and_compares_by_time(
         assert column(load, f"SELECT min(c) < ?1 AND max(c) > ?1 FROM '{name}'", constant) == [True]
 
 
+@pytest.mark.parametrize("columnar_rows", [0, 10_000])
+@pytest.mark.parametrize("later", ["2026-01-05 12:00:00", "2026-01-05T08:00:00-02:00", "1/13/2026 1:00 PM"])
+def test_columns_of_other_spellings_compare_by_time(
+    load: Importer, monkeypatch: pytest.MonkeyPatch, columnar_rows: int, later: str
+) -> None:
+    monkeypatch.setattr(operators, "COLUMNAR_ROWS", columnar_rows)
+    (load.folder / "a.csv").write_text(f"n,a,b\n1,2026-01-05T09:00:00Z,{later}\n2,,{later}\n")
+    assert column(load, "SELECT a < b FROM 'a.csv'") == [True, None]
+    assert column(load, "SELECT n FROM 'a.csv' WHERE a BETWEEN '2026-01-05' AND b") == [1]
+
+
 def test_other_constants_stay_texts(load: Importer) -> None:
     write(load, "a.csv", ["2026-01-05T09:00:00Z", "2026-02-05T09:00:00Z"])
     assert column(load, "SELECT n FROM 'a.csv' WHERE c BETWEEN '2026-01-01' AND '2026-02'") == [0]

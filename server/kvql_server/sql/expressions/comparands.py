@@ -41,6 +41,9 @@ _NOTES_MAX: Final = 20
 def meet(builder: Builder, operands: Sequence[Item], *, is_ordered: bool = False) -> list[Item]:
     """Convert the constants of an operator that compares its first operand with each of the others. ``is_ordered`` is
     true for ``<``, ``>`` and BETWEEN."""
+    if is_ordered and _have_other_spellings(operands):
+        builder.needs_rows = True
+        operands = [_as_timestamp(builder, item) if item.type.times else item for item in operands]
     met = _converted_for(builder, operands, is_ordered=is_ordered)
     if builder.rules.dialect.has_json_scalars or not _asks_for_null(builder, met, is_ordered=is_ordered):
         return met
@@ -135,6 +138,17 @@ def _beside_times(builder: Builder, operands: Sequence[Item]) -> Sequence[Item]:
         return operands
     as_time = partial(readings.read, beside=exactly(Type.TIMESTAMP))
     return [converted(builder, item, as_time) if item.kind is str else item for item in operands]
+
+
+def _have_other_spellings(operands: Sequence[Item]) -> bool:
+    """Return whether operands are columns of files whose timestamps differ in their zones or separators."""
+    forms = [item.type.times for item in operands if item.type.times]
+    return len({spelling for kind, _, spelling in forms if kind == "timestamp"}) > 1
+
+
+def _as_timestamp(builder: Builder, item: Item) -> Item:
+    code = f"{builder.bind(readings.as_time)}({item.code}, skipped, {row_of(builder, item)})"
+    return Item(code, item.depth + 1, exactly(Type.TIMESTAMP), column=item.column)
 
 
 def _beside_time_texts(builder: Builder, operands: Sequence[Item]) -> Sequence[Item]:

@@ -44,7 +44,7 @@ class InputRows(_Reader):
     def __init__(self, context: Context, given: pb.Input, lent: Input | None) -> None:
         super().__init__(context, given)
         self._lent = lent
-        timed = {one.column: replace(FIELD_TYPE, times=(one.kind, one.order)) for one in given.times}
+        timed = {one.column: replace(FIELD_TYPE, times=(one.kind, one.order, one.spelling)) for one in given.times}
         self.added = [context.slot(timed.get(at, FIELD_TYPE), name=name) for at, name in enumerate(given.columns)]
 
     def run(self) -> Batches:

@@ -65,7 +65,7 @@ class OperandType:
     """The type of SQL that a declaration, a cast or a rule of PostgreSQL has given the operand."""
     actual: Type | None = None
     """For a constant: the type of its value, if its expression allows others too."""
-    times: tuple[str, str] | None = None
+    times: tuple[str, str, str] | None = None
     """For a column of a file whose texts are times: the fields of its ``date_texts.TimeForm``."""
 
     @property
