@@ -44,7 +44,7 @@ def new_name(statement: ast.Statement) -> ast.Name | None:
 
 def tables(statement: ast.Statement, nodes: list[Node]) -> list[ast.Name]:
     """Return the names of all tables and views of a statement with these nodes, but not the names of its WITH."""
-    names = defined(statement)
+    names: list[object] = [*defined(statement)]
     for node in nodes:
         for field in _FIELDS.get(type(node), ("namespace",)):
             value = getattr(node, field, None)
