@@ -24,12 +24,13 @@ from typing import Any, Final
 
 _PACKAGES: Final = ("kvql", "kvql_server", "kvql_shell")
 LATER: Final = """
-    asyncio difflib hashlib kvql.client.doubts kvql.client.event_loop kvql.client.frames kvql.client.pipeline
-    kvql.compiler.administration kvql.compiler.inserts kvql.compiler.places kvql.compiler.single_keys
-    kvql.compiler.templates kvql.inputs kvql.parser.assist kvql.parser.build.postgres kvql.parser.dumps
-    kvql.parser.dumps.reader kvql.parser.explain kvql.parser.rights_hints kvql.printer.words kvql.transport.failures
-    kvql.node_fields kvql.transport.repeats logging random urllib.parse
-    kvql._async.script kvql._sync.script kvql.scripts.copy_rows kvql.scripts.variables
+    asyncio difflib hashlib kvql._async.script kvql._sync.script kvql.client.doubts kvql.client.event_loop
+    kvql.client.frames kvql.client.notebooks kvql.client.pipeline kvql.compiler.administration kvql.compiler.inserts
+    kvql.compiler.places kvql.compiler.single_keys kvql.compiler.templates kvql.inputs kvql.node_fields
+    kvql.parser.assist kvql.parser.build.postgres kvql.parser.dumps kvql.parser.dumps.reader kvql.parser.explain
+    kvql.parser.rights_hints kvql.printer.words kvql.scripts.copy_rows kvql.scripts.variables kvql.transport.failures
+    kvql.transport.repeats kvql.values.date_texts kvql.values.dates kvql.values.interval_spellings logging random
+    urllib.parse
 """
 _BLAS_THREADS: Final = "OPENBLAS_NUM_THREADS"
 _BLAS_MEBIBYTES: Final = 48

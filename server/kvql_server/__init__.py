@@ -4,8 +4,9 @@ LATER = """
     kvql_server.executor.transactions kvql_server.executor.write_roads kvql_server.frontends.local.limits
     kvql_server.frontends.local.session kvql_server.frontends.shared.text kvql_server.request.inputs
     kvql_server.request.scheduler kvql_server.sql.describing.seen kvql_server.sql.expressions.library.patterns
-    kvql_server.sql.expressions.postgres kvql_server.sql.expressions.postgres.conversions
-    kvql_server.sql.expressions.postgres.operators kvql_server.sql.functions.aggregates
+    kvql_server.sql.expressions.postgres kvql_server.sql.expressions.postgres.assignments
+    kvql_server.sql.expressions.postgres.conversions kvql_server.sql.expressions.postgres.operators
+    kvql_server.sql.expressions.postgres.pinning kvql_server.sql.functions.aggregates
     kvql_server.sql.functions.encodings kvql_server.sql.functions.general kvql_server.sql.functions.jsonpath
     kvql_server.sql.functions.numbers kvql_server.sql.functions.rows kvql_server.sql.functions.sequences
     kvql_server.sql.functions.session kvql_server.sql.functions.templates kvql_server.sql.functions.windows

@@ -27,7 +27,7 @@ _CLOCK, _YEAR_FIRST, _YEAR_LAST, _NAMED, _OTHER = "clock", "year first", "year l
 
 
 class Times(NamedTuple):
-    """What to do with a column. Without ``convert``, its cells stay as they are written."""
+    """The decision about a column. Without ``convert``, its cells stay as they are written."""
 
     form: TimeForm | None = None
     convert: Converter | None = None

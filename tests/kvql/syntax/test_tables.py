@@ -1,4 +1,4 @@
-"""What statements read and write, and the replacement of their tables."""
+"""List the tables that statements read and write, and replace them."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What pg_dump writes gives the same answers in KVQL and in PostgreSQL."""
+"""A dump by pg_dump gives the same answers in KVQL and in PostgreSQL."""
 
 from __future__ import annotations
 
