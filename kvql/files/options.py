@@ -60,6 +60,8 @@ class Options:
     layout: str | None = None
     generate_keys: bool | None = None
     hive_partitioning: bool | None = None
+    is_for_query: bool = False
+    """Whether the server is told which columns are times, so that their cells need not be converted."""
     placement: Placement | None = None
     """Set by COPY. It is not an option of the language."""
 

@@ -21,7 +21,7 @@ from kvql.inputs import Input, Piece
 from kvql.names import exact, listed, quoted, short
 from kvql.node import changed, found, replaced
 from kvql.result import Notice, WarningNotice
-from kvql.values import Json
+from kvql.values import TIMES_AS_WRITTEN, Json
 from kvql.values.date_texts import TimeForm
 from kvql.visible import safe
 
@@ -125,12 +125,17 @@ def _has_partitions(files: dict[str, DataFile], name: str) -> bool:
 
 
 def _times(files: Sequence[DataFile]) -> dict[str, TimeForm]:
-    """Return the columns that have times of one kind in all the files that have times there."""
+    """Return the columns that have times of one kind and order in all the files that have times there."""
     forms: dict[str, list[TimeForm]] = {}
     for file in files:
         for column, form in file.times.items():
             forms.setdefault(column, []).append(form)
-    return {column: own[0] for column, own in forms.items() if len({form.kind for form in own}) == 1}
+    united: dict[str, TimeForm] = {}
+    for column, own in forms.items():
+        written = [form for form in own if form.spelling == TIMES_AS_WRITTEN]
+        if len({form.kind for form in own}) == 1 and len({form.order for form in written} - {""}) < 2:
+            united[column] = max(written or own, key=lambda form: form.order)
+    return united
 
 
 def matches(host: Host, operand: ast.Operand, name: str) -> list[str]:

@@ -1029,7 +1029,9 @@ class TimeColumn(_message.Message):
     order: _builtins.str
     """"dmy" or "mdy", if constants such as 01/02/2026 are dates."""
     spelling: _builtins.str
-    """For timestamps: any text that is equal for two columns if their texts can be compared with each other."""
+    """For timestamps: any text that is equal for two columns if their texts can be compared with each other.
+    For any kind: "as written", if the server must convert the texts to this kind before it compares or sorts them.
+    """
     def __init__(
         self,
         *,

@@ -34,7 +34,16 @@ from kvql.values.limits import (
 )
 from kvql.values.literals import as_json, bare_value, bare_values, display, literal
 from kvql.values.texts import quote, sum_in
-from kvql.values.times import EPOCH, from_micros, parse_past, parse_timestamp, timestamp_text, to_micros, utc
+from kvql.values.times import (
+    EPOCH,
+    TIMES_AS_WRITTEN,
+    from_micros,
+    parse_past,
+    parse_timestamp,
+    timestamp_text,
+    to_micros,
+    utc,
+)
 from kvql.values.types import Type, Value, encoded_size, from_python, to_python, type_of
 
 __all__ = [
@@ -46,6 +55,7 @@ __all__ = [
     "KEY_BYTES_MAX",
     "NAMESPACE_LENGTH_MAX",
     "NESTING_MAX",
+    "TIMES_AS_WRITTEN",
     "VALUE_BYTES_MAX",
     "Json",
     "NotJson",

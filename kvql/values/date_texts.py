@@ -1,6 +1,6 @@
 """Recognise the spellings that files have for dates and times, and convert them to ISO 8601.
 
-The client converts the cells of a column. The server converts the constants that are compared with this column.
+IMPORT converts the cells of a column. In a query, the server converts them where they are compared or sorted.
 """
 
 from __future__ import annotations
@@ -60,7 +60,8 @@ class TimeForm(NamedTuple):
     order: str = ""
     """``DAY_FIRST`` or ``MONTH_FIRST``, if the file had the years at the end."""
     spelling: str = ""
-    """For timestamps: a text that differs between two columns if they cannot be compared as texts."""
+    """For timestamps: a text that differs between two columns if they cannot be compared as texts.
+    For any kind: ``TIMES_AS_WRITTEN``, if the cells are not yet in this form."""
 
 
 @lru_cache(maxsize=16)

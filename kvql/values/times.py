@@ -16,6 +16,8 @@ from kvql.errors import Error
 from kvql.values.intervals import MICROSECOND, SplitInterval, months_and_micros, parse_interval, to_interval_micros
 from kvql.values.texts import shorten
 
+TIMES_AS_WRITTEN: Final = "as written"
+"""The ``spelling`` of a file's column of times whose cells the client has not converted."""
 EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 FIRST: Final = datetime.min.replace(tzinfo=UTC)
 LAST: Final = datetime.max.replace(tzinfo=UTC)

@@ -3,7 +3,8 @@ LATER = """
     kvql_server.executor.growth kvql_server.executor.modes kvql_server.executor.prepared
     kvql_server.executor.transactions kvql_server.executor.write_roads kvql_server.frontends.local.limits
     kvql_server.frontends.local.session kvql_server.frontends.shared.text kvql_server.request.inputs
-    kvql_server.request.scheduler kvql_server.sql.describing.seen kvql_server.sql.expressions.library.patterns
+    kvql_server.request.scheduler kvql_server.sql.describing.seen kvql_server.sql.expressions.file_times
+    kvql_server.sql.expressions.library.file_times kvql_server.sql.expressions.library.patterns
     kvql_server.sql.expressions.postgres kvql_server.sql.expressions.postgres.assignments
     kvql_server.sql.expressions.postgres.conversions kvql_server.sql.expressions.postgres.operators
     kvql_server.sql.expressions.postgres.pinning kvql_server.sql.functions.aggregates

@@ -191,7 +191,7 @@ class JsonRows:
                     if not (data and page.is_as_written):
                         count, data = len(rows), b"\n".join(map(_encode, rows))
                 parts += [Part(count, partial(_Again, self._source.keep(data), count, self._times))] if count else []
-        self._times.decide(self._findings, converts=True)
+        self._times.decide(self._findings, converts=True, is_for_query=self._options.is_for_query)
         return list(names), parts
 
     def _are_known(self, check: Any, names: list[str], data: bytes, texts: _Texts) -> bool:

@@ -11,7 +11,7 @@ import msgspec
 from kvql.files.options import AUTOMATIC
 from kvql.files.pages import ABSENT, Findings
 from kvql.files.readers.blocks import Block, Row
-from kvql.files.types.times import Times, TimeSurvey
+from kvql.files.types.times import Times, TimeSurvey, kept_notice
 from kvql.names import KEY, short
 from kvql.values import date_texts, quote
 from kvql.values.date_texts import Converter
@@ -65,10 +65,15 @@ class MemberTimes:
             assert self._given is not None
             (self._examples if self._given(cell) else self._misfits).setdefault(name, cell)
 
-    def decide(self, findings: Findings, *, converts: bool) -> None:
+    def decide(self, findings: Findings, *, converts: bool, is_for_query: bool = False) -> None:
         """Add the notices. Without ``converts``, the members stay as they are, and the notices name the option."""
         for name, survey in self._surveys.items():
             times = self._as_given(name) if name in self._examples else survey.decide(name)
+            if is_for_query and not self._format:
+                times = times.as_written()
+            if times.is_sorted and not self._format:
+                findings.note(*kept_notice(name))
+                continue
             if times.convert is not None and not converts:
                 message = f"the dates or times of column {short(name)} are kept as written, and do not sort by time"
                 findings.warn(message, f"to convert them, add WITH (date_format = {quote(AUTOMATIC)})")

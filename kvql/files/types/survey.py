@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from kvql import errors
 from kvql.errors import Error
 from kvql.files import formulas
-from kvql.files.options import ALL_COLUMNS, Options
+from kvql.files.options import ALL_COLUMNS, AUTOMATIC, Options
 from kvql.files.pages import Findings
 from kvql.files.readers.blocks import EMPTY_TEXT, Block, SheetText
 from kvql.files.readers.header import MARKERS
@@ -19,7 +19,7 @@ from kvql.files.readers.table import Table
 from kvql.files.types import numbers
 from kvql.files.types.columns import Column, Reading
 from kvql.files.types.numbers import NEEDS, SPACES, Spelling
-from kvql.files.types.times import Times, TimeSurvey
+from kvql.files.types.times import Times, TimeSurvey, kept_notice
 from kvql.names import KEY, counted, listed, nearest, quoted, short
 from kvql.values import Json, Type, date_texts, quote
 from kvql.values.texts import shorten
@@ -255,6 +255,12 @@ class Survey:
         return Reading(Type.TEXT)
 
     def _of_times(self, name: str, times: Times) -> Reading:
+        if self._options.date_format != AUTOMATIC and not times.lacks_zeros:
+            if self._options.is_for_query:
+                times = times.as_written()
+            elif times.is_sorted:
+                self._note("date", *kept_notice(name))
+                return Reading(Type.TEXT)
         if times.form is not None:
             self._findings.times[name] = times.form
         if times.notice:

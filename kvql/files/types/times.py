@@ -1,6 +1,7 @@
 """Find out whether a column of texts has dates or times, and whether they sort by time as they are written.
 
-Cells are converted only if they do not. Nothing is guessed: ambiguous dates stay as they are, with a notice.
+If they do not, IMPORT converts the cells. A query leaves this to the server, so that its results keep their spelling.
+Nothing is guessed: ambiguous dates stay as they are, with a notice.
 """
 
 from __future__ import annotations
@@ -11,10 +12,11 @@ from collections.abc import Mapping
 from functools import lru_cache, partial
 from typing import Final, NamedTuple
 
+from kvql.files.options import AUTOMATIC
 from kvql.files.readers.blocks import EMPTY_TEXT, Block
 from kvql.files.readers.header import MARKERS
 from kvql.names import short
-from kvql.values import date_texts, quote
+from kvql.values import TIMES_AS_WRITTEN, date_texts, quote
 from kvql.values.date_texts import DATE, DAY_FIRST, MONTH_FIRST, TIMESTAMP, Converter, TimeForm
 from kvql.values.texts import shorten
 
@@ -34,6 +36,22 @@ class Times(NamedTuple):
     notice: str = ""
     hint: str = ""
     """How to settle ambiguous dates."""
+    is_sorted: bool = False
+    """Whether the cells also sort by time as they are written, as ``2026/01/05`` does."""
+    lacks_zeros: bool = False
+    """Whether a date begins with the year, but lacks a leading zero."""
+
+    def as_written(self) -> Times:
+        """Return the decision for a query that leaves the conversion to the server."""
+        if self.form is None or self.convert is None:
+            return self
+        return Times(self.form._replace(spelling=TIMES_AS_WRITTEN))
+
+
+def kept_notice(name: str) -> tuple[str, str]:
+    """Return the notice and the hint for pairs whose dates stay as they are, because they sort by time."""
+    message = f"the dates of column {short(name)} are kept as written, so write constants in the same way"
+    return message, f"for ISO 8601, add WITH (date_format = {quote(AUTOMATIC)})"
 
 
 class TimeSurvey:
@@ -53,6 +71,9 @@ class TimeSurvey:
         self._has_offsets = False
         self._has_seconds = False
         self._has_short_years = False
+        self._marks: set[str] = set()
+        self._lacks_zeros = False
+        self._has_halves = False
         self._is_iso = True
         """Whether each date has the spelling of ISO 8601, and no time has AM or PM."""
 
@@ -110,6 +131,7 @@ class TimeSurvey:
         if "hour" in parts:
             self._hours.add(len(parts["hour"]))
             self._has_seconds |= "seconds" in parts
+            self._has_halves |= "half" in parts
             self._is_iso &= "half" not in parts
         if "year" not in parts:
             return _CLOCK
@@ -121,6 +143,9 @@ class TimeSurvey:
                 self._has_offsets = True
             else:
                 self._zones.add(_UTC)
+        if "month" in parts:
+            self._marks.add(parts["mark"])
+            self._lacks_zeros |= any(len(parts.get(name, "00")) < 2 for name in ("month", "day", "hour"))
         self._has_short_years |= len(parts["year"]) == 2
         self._is_iso &= parts.get("mark") == "-" and len(parts.get("month", "") + parts.get("day", "")) == 4
         return _YEAR_LAST if "first" in parts else _NAMED if "name" in parts else _YEAR_FIRST
@@ -157,7 +182,9 @@ class TimeSurvey:
             notice = f"{start} in several time zones; they are converted to UTC, so that they sort by time"
         else:
             notice = f"{start}; to sort by time, they become ISO 8601 with leading zeros: {quote(converted)}"
-        return Times(form, lru_cache(maxsize=4096)(convert), notice)
+        is_sorted = len(self._marks) == 1 and not (in_utc or is_mixed or self._lacks_zeros or self._has_halves)
+        cached = lru_cache(maxsize=4096)(convert)
+        return Times(form, cached, notice, is_sorted=is_sorted, lacks_zeros=self._lacks_zeros)
 
     def _ambiguity(self) -> str:
         if self._sorts[_YEAR_LAST] and not self._orders:

@@ -11,7 +11,7 @@ from kvql_server.sql.operators import inputs as operators
 from kvql.files.readers import delimited
 from tests.kvql.files.importer import Importer
 
-# the cells, which ascend in time; the second one as a query shows it; constants that equal it
+# the cells, which ascend in time; the second one as date_format = 'auto' converts it; constants that equal it
 COLUMNS = [
     ("2026-01-05|2026-01-06|2026-02-01", "2026-01-06", "2026-01-06|2026-1-6|2026-01-06T00:00:00Z"),
     ("2026-01-05T00:00:00Z|2026-01-06T00:00:00Z|2026-01-06T09:00:00Z", "2026-01-06T00:00:00Z", "2026-01-06"),
@@ -75,7 +75,10 @@ def test_a_column_sorts_and_compares_by_time(
     monkeypatch.setattr(operators, "COLUMNAR_ROWS", columnar_rows)
     write(load, name, cells.split("|"))
     assert column(load, f"SELECT n FROM '{name}' ORDER BY c") == [0, 1, 2]
-    assert load.asked(name)[1]["c"] == shown
+    assert [row["c"] for row in load.asked(name)[::-1]] == cells.split("|")
+    assert column(load, f"SELECT c FROM '{name}' WITH (date_format = 'auto') WHERE n = 1") == [shown]
+    first, _, last = cells.split("|")
+    assert load.con.execute(f"SELECT min(c), max(c) FROM '{name}'").fetchall() == [(first, last)]
     for constant in filter(None, constants.split("|")):
         tests = "c = ?1, c > ?1, ?1 >= c, c BETWEEN ?1 AND ?1, c IN (?1, ?1), c = ANY (ARRAY[?1])"
         rows = load.con.execute(f"SELECT {tests} FROM (SELECT * FROM '{name}') ORDER BY n", [constant]).fetchall()
@@ -94,10 +97,71 @@ def test_columns_of_other_spellings_compare_by_time(
     assert column(load, "SELECT n FROM 'a.csv' WHERE a BETWEEN '2026-01-05' AND b") == [1]
 
 
+@pytest.mark.parametrize("columnar_rows", [0, 10_000])
+@pytest.mark.parametrize("name", ["a.csv", "a.jsonl"])
+def test_texts_get_the_cell_and_times_its_meaning(
+    load: Importer, monkeypatch: pytest.MonkeyPatch, name: str, columnar_rows: int
+) -> None:
+    monkeypatch.setattr(operators, "COLUMNAR_ROWS", columnar_rows)
+    write(load, name, ["31.12.2025", "02.01.2026", "01.02.2026"])
+    write(load, "iso.csv", ["2026-01-02"])
+    for condition in (
+        "c LIKE '02.01.%'",
+        "to_date(c, 'DD.MM.YYYY') = DATE '2026-01-02'",
+        "c::date = DATE '2026-01-02'",
+        "c + 1d = DATE '2026-01-03'",
+        "c = DATE '2026-01-02'",
+        "c > '2026-01' AND c < '2026-02'",
+        "date_trunc('month', c) = DATE '2026-01-01'",
+        "extract(day FROM c) = 2",
+        "to_char(c, 'MM') = '01'",
+        "greatest(c, '01.01.2026') = '02.01.2026'",
+        "c IN (SELECT c FROM 'iso.csv')",
+        f"c IN (SELECT c FROM '{name}' WHERE n = 1)",
+        f"c = (SELECT max(c) FROM '{name}' WHERE n < 2)",
+        f"n > 0 AND c < ALL (SELECT c FROM '{name}' WHERE n = 2)",
+    ):
+        assert column(load, f"SELECT c FROM '{name}' WHERE {condition}") == ["02.01.2026"], condition
+    for join in ("ON a.c = iso.c", "USING (c)"):
+        assert column(load, f"SELECT a.n FROM '{name}' JOIN 'iso.csv' {join}") == [1], join
+    assert column(load, f"SELECT a.n FROM '{name}' JOIN '{name}' AS b USING (c) ORDER BY c DESC") == [2, 1, 0]
+    assert column(load, f"SELECT min(n) FROM '{name}' GROUP BY c ORDER BY c") == [0, 1, 2]
+    assert column(load, f"SELECT DISTINCT c FROM '{name}' ORDER BY 1 LIMIT 1") == ["31.12.2025"]
+    assert column(load, f"SELECT rank() OVER (ORDER BY c) FROM '{name}' ORDER BY n") == [1, 2, 3]
+    assert column(load, f"SELECT min(c) OVER () FROM '{name}' LIMIT 1") == ["31.12.2025"]
+    middle = "percentile_disc(ARRAY[0.5]) WITHIN GROUP (ORDER BY c)"
+    assert column(load, f"SELECT {middle} FROM '{name}'") == [["02.01.2026"]]
+
+
+def test_equal_times_with_other_offsets_are_peers(load: Importer) -> None:
+    write(load, "a.csv", ["2026-01-05T10:00:00+02:00", "2026-01-05T08:00:00Z", "2026-01-05T08:00:00.5Z"])
+    assert column(load, "SELECT rank() OVER (ORDER BY c) FROM 'a.csv' ORDER BY n") == [1, 1, 3]
+
+
+def test_files_of_one_pattern_may_differ_in_spelling(load: Importer) -> None:
+    write(load, "a1.csv", ["2026-01-05"])
+    write(load, "a2.csv", ["12/31/2025"])
+    assert column(load, "SELECT c FROM 'a*.csv' ORDER BY c") == ["12/31/2025", "2026-01-05"]
+
+
+@pytest.mark.parametrize(
+    ("name", "content"),
+    [("a.csv", "c\n2015/01/30\n2015/11/02\n"), ("a.json", '[{"c": "2015/01/30"}, {"c": "2015/11/02"}]')],
+)
+def test_import_keeps_dates_that_sort_as_they_are(load: Importer, name: str, content: str) -> None:
+    done = load(content, name=name)
+    assert done.column("c") == ["2015/01/30", "2015/11/02"] and "date_format = 'auto'" in done.notices
+    assert column(load, "SELECT c FROM main WHERE c >= '2015/05'") == ["2015/11/02"]
+    load.clear()
+    assert load(content, "WITH (date_format = 'auto')", name).column("c") == ["2015-01-30", "2015-11-02"]
+
+
 def test_other_constants_stay_texts(load: Importer) -> None:
     write(load, "a.csv", ["2026-01-05T09:00:00Z", "2026-02-05T09:00:00Z"])
     assert column(load, "SELECT n FROM 'a.csv' WHERE c BETWEEN '2026-01-01' AND '2026-02'") == [0]
     assert column(load, "SELECT n FROM 'a.csv' WHERE c LIKE '2026-02%'") == [1]
+    write(load, "a.csv", ["2015/01/30", "2015/11/02"])
+    assert column(load, "SELECT n FROM 'a.csv' WHERE c >= '2015/05'") == [1]
     write(load, "a.csv", ["8:05", "9:30"])
     assert column(load, "SELECT count(*) FROM 'a.csv' WHERE c < '10:00'") == [2]
 

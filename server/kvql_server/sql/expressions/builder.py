@@ -352,6 +352,10 @@ class Builder(CodeWriter):
         step, op = node.step, node.op
         if any(child.rows for child in (children[:-1] if op == pb.OP_ANY else children)):
             raise malformed("the rows of a subquery are not a value")
+        if any(child.type.has_written_times for child in children):
+            from kvql_server.sql.expressions.file_times import for_operator
+
+            children = for_operator(self, node, children)
         if op != pb.OP_CALL:
             if any(child.is_star for child in children):
                 raise malformed("* is not a value")

@@ -41,6 +41,10 @@ _NOTES_MAX: Final = 20
 def meet(builder: Builder, operands: Sequence[Item], *, is_ordered: bool = False) -> list[Item]:
     """Convert the constants of an operator that compares its first operand with each of the others. ``is_ordered`` is
     true for ``<``, ``>`` and BETWEEN."""
+    if any(item.type.has_written_times for item in operands):
+        from kvql_server.sql.expressions.file_times import for_comparison
+
+        operands = for_comparison(builder, operands, is_ordered=is_ordered)
     if is_ordered and _have_other_spellings(operands):
         builder.needs_rows = True
         operands = [_as_timestamp(builder, item) if item.type.times else item for item in operands]

@@ -19,10 +19,15 @@ from kvql_server.sql.expressions.library.types.base import Conversion, DataType
 
 if TYPE_CHECKING:
     from kvql_server.sql.expressions.builder import Builder
+    from kvql_server.sql.expressions.trees import Node, Nodes, Slot
 
 
 def ordered_type(operand: OperandType, rules: Rules = OWN) -> DataType | None:
     """Return the record of an operand's type if this has an order of its own."""
+    if operand.times is not None and operand.has_written_times:
+        from kvql_server.sql.expressions.library.file_times import FileTimes
+
+        return FileTimes(operand.times[1])
     sql = operand.sql if operand.is_json else operand.declared
     record = None if sql is None else types.of(sql, rules)
     return None if record is None or record.sortable is None else record
@@ -32,6 +37,14 @@ def sortable(operand: OperandType, rules: Rules = OWN) -> Conversion | None:
     """Return the function that gives a value its sortable form, or None if the values are sorted as they are."""
     record = ordered_type(operand, rules)
     return None if record is None else record.sortable
+
+
+def in_utc(nodes: Nodes, slot: Slot) -> Node:
+    """Return a file's times as texts that are equal for equal times. Sortable forms differ if the spellings do."""
+    from kvql_server.sql.expressions.library.file_times import FileTimes
+
+    assert slot.type.times is not None
+    return nodes.converted(slot, FileTimes(slot.type.times[1]).sort_key, "in_utc")
 
 
 def _among(builder: Builder, items: Sequence[Item]) -> DataType | None:

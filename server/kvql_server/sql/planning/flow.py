@@ -97,7 +97,12 @@ class Flow:
     def sort_key(self, slot: Slot, descending: bool = False, nulls_first: bool | None = None) -> SortKey:
         """Return a key for sorting; this may add an operator. By PostgreSQL's rules, NULL is larger than all values."""
         is_largest = nulls_first is None and self.context.dialect.nulls_are_largest
-        return SortKey(self.sortable(slot), descending, descending if is_largest else nulls_first)
+        key = (
+            self.slots([own_order.in_utc(self.context.nodes, slot)])[0]
+            if slot.type.has_written_times
+            else self.sortable(slot)
+        )
+        return SortKey(key, descending, descending if is_largest else nulls_first)
 
     def sort_keys(self, slot: Slot, descending: bool, nulls_first: bool | None) -> list[SortKey]:
         """Return keys with the order of ``sort_key``. For ``jsonb``, two keys are much faster than one."""

@@ -22,6 +22,7 @@ from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.catalog.records import Index
+from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.types import class_of
 from kvql_server.sql.expressions.trees import SUBQUERY, VOLATILE, Node, Slot, terms_of, walk
@@ -171,7 +172,19 @@ class Joiner:
             first, *others = map(terms_of, terms_of(either, pb.OP_OR))
             shared = set.intersection(*[{term.identity for term in branch} for branch in (first, *others)])
             out += [term for term in first if term.identity in shared]
+        out = list(map(self._in_one_spelling, out))
         return list(map(self._in_one_zone, out)) if self._context.builder.rules.zone else out
+
+    def _in_one_spelling(self, condition: Node) -> Node:
+        """Convert a file's times that must equal other times, because a join hashes the values."""
+        slots = [side.reference.slot for side in condition.children if side.reference and not side.reference.found.path]
+        if condition.op != pb.OP_EQ or len(slots) != 2 or not any(slot.type.has_written_times for slot in slots):
+            return condition
+        if not all(slot.type.times or slot.type.only is Type.TIMESTAMP for slot in slots):
+            return condition
+        nodes = self._context.nodes
+        sides = [own_order.in_utc(nodes, slot) if slot.type.times else nodes.of_slot(slot) for slot in slots]
+        return nodes.operator(pb.OP_EQ, sides)
 
     def _in_one_zone(self, condition: Node) -> Node:
         """Convert a date or local time that must equal a time with a zone, because a join hashes the values."""

@@ -13,7 +13,7 @@ from enum import IntEnum, auto
 from typing import Final
 
 from kvql.result import ResultColumn, column_of
-from kvql.values import Type
+from kvql.values import TIMES_AS_WRITTEN, Type
 from kvql.values.sql_types import BY_OID, OF_STORED, SQL_TYPES, SqlType
 from kvql_server.sql.expressions.library.types import class_of
 
@@ -67,6 +67,11 @@ class OperandType:
     """For a constant: the type of its value, if its expression allows others too."""
     times: tuple[str, str, str] | None = None
     """For a column of a file whose texts are times: the fields of its ``date_texts.TimeForm``."""
+
+    @property
+    def has_written_times(self) -> bool:
+        """Whether the texts are a file's times that must be converted before they are compared or sorted."""
+        return self.times is not None and self.times[2] == TIMES_AS_WRITTEN
 
     @property
     def only(self) -> Type | None:

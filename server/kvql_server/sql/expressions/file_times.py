@@ -1,0 +1,81 @@
+"""Convert a file's dates and times to ISO 8601 where an operator needs a time. All others get the cell as written."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Type, date_texts
+from kvql.values.date_texts import DATE, TimeForm
+from kvql.values.sql_types import named
+from kvql_server.sql.expressions import own_order
+from kvql_server.sql.expressions.items import Item
+from kvql_server.sql.expressions.library import functions
+from kvql_server.sql.expressions.library.file_times import FileTimes
+from kvql_server.sql.expressions.library.signatures import TIME
+from kvql_server.sql.expressions.trees import Node
+
+if TYPE_CHECKING:
+    from kvql_server.sql.expressions.builder import Builder
+
+_MONTH: Final = re.compile("[0-9]{4}-[0-9]{2}").fullmatch
+
+
+def for_comparison(builder: Builder, operands: Sequence[Item], *, is_ordered: bool) -> list[Item]:
+    """Return the operands of a comparison. They are compared as texts unless all of them are times."""
+    column = next(item for item in operands if item.type.has_written_times)
+    assert column.type.times is not None
+    form = TimeForm(*column.type.times)
+    are_times = all(_is_time(builder, item, form, is_ordered=is_ordered) for item in operands if item is not column)
+    convert = partial(_in_utc, builder) if are_times else _as_text
+    return [convert(item) if item.type.has_written_times else item for item in operands]
+
+
+def _is_time(builder: Builder, item: Item, form: TimeForm, *, is_ordered: bool) -> bool:
+    if item.type.times is not None:  # an equality may look up the cells of the other column as they are
+        return is_ordered or (item.type.times[0] == DATE and not item.type.has_written_times)
+    if item.is_given and item.kind is str and item.known is not None:
+        return builder.constants.derive(partial(_names_time, form=form), item.known).value
+    return item.types <= {Type.TIMESTAMP}
+
+
+def _names_time(text: str, *, form: TimeForm) -> bool:
+    return bool(_MONTH(text)) or date_texts.are_times(text, form=form)
+
+
+def _in_utc(builder: Builder, item: Item) -> Item:
+    assert item.type.times is not None
+    kind, order, _ = item.type.times
+    converted = own_order.applied(builder, FileTimes(order).sort_key, item)
+    return replace(converted, type=replace(item.type, times=(kind, order, "UTC")))
+
+
+def _as_text(item: Item) -> Item:
+    return replace(item, type=replace(item.type, times=None))
+
+
+def for_operator(builder: Builder, node: Node, operands: list[Item]) -> list[Item]:
+    """Return the operands of a cast, a sum, a difference or a function."""
+    converted = [*operands]
+    for at in _positions_of_times(node, operands):
+        item = operands[at]
+        if item.type.times is not None and item.type.has_written_times:
+            converted[at] = _as_text(own_order.applied(builder, FileTimes(item.type.times[1]).as_iso, item))
+    return converted
+
+
+def _positions_of_times(node: Node, operands: Sequence[Item]) -> Sequence[int]:
+    if node.op in (pb.OP_ADD, pb.OP_SUBTRACT):
+        return range(len(operands))
+    if node.op == pb.OP_CAST:
+        sql = named(node.name)
+        return [0] if sql.stored is Type.TIMESTAMP or sql.name == "time" else []
+    function = functions.find(node.name) if node.op == pb.OP_CALL and node.value is None else None
+    if not isinstance(function, functions.Scalar):
+        return []
+    parameters = function.parameters([item.type for item in operands])
+    return [at for at, one in enumerate(parameters) if one.accepts.get(Type.TEXT) is TIME.accepts[Type.TEXT]]
