@@ -51,7 +51,7 @@ NOTIONS: Final[tuple[tuple[str, tuple[str, ...]], ...]] = (
     ("session", ("session_number",)),
     ("duration", ("duration",)),
     ("number", ("number", "whole")),
-    ("text", ("text",)),
+    ("text", ("text", "copy_path")),
     ("type", ("type",)),
     ("name", ("alias", "field_name", "part", "window_name", "column_name", "constraint_name")),
     ("expression", ("expr", "op_expr", "in_expr", "cmp_expr", "not_expr", "add_expr", "mul_expr", "unary")),
