@@ -63,6 +63,17 @@ class Access:
         )
 
 
+def _signal_again(number: int, handled: threading.Event) -> None:
+    """Send a signal to the main thread soon, and repeat it until its handler has run.
+
+    If a signal arrives just before a blocking call begins, Python runs the handler only after that call.
+    """
+    pause_s = 0.01
+    while not handled.wait(pause_s):
+        signal.pthread_kill(threading.main_thread().ident or 0, number)
+        pause_s = 0.5
+
+
 class Session:
     def __init__(self, access: Access) -> None:
         self.access = access
@@ -76,11 +87,14 @@ class Session:
         if self.access.target.parsed.kind != "folder" or threading.current_thread() is not threading.main_thread():
             return
 
+        handled = threading.Event()
+
         def suspend(number: int, frame: object) -> None:
+            nonlocal handled
+            handled.set()
             if self.client._is_writing:
-                again = threading.Timer(0.01, signal.pthread_kill, (threading.get_ident(), number))
-                again.daemon = True
-                again.start()
+                handled = threading.Event()
+                threading.Thread(target=_signal_again, args=(number, handled), daemon=True).start()
                 return
             signal.signal(number, signal.SIG_DFL)
             signal.raise_signal(number)

@@ -83,8 +83,16 @@ main()
 """
 
 
-def test_control_z_waits_until_the_write_has_ended(store: Path) -> None:
-    command = [sys.executable, "-c", SUSPENDED, str(store)]
+ONE_SIGNAL_IS_LOST = """
+import signal
+send = signal.pthread_kill
+signal.pthread_kill = lambda *_: setattr(signal, "pthread_kill", send)
+"""
+
+
+@pytest.mark.parametrize("fault", ["", ONE_SIGNAL_IS_LOST], ids=["usual", "one signal is lost"])
+def test_control_z_waits_until_the_write_has_ended(store: Path, fault: str) -> None:
+    command = [sys.executable, "-c", fault + SUSPENDED, str(store)]
     with connect(store) as other, subprocess.Popen(command, stdin=subprocess.PIPE, process_group=0) as shell:
         try:
             assert os.WIFSTOPPED(os.waitpid(shell.pid, os.WUNTRACED)[1])
