@@ -129,6 +129,7 @@ def test_texts_get_the_cell_and_times_its_meaning(
     assert column(load, f"SELECT DISTINCT c FROM '{name}' ORDER BY 1 LIMIT 1") == ["31.12.2025"]
     assert column(load, f"SELECT rank() OVER (ORDER BY c) FROM '{name}' ORDER BY n") == [1, 2, 3]
     assert column(load, f"SELECT min(c) OVER () FROM '{name}' LIMIT 1") == ["31.12.2025"]
+    assert load.con.execute(f"SUMMARIZE '{name}'").fetchall()[1][-2:] == ("31.12.2025", "01.02.2026")
     middle = "percentile_disc(ARRAY[0.5]) WITHIN GROUP (ORDER BY c)"
     assert column(load, f"SELECT {middle} FROM '{name}'") == [["02.01.2026"]]
 

@@ -7,6 +7,7 @@ from decimal import Decimal
 from typing import Any, Final
 
 from kvql.values import Type, type_of
+from kvql_server.sql.expressions import own_order
 from kvql_server.sql.expressions.library.operand_types import exactly
 from kvql_server.sql.expressions.library.ordering import order_key
 from kvql_server.sql.expressions.trees import Slot
@@ -51,6 +52,8 @@ class _Figures:
             samples = dict(zip(map(type, values), values, strict=True))
             self._types.update(map(type_of, samples.values()))
             key: Any = None if set(samples) in _SORTED_BY_PYTHON else order_key
+            if key is None and str in samples:
+                key = own_order.sortable(self._slot.type)
             self.ends = [min(values, key=key), max(values, key=key)]
 
     @property
