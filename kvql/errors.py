@@ -100,6 +100,10 @@ class Facts(TypedDict, total=False):
     """The name of the parameter that has no value."""
     is_large_commit: bool
     """Whether a commit was refused for its size, so that smaller ones can succeed."""
+    retry_after_s: int
+    """The seconds after which the same request may succeed, if waiting helps."""
+    setting: str
+    """The name of the setting that has the limit which was reached."""
 
 
 class Warning(Exception):
@@ -170,6 +174,11 @@ class Error(Exception):
         self.facts = self.facts | facts
         return self
 
+    def limited_by(self, setting: str) -> Error:
+        """Name the setting of a limit, in the facts and after the hint. Return the error."""
+        self.hint = f"{self.hint}{setting_note(setting)}"
+        return self.about(setting=setting)
+
     def at(self, span: Span | None, source: str | None = None) -> Error:
         """Add the position of the mistake (``span``) and the whole text (``source``) to the error. Return the error.
 
@@ -213,6 +222,11 @@ class Error(Exception):
 
     def __reduce__(self) -> tuple[object, ...]:
         return (_rebuild, (type(self), self.message, self.__dict__.copy()))
+
+
+def setting_note(setting: str) -> str:
+    """Return what ``Error.limited_by`` adds to a hint."""
+    return f" ({setting} is the setting)"
 
 
 def _rebuild(cls: type[Error], message: str, state: dict[str, object]) -> Error:
@@ -326,6 +340,12 @@ def out_of_memory(cause: BaseException, hint: str = "") -> Error:
     cause.__traceback__ = cause.__context__ = None
     hint = hint or "let the process have more memory (ulimit -v), or work on fewer rows at a time"
     return _OutOfMemory("out of memory", sqlstate=OUT_OF_MEMORY, hint=hint)
+
+
+def busy(message: str, *, wait_s: int = 0, hint: str = "") -> Error:
+    """Create the error for a limit that waiting lifts (53400). ``wait_s`` says how long, if that is known."""
+    hint = hint or (f"try again in {wait_s} s" if wait_s else "try again later")
+    return error(LIMIT, message, hint=hint).about(retry_after_s=wait_s or 1)
 
 
 def overdue() -> Error:

@@ -117,7 +117,7 @@ class Verifier:
             self._known.move_to_end(hashed)
             return True
         if self._waiting >= self._waiting_max:
-            raise errors.error(errors.LIMIT, "too many logins at once", hint="try again in a few seconds")
+            raise errors.busy("too many logins at once", hint="try again in a few seconds")
         self._waiting += 1
         try:
             right = await asyncio.get_running_loop().run_in_executor(self._pool, verify, password, hashed)

@@ -121,7 +121,7 @@ class Throttle:
 
 
 def _too_many(wait_s: float) -> Error:
-    return errors.error(errors.LIMIT, "too many failed logins", hint=f"try again in {int(wait_s) + 1} s")
+    return errors.busy("too many failed logins", wait_s=int(wait_s) + 1)
 
 
 def host_of(peer: str) -> str:

@@ -13,9 +13,8 @@ from kvql_server.engines import base, garbage
 def memory_error(error: MemoryError) -> Error:
     """Return the error that the user gets if the process has run out of memory."""
     garbage.shortages += 1
-    return errors.out_of_memory(
-        error, "let the process have more memory, or use temporary files earlier (spill_bytes is the setting)"
-    )
+    hint = "let the process have more memory, or use temporary files earlier"
+    return errors.out_of_memory(error, hint).limited_by("spill_bytes")
 
 
 def engine_error(error: base.EngineError) -> Error:
@@ -25,7 +24,7 @@ def engine_error(error: base.EngineError) -> Error:
         return errors.error(errors.DISK_FULL, f"the store is full: {error}", hint="nothing was written; reads go on")
     if isinstance(error, base.Unreachable):
         hint = "try again later, or through another server"
-        return errors.error(errors.UNAVAILABLE, "the server cannot reach the store", hint=hint)
+        return errors.error(errors.UNAVAILABLE, "the server cannot reach the store", hint=hint).about(retry_after_s=1)
     if isinstance(error, base.OutcomeUnknown) and isinstance(error.__cause__, base.Unreachable):
         message = "the store has not answered; whether the write was committed is unknown"
         return errors.error(

@@ -82,8 +82,8 @@ class Memory:
             raise errors.error(
                 errors.LIMIT,
                 f"the query needs more than its {round(self._max / 2**20, 2):,g} MiB of memory",
-                hint=f"narrow it with WHERE, or add a LIMIT ({self._setting} is the setting)",
-            )
+                hint="narrow it with WHERE, or add a LIMIT",
+            ).limited_by(self._setting)
         if self._held is not None:
             self._held.take(size)
         if self._whole is not None:

@@ -43,10 +43,9 @@ class Pace:
         now_s = time.monotonic()
         begin_s = max(self._free_s, now_s - 1)
         if begin_s - now_s > wait_max_s:
-            raise errors.error(
-                errors.LIMIT,
+            raise errors.busy(
                 f"user {self._user} may run {self.per_second:,} statements a second, and has run many more",
-                hint=f"try again in {int(begin_s - now_s - wait_max_s) + 1} s",
+                wait_s=int(begin_s - now_s - wait_max_s) + 1,
             )
         self._free_s = begin_s + count / self.per_second
         return max(0.0, begin_s - now_s)

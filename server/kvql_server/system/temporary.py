@@ -59,8 +59,8 @@ class TemporaryFile:
             raise errors.error(
                 errors.LIMIT,
                 f"the statement needs more than the {quota.bytes_max:,} bytes of temporary files that a user may have",
-                hint="narrow it with WHERE, or select fewer columns (temp_bytes_max is the setting)",
-            )
+                hint="narrow it with WHERE, or select fewer columns",
+            ).limited_by("temp_bytes_max")
         quota.bytes += size
         self.size += size
         return self.size - size

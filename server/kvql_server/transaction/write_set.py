@@ -178,12 +178,12 @@ class WriteSet:
         self.bytes += size
         self.is_full = True
         if self._count > self.writes_max:
-            hint = "commit more often (transaction_writes_max is the setting)"
-            raise errors.error(errors.LIMIT, f"a transaction has at most {self.writes_max:,} writes", hint=hint)
+            message = f"a transaction has at most {self.writes_max:,} writes"
+            raise errors.error(errors.LIMIT, message, hint="commit more often").limited_by("transaction_writes_max")
         if self.bytes > self.bytes_max:
             setting = "statement_bytes_max" if self.writes_max == 2**62 else "transaction_bytes_max"
             message = f"the writes of a transaction have at most {self.bytes_max:,} bytes"
-            raise errors.error(errors.LIMIT, message, hint=f"write less at a time ({setting} is the setting)")
+            raise errors.error(errors.LIMIT, message, hint="write less at a time").limited_by(setting)
         if self.held is not None and self.bytes > self._taken:
             more = max(_BLOCK_BYTES, self.bytes - self._taken)
             self.held.take(more)

@@ -54,7 +54,7 @@ class Calls:
         if caller not in self._logged:
             self._logged.add(caller)
             _LOG.warning("%s; more are refused", why)
-        raise errors.error(errors.LIMIT, why, hint="try again later")
+        raise errors.busy(why)
 
 
 class Unread:

@@ -92,10 +92,8 @@ class Budget:
 
 
 def _used_up() -> Error:
-    return errors.error(
-        errors.LIMIT,
-        "other requests of this user use all memory for requests",
-        hint="try again later, or send smaller requests",
+    return errors.busy(
+        "other requests of this user use all memory for requests", hint="try again later, or send smaller requests"
     )
 
 

@@ -6,7 +6,6 @@ end with the error. For JSON and CSV the connection is cut, because their reader
 
 from __future__ import annotations
 
-import re
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Any, Final
 
@@ -40,8 +39,6 @@ _STATUS: Final = {
     errors.CANCELLED: 400,  # not 408: browsers repeat a request after that
 }  # fmt: skip
 """The HTTP status for each SQLSTATE or its class. All others have 400."""
-_TRY_AGAIN: Final = re.compile(r"try again(?: in (\d+) s)?")
-"""The beginning of the hint of each error that waiting can mend."""
 
 
 def dumps(value: Any) -> str:
@@ -59,8 +56,8 @@ def status_of(error: Error) -> int:
 
 def _retry_after(error: Error) -> list[tuple[bytes, bytes]]:
     """Return the header ``Retry-After`` if waiting helps, and no statement of the request stays in effect."""
-    found = _TRY_AGAIN.match(error.hint or "") if status_of(error) in (429, 503) and not error.statement else None
-    return [(b"retry-after", (found[1] or "1").encode())] if found else []
+    wait_s = error.facts.get("retry_after_s")
+    return [(b"retry-after", str(wait_s).encode())] if wait_s and not error.statement else []
 
 
 def reply(content: Any, status: int = 200) -> Response:

@@ -54,11 +54,10 @@ def _value(name: str, given: Any, shown: str) -> float:
 
 def advised(error: errors.Error) -> errors.Error:
     """Make the hint of an error say how to change a limit here, if it names the setting of a server."""
-    for name in NAMES:
-        if error.hint and f"({name} is the setting)" in error.hint:
-            verb, size = (
-                ("lower", "8MB") if name == "spill_bytes" else ("raise", "2GB" if "bytes" in name else "1000000")
-            )
-            ways = f"kvql --limit {name}={size}, connect(…, limits={{'{name}': '{size}'}}) or {_variable(name)}={size}"
-            error.hint = error.hint.replace(f" ({name} is the setting)", f"; to {verb} the limit, use {ways}")
+    name = error.facts.get("setting", "")
+    if name not in NAMES or error.hint is None:
+        return error
+    verb, size = ("lower", "8MB") if name == "spill_bytes" else ("raise", "2GB" if "bytes" in name else "1000000")
+    ways = f"kvql --limit {name}={size}, connect(…, limits={{'{name}': '{size}'}}) or {_variable(name)}={size}"
+    error.hint = error.hint.replace(errors.setting_note(name), f"; to {verb} the limit, use {ways}")
     return error

@@ -96,13 +96,9 @@ class Backend:
         self.check_serving()
         user, settings = session.user, self.settings
         if len(self.sessions) >= settings.sessions_max:
-            raise errors.error(
-                errors.LIMIT, f"the server has at most {settings.sessions_max:,} sessions", hint="try again later"
-            )
+            raise errors.busy(f"the server has at most {settings.sessions_max:,} sessions")
         if self._sessions_of[user] >= settings.sessions_per_user_max:
-            raise errors.error(
-                errors.LIMIT, f"a user has at most {settings.sessions_per_user_max:,} sessions", hint="try again later"
-            )
+            raise errors.busy(f"a user has at most {settings.sessions_per_user_max:,} sessions")
         self.sessions.add(session)
         self.executor.sessions.enter(session)
         self._sessions_of[user] += 1

@@ -117,13 +117,9 @@ class Watches:
         """Raise 53400 if the server, the user or the session has as many watches as allowed."""
         settings = self._settings
         if len(self._running) >= settings.watches_max:
-            raise errors.error(
-                errors.LIMIT, f"the server has at most {settings.watches_max:,} watches", hint="try again later"
-            )
+            raise errors.busy(f"the server has at most {settings.watches_max:,} watches")
         if self._of_user[user] >= settings.watches_per_user_max:
-            raise errors.error(
-                errors.LIMIT, f"a user has at most {settings.watches_per_user_max:,} watches", hint="try again later"
-            )
+            raise errors.busy(f"a user has at most {settings.watches_per_user_max:,} watches")
         if self._of_group[id(group)] >= settings.watches_per_session_max:
             raise errors.error(errors.LIMIT, f"a session has at most {settings.watches_per_session_max:,} watches")
 
