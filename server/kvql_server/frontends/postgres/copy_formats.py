@@ -116,13 +116,16 @@ class Rows:
         self.data, self.line = bytearray(), 0
         self._format = form
         self._needs_head, self._has_ended = form.is_binary or form.has_header, False
+        self._line_end = b""
+        """How the first line has ended. All others must end in the same way."""
 
     def take(self, *, is_last: bool) -> Iterator[Cells]:
         """Remove and yield the rows that are whole."""
         form = self._format
-        if is_last and self.data and not form.is_binary and not self.data.endswith(b"\n"):
+        is_padded = is_last and bool(self.data) and not form.is_binary and not self.data.endswith(b"\n")
+        if is_padded:
             self.data += b"\n"
-        for cells in self._binary() if form.is_binary else self._lines():
+        for cells in self._binary() if form.is_binary else self._lines(is_padded=is_padded):
             self.line += 1
             if self._needs_head:
                 self._needs_head = False
@@ -138,14 +141,27 @@ class Rows:
             raise bad_data("received copy data after the end marker")
         if self.data and is_last:
             raise bad_data("unterminated CSV quoted field" if form.is_csv else "unexpected end of COPY data")
+        if is_last and form.is_binary and self._needs_head:
+            raise bad_data("COPY file signature not recognized")
 
-    def _lines(self) -> Iterator[Cells]:
+    def _lines(self, *, is_padded: bool) -> Iterator[Cells]:
+        """``is_padded`` says that the last byte is not the client's."""
         data, at = bytes(self.data), 0
         while not self._has_ended and (found := self._format.line.match(data, at)):
             at, self._has_ended = found.end(), found[1] == b"\\."
-            if not self._has_ended:
-                yield self._format.split(found[1])
+            if self._has_ended:
+                break
+            if not (is_padded and at == len(data)):
+                self._check_line_end(data[found.end(1) : at])
+            yield self._format.split(found[1])
         del self.data[:at]
+
+    def _check_line_end(self, end: bytes) -> None:
+        self._line_end = self._line_end or end
+        if end != self._line_end:
+            self.line += 1
+            what = "newline" if end == b"\n" or self._line_end == b"\r" else "carriage return"
+            raise bad_data(f"{'unquoted' if self._format.is_csv else 'literal'} {what} found in data")
 
     def _binary(self) -> Iterator[Cells]:
         body, at = wire.Body(bytes(self.data)), 0

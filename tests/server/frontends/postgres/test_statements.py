@@ -277,7 +277,8 @@ def test_notifications_follow_commits_and_reach_redis(port, con, other):
         ("", "4\tx\nfive\ty\n", "22P02"), ("", "4\tx\n5\n", "22P04"), ("", "4\tx\n1\ty\n", "23505"),
         ("", b"4\t\xff\n", "22021"), ("", "4\tx\n\\.\n5\ty\n", "22P04"), ("CSV", '4,x\n5,"y\n', "22P04"),
         ("BINARY", b"4\tx\n", "22P04"), ("(FORMAT csv, HEADER match)", "name,id\n4,5\n", "22P04"),
-        ("(ENCODING 'latin1')", "", "0A000"),
+        ("(ENCODING 'latin1')", "", "0A000"), ("", "4\tx\n5\ty\r6\tz\n", "22P04"), ("CSV", "4,x\r\n5,y\n", "22P04"),
+        ("BINARY", b"", "22P04"),
     ],
 )  # fmt: skip
 def test_a_copy_that_fails_changes_nothing(con, options, data, sqlstate):
