@@ -61,3 +61,9 @@ CREATE TABLE t (a char(3)[] DEFAULT '{abc}'); ALTER TABLE t ALTER a TYPE text[];
 CREATE TABLE t (a timestamptz, d date); INSERT INTO t VALUES ('2025-01-10 22:00', '2025-01-10'); ALTER TABLE t ADD CHECK (a::date = d); SELECT * FROM t
 CREATE TABLE t (a int[]); INSERT INTO t VALUES ('{1}'); UPDATE t SET a[2000000000] = 1
 CREATE TABLE t (a date[]); UPDATE t SET a = ARRAY[true]
+CREATE TABLE t (a timestamptz); INSERT INTO t VALUES ('2025-01-10 09:00'); CREATE VIEW v AS SELECT count(*) FROM t WHERE a = '2025-01-10 09:00'; SET timezone='Asia/Tokyo'; SELECT * FROM v
+CREATE TABLE t (a timestamptz); INSERT INTO t VALUES ('2025-01-10 09:00'); CREATE VIEW v AS SELECT timestamptz '2025-01-10 09:00' x, '2025-01-10 10:00' y, timestamp '2025-01-10 11:00' z, '{2025-01-10}'::timestamptz[] w; SET timezone='Asia/Tokyo'; SELECT * FROM v
+CREATE TABLE t (a timestamptz); INSERT INTO t VALUES ('2025-01-10 09:00'); CREATE VIEW v AS SELECT a > '2025-01-10 10:00' late, count(*) FROM t GROUP BY a > '2025-01-10 10:00'; SET timezone='Asia/Tokyo'; SELECT * FROM v
+CREATE TABLE t (a timestamptz); INSERT INTO t VALUES ('2025-01-10 09:00'); CREATE VIEW v AS WITH w AS (SELECT a FROM t WHERE a IN ('2025-01-10 09:00', '2025-01-11')) SELECT count(*) FROM w JOIN t ON t.a = w.a AND t.a < '2025-01-10 09:30' WHERE EXISTS (SELECT 1 FROM t u WHERE u.a = t.a AND u.a BETWEEN '2025-01-10 08:00' AND '2025-01-10 10:00'); SET timezone='Asia/Tokyo'; SELECT * FROM v
+CREATE TABLE t (a timestamptz); INSERT INTO t VALUES ('2025-01-10 09:00'); CREATE VIEW v AS SELECT '2025-01-10' x, count(*) FROM t WHERE a > '2025-01-10'; SET timezone='Asia/Tokyo'; SELECT * FROM v
+SELECT lag(a, 1, date '2024-06-01') OVER (ORDER BY n), lead(a::date, 1, a) OVER (ORDER BY n) FROM (VALUES (1, timestamptz '2025-01-10 09:00'), (2, '2025-01-11 09:00')) t(n, a) ORDER BY n

@@ -304,10 +304,8 @@ def _parts(flow: Flow, node: Node) -> tuple[list[Node], Node | None, list[Node]]
         hint = "write ORDER BY inside OVER (…), or join the rows with a subquery that has GROUP BY"
         raise errors.error(errors.NOT_SUPPORTED, f"{node.name} cannot sort its values in a window", hint=hint)
     arguments = [one for one in arguments if one.op != pb.OP_STAR]
-    if function.kind is Kind.WINDOW and len(arguments) == 3 and type(arguments[2].value) is str:
-        # as an alternative to the first argument, the default gets its type
-        branch = [nodes.constant(False), arguments[0], arguments[2]]
-        arguments[2] = nodes.operator(pb.OP_CASE, branch, flags=HAS_ELSE, arity=1)
+    if function.kind is Kind.WINDOW and len(arguments) == 3:
+        arguments[0], arguments[2] = _of_one_type(flow, arguments[0], arguments[2])
     if flow.context.dialect.resolves_overloads and isinstance(function, functions.Aggregate) and function.makes_json:
         # this gives times their spelling in JSON
         arguments[-1] = nodes.operator(pb.OP_CALL, arguments[-1:], "to_jsonb")
@@ -317,6 +315,21 @@ def _parts(flow: Flow, node: Node) -> tuple[list[Node], Node | None, list[Node]]
         ]
         condition = nodes.operator(pb.OP_AND, [condition])
     return arguments, condition, order
+
+
+def _of_one_type(flow: Flow, value: Node, default: Node) -> tuple[Node, Node]:
+    """Return the value and the default of ``lag`` or ``lead``. As an alternative to the other, each gets its type."""
+    context = flow.context
+
+    def either(*, is_value: bool) -> Node:
+        branch = [context.nodes.constant(is_value), value, default]
+        return context.nodes.operator(pb.OP_CASE, branch, flags=HAS_ELSE, arity=1)
+
+    if type(default.value) is str:
+        return value, either(is_value=False)
+    if context.builder.rules.zone:  # a local time may meet a ``timestamptz``
+        return either(is_value=True), either(is_value=False)
+    return value, default
 
 
 def _inputs(flow: Flow, node: Node) -> list[Node]:

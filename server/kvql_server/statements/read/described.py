@@ -23,6 +23,7 @@ from kvql_server.sql.costing import steps_of, uses
 from kvql_server.sql.describing import Column, Description, oid_of, writes
 from kvql_server.sql.describing.parameters import BOOL, INT8, INTERVAL, MARK, TEXT, Parameters, type_of
 from kvql_server.sql.describing.seen import Relied
+from kvql_server.sql.expressions.builder import Builder
 from kvql_server.sql.expressions.library.operand_types import AS_JSON_TYPE, NULL_TYPE, OperandType, exactly
 from kvql_server.sql.expressions.library.readings import OF_FIELD
 from kvql_server.sql.expressions.library.types import class_of
@@ -54,6 +55,15 @@ async def columns_of(transaction: Transaction, call: Call) -> tuple[Column, ...]
     if call.request.mode not in (pb.MODE_RUN, pb.MODE_DRY_RUN):
         return None
     return (await _columns(transaction, call, call.request, Parameters())).columns
+
+
+async def builder_of(transaction: Transaction, call: Call) -> Builder:
+    """Plan a query, and return the builder that has translated its expressions."""
+    planning = _Planning(call.request, Parameters())
+    command = call.request.select
+    with ExitStack() as closing:
+        planner, _ = await planned.planned(transaction, call, command, range(steps_of(command)), closing, planning.plan)
+    return planner.context.builder
 
 
 async def describe(

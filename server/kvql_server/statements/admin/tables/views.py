@@ -85,9 +85,21 @@ async def create(transaction: Transaction, call: Call) -> Result:
             raise errors.error(errors.LIMIT, f"at most {_READERS_MAX:,} views can read one table")
         await schema.change(table, readers=(*readers, name))
     widths = tuple([len((await schema.get(table)).fields) for table in reads])
-    view = View(b64encode(request.SerializeToString(deterministic=True)).decode(), command.text, reads, widths)
+    text = await _pin_times(schema, request) if schema.has_zone else command.text
+    view = View(b64encode(request.SerializeToString(deterministic=True)).decode(), text, reads, widths)
     schema.put(name, replace(record, fields=tuple(fields), view=view))
     return schema.result()
+
+
+async def _pin_times(schema: Schema, request: pb.Request) -> str:
+    """Let the times in quotes in a view's query keep the zone of this session. Return the text of the query."""
+    from kvql_server.sql.expressions.postgres.pinning import pin_view
+    from kvql_server.statements.read.described import builder_of
+
+    call = schema.call
+    in_zone = request_for(call, request.select)
+    builder = await builder_of(schema.transaction, call.other(in_zone, call.lane, call.principal, call.work))
+    return pin_view(builder, request, call.request.create_view.text)
 
 
 def _query(call: Call) -> tuple[pb.Request, list[str]]:
