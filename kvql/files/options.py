@@ -61,7 +61,7 @@ class Options:
     generate_keys: bool | None = None
     hive_partitioning: bool | None = None
     is_for_query: bool = False
-    """Whether the server is told which columns are times, so that their cells need not be converted."""
+    """Whether the request names the columns that are times, so that their cells need not be converted."""
     placement: Placement | None = None
     """Set by COPY. It is not an option of the language."""
 
