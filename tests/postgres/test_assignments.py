@@ -184,3 +184,17 @@ def test_files_and_the_redis_port(sides: Sides, name: str, tmp_path: Path) -> No
                 sides.ours.execute("DELETE FROM db1 WHERE id = ANY(%s::int[])", [[at for at, _ in fit]])
             write()
             assert rows_after(sides.ours, query) == wanted, way
+
+
+@pytest.mark.parametrize("order", [1, -1], ids=["NULL first", "NULL last"])
+def test_a_repeated_insert_converts_each_constant_by_its_own_type(sides, order):
+    day = "2025-01-10"
+    rows = [*[(day, None)] * 12, *[(day, 2.5)] * 12][::order]
+    found = []
+    for connection in (sides.ours, sides.theirs):
+        connection.execute("DROP TABLE IF EXISTS again; CREATE TABLE again (id int PRIMARY KEY, day date, n numeric)")
+        for number, row in enumerate(rows):
+            connection.execute("INSERT INTO again (id, day, n) VALUES (%s, %s, %s)", [number, *row])
+        found.append(connection.execute("SELECT id, day::text, n::text FROM again ORDER BY id").fetchall())
+        connection.execute("DROP TABLE again")
+    assert found[0] == found[1] and {n for _, _, n in found[0]} == {None, "2.5"}

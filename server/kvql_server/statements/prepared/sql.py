@@ -257,7 +257,7 @@ class Statements(ByKeys):
         """Return the code for one of the values after VALUES."""
         if type(value) is not pb.Expression:
             hole = self._code.hole(command, "values", at)
-            adapt = insert_rows.constant_step(self._call, type(value), field)
+            adapt = insert_rows.hole_step(self._call, field)
             return hole if adapt is None else f"{self._code.bind(adapt)}({hole}, now)"
         if record.fields and defaults.is_word(value):
             self._has_default = True

@@ -263,6 +263,15 @@ def constant_step(call: Call, kind: type, field: Field | None) -> Callable[[Any,
     return for_constants(kind, field.type, rules_of(call.statement))
 
 
+def hole_step(call: Call, field: Field | None) -> Callable[[Any, int], Any] | None:
+    """Return ``constant_step`` for a prepared statement, whose constant can have another type each time."""
+    if field is None or not call.dialect.casts_on_assignment:
+        return None
+    from kvql_server.sql.expressions.postgres.assignments import for_any_constant
+
+    return partial(for_any_constant, field.type, rules_of(call.statement))
+
+
 class Values:
     """The rows of ``INSERT … VALUES``."""
 

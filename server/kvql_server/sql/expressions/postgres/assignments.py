@@ -57,6 +57,13 @@ def for_constants(kind: type, type_name: str, rules: Rules) -> Callable[[Any, in
     return None if adapt is None else lambda value, _now: adapt(value)
 
 
+def for_any_constant(type_name: str, rules: Rules, value: Any, now: int) -> Any:
+    """Apply the step for the type of this constant."""
+    kind: type = type(value)
+    step = None if kind is int else for_constants(kind, type_name, rules)
+    return value if step is None else step(value, now)
+
+
 def _with_words_read(target: SqlType, rules: Rules, text: Any, now: int) -> Any:
     if type(text) is not str or not conversions.is_relative(text):
         return text
