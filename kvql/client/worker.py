@@ -33,7 +33,7 @@ class Worker:
             while callable(request := await self._requests.get()):
                 try:
                     self._answers.put((await request(), None))
-                except Exception as e:  # noqa: BLE001 - raised in the thread
+                except Exception as e:  # noqa: BLE001 - the waiting thread gets it, and raises it again
                     self._answers.put((None, e))
         finally:
             self._is_abandoned = True
@@ -56,7 +56,7 @@ class Worker:
         error = None
         try:
             function()
-        except BaseException as e:  # noqa: BLE001 - raised in the task
+        except BaseException as e:  # noqa: BLE001 - the waiting task gets it, and raises it again
             error = e
         with suppress(RuntimeError):  # the task was cancelled, and its loop is closed
             self._loop.call_soon_threadsafe(self._requests.put_nowait, error)

@@ -231,7 +231,7 @@ def parse(text: str, *, postgres: bool = False) -> tuple[Statement, ...]:
 
 
 def only_statement(text: str, found: tuple[Statement, ...]) -> Statement:
-    """Return the one statement that was found in a text. Fail with 42601 if there is none or several."""
+    """Return the only statement of a text. Fail with 42601 unless the text has exactly one."""
     if not found:
         raise errors.error(errors.SYNTAX, "the text holds no statement", source=text)
     if len(found) > 1:

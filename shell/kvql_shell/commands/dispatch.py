@@ -434,7 +434,7 @@ class Shell:
 
 
 def _table(argument: str, command: str) -> ast.Name | None:
-    """Return the name behind a command, or None if there is none."""
+    """Return the name that follows a command, or None if it has no name."""
     from kvql_shell.commands.tables import name_in
 
     name = name_in(argument)

@@ -79,7 +79,7 @@ class Changing(Translation):
 
     def _rewritten(self, node: ast.Expression) -> ast.Expression | None:
         """Return the replacement for an operator that is known to differ."""
-        raise NotImplementedError
+        raise NotImplementedError  # each subclass defines it
 
     def _checked(self, node: ast.Expression) -> ast.Expression:
         """Compare the types that both dialects give to an operator, and cast a number to the type that was meant."""

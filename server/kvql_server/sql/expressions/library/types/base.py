@@ -218,7 +218,7 @@ class Spelt(DataType):
 
     def spell(self, text: str) -> str:
         """Return the one spelling of a text. Raise ``ValueError`` if it is not a value of this type."""
-        raise NotImplementedError
+        raise NotImplementedError  # each subclass defines it
 
     def parse(self, text: str) -> str:
         try:
@@ -245,7 +245,7 @@ class Ordered(Spelt):
     def sort_key(self, value: str) -> str:
         """Return a text of printable ASCII whose order is that of the value. Raise ``ValueError`` for a wrong value.
         Indexes store these texts, so they must never change."""
-        raise NotImplementedError
+        raise NotImplementedError  # each subclass defines it
 
     @property
     def sortable(self) -> Conversion:

@@ -91,7 +91,7 @@ class Dated(Temporal):
         return infinity_text(value) if is_infinite(value) else self.format_finite(value)
 
     def format_finite(self, value: datetime) -> str:
-        raise NotImplementedError
+        raise NotImplementedError  # each subclass defines it
 
     @property
     def has_json_spelling(self) -> bool:
