@@ -100,8 +100,8 @@ def script(file: BinaryIO, encoding: str | None = None) -> Iterator[str]:
 
 
 _FIRST_LINE: Final = r"""(?xs)
-    (?: (?<!\w)[eE]'(?:[^'\\]++|\\.)*+'? | '[^']*+'? | "(?:[^"\\]++|\\.)*+"? | --[^\r\n]*+ | /\*.*?(?:\*/|\Z)
-      | \w++ | [^\r\n] )*+
+    (?: (?<!\w)[eE]'(?:[^'\\]++|\\.|(?!))*+'? | '[^']*+'? | "(?:[^"\\]++|\\.|(?!))*+"? | --[^\r\n]*+ | /\*.*?(?:\*/|\Z)
+      | \w++ | [^\r\n] |(?!))*+
     (\r\n?|\n)"""
 """Matches a script up to its first line end outside of quotes and comments."""
 

@@ -37,9 +37,9 @@ _WORDS: Final = 4
 """The number of words in a statement such as ``PUT k v ;``: the keyword, the key, the value and the semicolon."""
 _BARE: Final = (
     # a word must not contain -- or /*, which begin a comment
-    rf"(?![?:])(?=[^{_BREAKS}])[^{_BREAKS}\-/]*+(?:(?:-(?!-)|/(?!\*))[^{_BREAKS}\-/]*+)*+"
+    rf"(?![?:])(?=[^{_BREAKS}])[^{_BREAKS}\-/]*+(?:(?:-(?!-)|/(?!\*))[^{_BREAKS}\-/]*+|(?!))*+"
 )
-_QUOTED: Final = r"[^']*+(?:''[^']*+)*+"
+_QUOTED: Final = r"[^']*+(?:''[^']*+|(?!))*+"
 _blank: Final = total(BETWEEN)
 _PARAMETER: Final = re.compile(r"[\s;][?:]").search
 

@@ -1,6 +1,9 @@
 """Help the type checker with regular expressions that match every text.
 
 For the type checker, a match can always be None. These functions say that it cannot, so callers need no check.
+
+In all of KVQL, a group with a possessive quantifier ends with a branch that never matches: ``(?:ab?c|(?!))*+``. Without
+it, Python 3.11.2, which Debian 12 has, keeps the part of the text that the last, failed repetition has read.
 """
 
 from __future__ import annotations

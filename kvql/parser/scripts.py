@@ -114,7 +114,7 @@ _OF_POSTGRES: Final = (
 _blank: Final = total(BETWEEN)
 # Matches the white space and comments before a statement while more text may arrive. A `--` comment is skipped only if
 # the end of its line has arrived.
-_blank_lines: Final = total(r"(?:[\s;]++|--[^\n]*+\n|/\*[^*]*+\*++(?:[^/*][^*]*+\*++)*+/)*+")
+_blank_lines: Final = total(r"(?:[\s;]++|--[^\n]*+\n|/\*[^*]*+\*++(?:[^/*][^*]*+\*++|(?!))*+/|(?!))*+")
 _closed: Final = re.compile(rf"{SKIP};").match
 _LEADING_MARK: Final = "\ufeff"
 
@@ -122,18 +122,18 @@ _LEADING_MARK: Final = "\ufeff"
 # quote inside a word (it's) does not open a text, so that this mistake does not affect the next statement. But a quote
 # can follow a keyword (GET'a'); ``extent`` asks the parser in this case.
 _CLOSED: Final = {
-    "e": r"(?<!\w)[eE]'[^'\\]*+(?:(?:\\[\s\S]|'')[^'\\]*+)*+'",
-    '"': r'"[^"\\]*+(?:\\[\s\S][^"\\]*+)*+"',
-    "/": r"/\*[^*]*+\*++(?:[^/*][^*]*+\*++)*+/",
+    "e": r"(?<!\w)[eE]'[^'\\]*+(?:(?:\\[\s\S]|'')[^'\\]*+|(?!))*+'",
+    '"': r'"[^"\\]*+(?:\\[\s\S][^"\\]*+|(?!))*+"',
+    "/": r"/\*[^*]*+\*++(?:[^/*][^*]*+\*++|(?!))*+/",
 }
 """The regular expressions for quoted texts and comments, by their first character. A ``;`` inside them does not end the
 statement."""
 _SQL: Final = (
-    rf"(?i){SKIP}(?:(?:EXPLAIN|ANALYZE|DRY|RUN)\s+)*+(?:\(|UPDATE\s[^;$]*\sSET\s|DELETE\s+FROM\s"
+    rf"(?i){SKIP}(?:(?:EXPLAIN|ANALYZE|DRY|RUN)\s+|(?!))*+(?:\(|UPDATE\s[^;$]*\sSET\s|DELETE\s+FROM\s"
     r"|(?:SELECT|FROM|WITH|VALUES|INSERT|MERGE|CREATE|ALTER|COMMENT|DO|LET|ASSERT|WATCH|EXPORT|COPY)\b)"
 )
 """Matches the start of a statement in which ``$$`` opens a text. In ``PUT price $$`` it is a word."""
-_EMPTY: Final = r"(?<!\w)[eE](?:'')++(?!')"
+_EMPTY: Final = r"(?<!\w)[eE](?:''|(?!))++(?!')"
 
 
 @cache
@@ -153,7 +153,7 @@ def _piece(unclosed: str) -> re.Pattern[str]:
           | --[^\n]*+
           | -
           | /(?!\*)
-        )++
+        |(?!))++
         | (?P<open>(?<!\w)[eExXnN]?'|"|/\*)
         | (?P<glued>\w++')
         | (?P<dollars>(?<!\w)\$(?:[^\W\d]\w*+)?\$)

@@ -49,10 +49,10 @@ KEPT: Final = [2 if i in _PARAMS else kept for i, kept in enumerate(_gen.KEPT)] 
 """For each kind of token: 1 if the syntax tree needs its text, 2 if it is a parameter, otherwise 0."""
 
 _COMMENTS: Final = "|".join(p for p in _gen.IGNORED if p != r"\s+")
-SKIP: Final = rf"\s*+(?:(?:{_COMMENTS})\s*+)*+"
+SKIP: Final = rf"\s*+(?:(?:{_COMMENTS})\s*+|(?!))*+"
 """Matches white space and comments. The expression is possessive (it never gives characters back), so that no token is
 found inside a comment."""
-BETWEEN: Final = rf"{SKIP}(?:;{SKIP})*+"
+BETWEEN: Final = rf"{SKIP}(?:;{SKIP}|(?!))*+"
 """Matches the text before a statement: white space, comments, and the semicolons of the statements before."""
 
 Row = dict[int, int]

@@ -121,7 +121,7 @@ def bare_value(word: str) -> bool | int | Decimal | str:
     return word
 
 
-_INTEGERS: Final = re.compile(r"(?:(?:-?[1-9][0-9]{0,16}|0)(?:,|\Z))++")
+_INTEGERS: Final = re.compile(r"(?:(?:-?[1-9][0-9]{0,16}|0)(?:,|\Z)|(?!))++")
 
 
 def bare_values(words: list[str]) -> list[bool | int | Decimal | str]:

@@ -55,6 +55,16 @@ def test_an_ignore_without_a_reason_is_found(tmp_path: Path) -> None:
     assert len(without_reason(path)) == len(wrong)
 
 
+_POSSESSIVE_GROUP = re.compile(r"(?<!\\)(?<!\|\(\?!\))\)[*+?]\+")
+
+
+def test_a_possessive_group_ends_with_a_branch_that_fails() -> None:
+    """``kvql.parser.matching`` has the reason."""
+    assert _POSSESSIVE_GROUP.search("(?:ab?c)*+") and not _POSSESSIVE_GROUP.search("(?:ab?c|(?!))*+")
+    sources = [path for path in by_hand() if path.relative_to(ROOT).parts[0] in ("kvql", "server", "shell")]
+    assert [path for path in sources if _POSSESSIVE_GROUP.search(path.read_text("utf-8"))] == []
+
+
 # Elapsed time depends on other programs, so no test may compare it. Waiting with a timeout is allowed.
 _CLOCKS = re.compile(
     r"\b(?:perf_counter|monotonic)(?:_ns)?\(\)\s*-|-\s*(?:time\.)?(?:perf_counter|monotonic)(?:_ns)?\(\)"

@@ -50,7 +50,7 @@ class Dialect(NamedTuple):
         """Matches a quoted cell, also one that is not closed."""
         quote, escape = re.escape(self.quote), re.escape(self.escape)
         escaped = rf"|{escape}[\s\S]?" if escape else ""
-        return f"{self.cell_start}{quote}(?P<inside>(?:[^{quote}{escape}]++|{quote}{quote}{escaped})*+){quote}?"
+        return f"{self.cell_start}{quote}(?P<inside>(?:[^{quote}{escape}]++|{quote}{quote}{escaped}|(?!))*+){quote}?"
 
     def comments(self, text: str) -> Iterator[re.Match[str]]:
         """Yield the lines that are comments."""
@@ -71,7 +71,9 @@ class Dialect(NamedTuple):
         if self.escape and self.escape in text:
             mark, escape = re.escape(self.delimiter), re.escape(self.escape)
             plain = f"[^{mark}{escape}\r\n]*+"
-            text = re.sub(f"{self._quoted}|{self.cell_start}{plain}(?:{escape}[^\r\n]{plain})++", self._unescaped, text)
+            text = re.sub(
+                f"{self._quoted}|{self.cell_start}{plain}(?:{escape}[^\r\n]{plain}|(?!))++", self._unescaped, text
+            )
         return text
 
     def _unescaped(self, found: re.Match[str]) -> str:
@@ -149,7 +151,7 @@ def loose_cells(line: str, dialect: Dialect) -> list[str]:
     Spaces may stand around a quoted cell. A cell such as ``"A" is a grade`` only begins with a quote, and keeps it.
     """
     mark, quote = re.escape(dialect.delimiter), dialect.quote
-    pattern = re.compile(f" *{quote}((?:[^{quote}]|{quote}{quote})*+){quote} *(?![^{mark}])|[^{mark}]*")
+    pattern = re.compile(f" *{quote}((?:[^{quote}]|{quote}{quote}|(?!))*+){quote} *(?![^{mark}])|[^{mark}]*")
     is_phrase = re.compile(rf"(?:{quote}[^{quote}]+{quote}(?!\w)[^{quote}]+)+").fullmatch
     cells, at = [], 0
     while at <= len(line):

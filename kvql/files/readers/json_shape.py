@@ -207,7 +207,7 @@ def _wrapped(survey: _Survey, path: tuple[str, ...] = ()) -> Shape | None:
 
 def _has_text(row: str) -> bool:
     """Return whether an array is flat and has a text among several items, unlike the coordinates of a point."""
-    return '"' in row and "," in row and not re.search(r"[\[{]", re.sub(r'"(?:[^"\\]|\\.)*+"', "", row[1:]))
+    return '"' in row and "," in row and not re.search(r"[\[{]", re.sub(r'"(?:[^"\\]|\\.|(?!))*+"', "", row[1:]))
 
 
 def is_header(row: str) -> bool:

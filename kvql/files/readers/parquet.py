@@ -39,7 +39,7 @@ _PIECE_ROWS: Final = 1 << 15
 _SCALE_MAX: Final = 7
 _EXACT: Final = 1e14
 _encode: Final = msgspec.json.Encoder().encode
-_WHOLE_SECONDS: Final = re.compile(r"(?:[1-9][0-9]{3}-[0-9-]{5} [0-9:]{8}\+00\n|\n)*+").fullmatch
+_WHOLE_SECONDS: Final = re.compile(r"(?:[1-9][0-9]{3}-[0-9-]{5} [0-9:]{8}\+00\n|\n|(?!))*+").fullmatch
 
 
 def _from_json(text: str) -> Any:

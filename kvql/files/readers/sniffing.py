@@ -271,7 +271,7 @@ class Sniffer:
         """Many programs write TSV without quoting. A quote at the start of a cell then seems to enclose whole rows."""
         is_first = not self._knows_quote
         self._knows_quote = self._knows_quote or re.search('"(?<![^\t\r\n]")', text) is not None
-        found = re.search('"(?<![^\t\r\n]")(?:[^"\r\n]|"")*+(?!")', text)
+        found = re.search('"(?<![^\t\r\n]")(?:[^"\r\n]|""|(?!))*+(?!")', text)
         if found is None or self.dialect.quote != '"' or self.dialect.escape:
             return
         begin = max(text.rfind("\n", 0, found.start()), text.rfind("\r", 0, found.start())) + 1

@@ -28,7 +28,7 @@ from kvql.values import display, quote
 BYTES_MAX: Final = 1 << 30
 CELLS_MAX: Final = 20_000_000
 _CELL: Final = re.compile(
-    rb"""<(?:\w{1,20}:)?c(?=[\s>])(?:[^<>]*?\sr\s*=\s*["']([A-Za-z]{1,7})([0-9]{1,10})["'])?+[^<>]*+(?<!/)>"""
+    rb"""<(?:\w{1,20}:)?c(?=[\s>])(?:[^<>]*?\sr\s*=\s*["']([A-Za-z]{1,7})([0-9]{1,10})["']|(?!))?+[^<>]*+(?<!/)>"""
 )
 """Matches a cell that has more than a style, with its column and row if it names them."""
 _ROW: Final = re.compile(rb"""\br\s*=\s*["']([0-9]{1,10})""")

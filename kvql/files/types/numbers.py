@@ -68,14 +68,14 @@ _WITHOUT_MARKS: Final = {
 NEEDS: Final = {Spelling.POINT: ".", Spelling.COMMAS: ".", Spelling.COMMA: ",", Spelling.DOTS: ","}
 """The decimal mark that a file must have for a spelling."""
 
-are_plain: Final = re.compile(r"(?:(?:-?(?:[1-9][0-9]{0,99}+|0)(?:\.[0-9]{1,30})?+)?+\n)*+").fullmatch
+are_plain: Final = re.compile(r"(?:(?:-?(?:[1-9][0-9]{0,99}+|0)(?:\.[0-9]{1,30}|(?!))?+|(?!))?+\n|(?!))*+").fullmatch
 """Matches cells, each followed by LF, that are empty or numbers as JSON writes them."""
 _UNIT: Final = r"(?:US|[ACR]|AU|CA|NZ|HK)?\$|[€£¥₹₩₽₺₪₫₴₱฿%]|USD|EUR|GBP|CHF|JPY|CAD|AUD|zł|Kč|kr"
 _WITH_UNIT: Final = re.compile(
     rf"(?P<sign>[-+−(]?)(?:(?!%)(?P<before>{_UNIT})(?<![A-Zkr])[{SPACES}]*|(?P<code>{_UNIT})(?<!%)[{SPACES}]+)?"
     rf"(?P<inner>[-−(]?)(?P<number>[0-9.,](?:[0-9.,'’{SPACES}]*[0-9])?)[{SPACES}]?(?P<after>{_UNIT})?(?P<end>\)?)"
 ).fullmatch
-_ODD_LINE: Final = r"(?m)^(?!-?(?:[1-9][0-9]*+|0)(?:\.[0-9]++)?+$).+"
+_ODD_LINE: Final = r"(?m)^(?!-?(?:[1-9][0-9]*+|0)(?:\.[0-9]++|(?!))?+$).+"
 
 
 def spelling(cell: str) -> Spelling | None:

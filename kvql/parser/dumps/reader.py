@@ -21,21 +21,21 @@ _CHARACTERS_MAX: Final = 1 << 19
 """The most rows, and about the longest text of rows, in one INSERT."""
 _SINGLE_MAX: Final = 500
 
-_blank: Final = total(r"(?:[\s;]++|--[^\n]*+\n)*+")
+_blank: Final = total(r"(?:[\s;]++|--[^\n]*+\n|(?!))*+")
 _SHARED: Final = r"""'[^']*+'|"[^"]*+"|--[^\n]*+\n|-(?!-)|/(?!\*)"""
 _PLAIN: Final = {
     "postgres": total(
-        rf"""(?s)(?:[^;'"/$-]++|(?<=\W[eE])'(?:[^'\\]++|\\.|'')*+'|(?<!\W[eE])(?='){_SHARED}"""
-        r"|(?<=\w)\$|\$(?!(?:[^\W\d]\w*+)?\$))*+"
+        rf"""(?s)(?:[^;'"/$-]++|(?<=\W[eE])'(?:[^'\\]++|\\.|''|(?!))*+'|(?<!\W[eE])(?='){_SHARED}"""
+        r"|(?<=\w)\$|\$(?!(?:[^\W\d]\w*+)?\$)|(?!))*+"
     ),
-    "sqlite": total(rf"""(?:[^;'"/`-]++|`[^`]*+`|{_SHARED})*+"""),
+    "sqlite": total(rf"""(?:[^;'"/`-]++|`[^`]*+`|{_SHARED}|(?!))*+"""),
 }
 """Match the text up to a ``;``, a comment in ``/* */``, a text in dollars, or a quote that is not closed."""
 _COMMENT_SIGNS: Final = {"postgres": re.compile(r"/\*|\*/"), "sqlite": re.compile(r"\*/")}
 _has_body: Final = re.compile(
     r"CREATE\s+(?:(?:TEMP\w*\s+)?TRIGGER\s[^;]*\bBEGIN|[^;$]*\bBEGIN\s+ATOMIC)\s", re.IGNORECASE
 ).match
-_body_end: Final = re.compile(r";(?:\s|--[^\n]*+)*+END\s*+(?=;)", re.IGNORECASE).match
+_body_end: Final = re.compile(r";(?:\s|--[^\n]*+|(?!))*+END\s*+(?=;)", re.IGNORECASE).match
 
 
 def read(source: Reader, reading: Reading) -> Iterator[Parsed]:

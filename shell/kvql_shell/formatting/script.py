@@ -15,7 +15,7 @@ from kvql.span import Span
 from kvql_shell.formatting.layout import laid_out
 from kvql_shell.formatting.words import words
 
-_BLANK: Final = re.compile(r"(?:[\s;\ufeff]++|--[^\n]*+|/\*(?:(?!/\*|\*/).)*+\*/)*+", re.DOTALL)
+_BLANK: Final = re.compile(r"(?:[\s;\ufeff]++|--[^\n]*+|/\*(?:(?!/\*|\*/).|(?!))*+\*/|(?!))*+", re.DOTALL)
 """Matches white space and comments, but no comment that may contain another."""
 _GAP_PIECE: Final = re.compile(r"--[^\n]*|/\*.*?\*/|\n", re.DOTALL)
 

@@ -54,10 +54,10 @@ class Format:
             _places(options.get(f"force_{what}", ()), names) for what in ("quote", "null", "not_null")
         ]
         d, q, e = map(re.escape, (self._delimiter, self._quote, self._escape))
-        inner = b"(?:[^%b%b]++|%b[%b%b]%b)*+" % (q, e, e, q, e, b"" if q == e else b"|" + e)
+        inner = b"(?:[^%b%b]++|%b[%b%b]%b|(?!))*+" % (q, e, e, q, e, b"" if q == e else b"|" + e)
         shielded = q + inner + q if self.is_csv else rb"\\."
-        self.line = re.compile(b"((?:[^%b\r\n]++|%b)*+)(?:\r?\n|\r(?=.))" % (q, shielded), re.DOTALL)
-        self._field = re.compile(b"((?:[^%b%b]++|%b)*+)%b" % (q, d, shielded, d), re.DOTALL)
+        self.line = re.compile(b"((?:[^%b\r\n]++|%b|(?!))*+)(?:\r?\n|\r(?=.))" % (q, shielded), re.DOTALL)
+        self._field = re.compile(b"((?:[^%b%b]++|%b|(?!))*+)%b" % (q, d, shielded, d), re.DOTALL)
         self._in_quotes = re.compile(b"%b(%b)%b" % (q, inner, q))
         self._doubled, self._to_double = re.compile(b"%b([%b%b])" % (e, q, e)), re.compile(b"[%b%b]" % (q, e))
         self._special = re.compile(b"[%b%b\r\n%b]" % (d, q, b"" if self.is_csv else b"\b\f\t\v"))

@@ -235,7 +235,7 @@ define(
     kernel="TEXT_AT_PATH",
 )
 
-_TOKEN: Final = re.compile(r'"(?:[^"\\]|\\.)*+"|\[\]|\{\}|[][{}]|, ?')
+_TOKEN: Final = re.compile(r'"(?:[^"\\]|\\.|(?!))*+"|\[\]|\{\}|[][{}]|, ?')
 
 
 def pretty(value: Any) -> str:

@@ -23,7 +23,7 @@ from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.functions import regexps
 
 _TOKEN: Final = re.compile(
-    r'\$?"(?:[^"\\]|\\.)*+"|[0-9]+(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?|\$?\w+|[=!<>]=|<>|&&|\|\||\*\*|\S'
+    r'\$?"(?:[^"\\]|\\.|(?!))*+"|[0-9]+(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?|\$?\w+|[=!<>]=|<>|&&|\|\||\*\*|\S'
 )
 _LENGTH_MAX: Final = 4_000
 _TOKENS_MAX: Final = 200

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 
 _help: Final = partial(Help, "times")
 _LENGTH_MAX: Final = 1_000
-_QUOTED: Final = r'"((?:[^"\\]|\\.)*+)"?'
+_QUOTED: Final = r'"((?:[^"\\]|\\.|(?!))*+)"?'
 
 
 def _parts(pattern: str, template: str) -> Iterator[tuple[re.Match[str], str]]:

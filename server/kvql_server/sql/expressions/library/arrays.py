@@ -25,9 +25,9 @@ _ITEMS: Final = msgspec.json.Decoder(list[msgspec.Raw]).decode
 _MEMBERS: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _KEPT_LENGTH: Final = 1_000
 """The maximum length of a text whose meaning as JSON is cached. A constant is read again for each row."""
-_LITERAL_PART: Final = re.compile(r'"((?:[^"\\]|\\.)*+)"|((?:[^{},"\\]|\\.)++)|(.)', re.DOTALL)
+_LITERAL_PART: Final = re.compile(r'"((?:[^"\\]|\\.|(?!))*+)"|((?:[^{},"\\]|\\.|(?!))++)|(.)', re.DOTALL)
 _ESCAPED: Final = re.compile(r"\\(.)", re.DOTALL)
-_TEXT: Final = re.compile(r'"(?:[^"\\]|\\.)*+"')
+_TEXT: Final = re.compile(r'"(?:[^"\\]|\\.|(?!))*+"')
 EMPTY: Final = Json("[]")
 POSITION: Final = re.compile(r"\s*[+-]?[0-9]{1,18}")
 """A step of a path that can mean an item of an array."""

@@ -7,7 +7,7 @@ from typing import Final
 
 from kvql import errors
 
-_SET: Final = r"\[\^?\]?(?:\[:\^?\w+:\]|\\.|[^]\\])*+\]?"
+_SET: Final = r"\[\^?\]?(?:\[:\^?\w+:\]|\\.|[^]\\]|(?!))*+\]?"
 _PART: Final = re.compile(rf"\\Q.*?(?:\\E|$)|\\u[0-9a-fA-F]{{4}}|\\.|{_SET}", re.DOTALL)
 _IN_SET: Final = re.compile(r"\\u[0-9a-fA-F]{4}|\\.|\[:\w+:\]", re.DOTALL)
 _ANCHORS: Final = {r"\y": r"\b", r"\m": r"\b", r"\M": r"\b", r"\Y": r"\B", r"\Z": r"\z"}
