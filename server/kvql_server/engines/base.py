@@ -184,6 +184,9 @@ class Transaction(msgspec.Struct, frozen=True, gc=False, array_like=True):
     expired pairs, which can make a guard fail. If the time is set, the engine removes only those that had expired at
     this time. Set it only if nothing was committed since the snapshot, and commit no other transaction in the same
     call."""
+    statements: str = ""
+    """A description of the statements that made the commit. The engine does not interpret it. It belongs to the
+    history: when that ends, the description must leave the disk, even if the pairs of the commit stay."""
 
 
 class PutRun(msgspec.Struct, frozen=True, gc=False):
@@ -194,6 +197,7 @@ class PutRun(msgspec.Struct, frozen=True, gc=False):
     values: Sequence[Any]
     user: str = ""
     comment: str = ""
+    statements: str = ""
 
 
 Pause: TypeAlias = Callable[[], Awaitable[None]]

@@ -19,6 +19,8 @@ class Meta(msgspec.Struct, array_like=True, frozen=True, gc=False):
     time: int
     user: str
     comment: str
+    statements: str = ""
+    """See ``base.Transaction.statements``. Files keep it only with the history of the commit, never with a pair."""
 
 
 class Entry(msgspec.Struct, gc=False):

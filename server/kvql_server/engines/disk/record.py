@@ -110,7 +110,18 @@ _UNREADABLE: Final = (msgspec.DecodeError, TypeError, ValueError, ArithmeticErro
 """The exceptions that Python can raise when the invalid data of a record is decoded."""
 _encode: Final = msgspec.msgpack.Encoder(enc_hook=_encode_other).encode
 _decode: Final = msgspec.msgpack.Decoder(ext_hook=_decode_other).decode
-_decode_run: Final = msgspec.msgpack.Decoder(tuple[str, str, str, list[str], list[Any]], ext_hook=_decode_other).decode
+
+
+class _Run(NamedTuple):
+    user: str
+    comment: str
+    namespace: str
+    keys: list[str]
+    values: list[Any]
+    statements: str = ""
+
+
+_decode_run: Final = msgspec.msgpack.Decoder(_Run, ext_hook=_decode_other).decode
 
 
 def _decoded(decode: Callable[[Any], Any], data: bytes | memoryview) -> Any:
@@ -141,14 +152,20 @@ def encode_transactions(transactions: Iterable[base.Transaction]) -> list[bytes]
             if type(write) is Put and type(write.value) is Decimal:
                 writes = [_plain_decimal(each) for each in writes]
                 break
-        out.append(_encode((t.user, t.comment, t.idempotency_key, writes)))
+        if t.statements:
+            out.append(_encode((t.user, t.comment, t.idempotency_key, t.statements, writes)))
+        else:
+            out.append(_encode((t.user, t.comment, t.idempotency_key, writes)))
     return _escape_some(out)
 
 
 def encode_head(transaction: base.Transaction, writes: int) -> bytes:
     """Encode the user and comment of a large commit, and the number of its writes. In the log, the writes follow."""
-    fields = (transaction.user, transaction.comment, transaction.idempotency_key)
-    return ESCAPED + escape(b"".join((b"\x94", *map(_encode, fields), b"\xdd", writes.to_bytes(4, "big"))))
+    fields = [transaction.user, transaction.comment, transaction.idempotency_key]
+    if transaction.statements:
+        fields.append(transaction.statements)
+    array = bytes([0x90 + len(fields) + 1])  # MessagePack's header of a short array
+    return ESCAPED + escape(b"".join((array, *map(_encode, fields), b"\xdd", writes.to_bytes(4, "big"))))
 
 
 def encode_writes(writes: Sequence[Write]) -> bytes:
@@ -172,7 +189,8 @@ def encode_puts(run: base.PutRun) -> list[tuple[bytes, int]]:
     if Decimal in set(map(type, values)):
         values = [_decimal_ext(v) if type(v) is Decimal else v for v in values]
     pages = [(run.keys[at : at + RUN_MAX], values[at : at + RUN_MAX]) for at in range(0, len(run.keys), RUN_MAX)]
-    payloads = _escape_some([_encode((run.user, run.comment, run.namespace, *page)) for page in pages])
+    optional = [run.statements] if run.statements else []
+    payloads = _escape_some([_encode((run.user, run.comment, run.namespace, *page, *optional)) for page in pages])
     return [(payload, len(keys)) for payload, (keys, _) in zip(payloads, pages, strict=True)]
 
 
@@ -181,12 +199,12 @@ def decode_puts(read: Record) -> base.PutRun:
 
     A key that occurs twice is not noticed here; :func:`check_distinct` finds it.
     """
-    user, comment, namespace, keys, values = _decoded(_decode_run, _plain(read.payload))
+    user, comment, namespace, keys, values, statements = _decoded(_decode_run, _plain(read.payload))
     if not 0 < len(keys) == len(values):
         raise ValueError("a run of puts needs as many values as keys")
     if len(keys) != read.size:
         raise ValueError(f"a run of {read.size} puts contains {len(keys)}")
-    return base.PutRun(namespace, keys, values, user, comment)
+    return base.PutRun(namespace, keys, values, user, comment, statements)
 
 
 def check_distinct(run: base.PutRun) -> None:
@@ -198,8 +216,11 @@ def check_distinct(run: base.PutRun) -> None:
 def decode_payload(data: bytes | memoryview) -> base.Transaction:
     """Decode the commit in a record of the log. Raises ``ValueError`` if it cannot be read."""
     try:
-        user, comment, key, writes = _decode(_plain(data))
-        return base.Transaction((), [_write(fields) for fields in writes], user, comment, key)
+        user, comment, key, *optional, writes = _decode(_plain(data))
+        (statements,) = optional or [""]
+        if type(statements) is not str:
+            raise ValueError("the statements are not a text")
+        return base.Transaction((), [_write(fields) for fields in writes], user, comment, key, 0, statements)
     except _UNREADABLE as e:
         raise ValueError(f"the payload cannot be read: {e}") from None
 

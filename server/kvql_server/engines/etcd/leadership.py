@@ -33,9 +33,8 @@ from kvql_server.engines.etcd.cluster import Cluster, delete, get, is_absent, is
 
 _log: Final = logging.getLogger(__name__)
 
-FORMAT: Final = b"5"
-"""Since format 2, extents may be compressed. Since format 3, MANIFEST has format 6. Since format 4, the catalog can
-have constraints, sequences and views."""
+FORMAT: Final = b"6"
+"""``docs/format/etcd.md`` lists what each format has added."""
 LEADER: Final = b"leader"
 BEAT: Final = b"beat"
 GATEWAYS: Final = b"gateways"

@@ -58,7 +58,7 @@ def encode_states(entries: list[Entry]) -> tuple[Any, ...]:
         types,
         values,
         numbers_bytes(array("q", [entry.revision for entry in entries])),
-        metas,
+        [(meta.time, meta.user, meta.comment) for meta in metas],  # a pair outlives the statements of its commit
         which,
         [
             (at, entry.version, entry.created_at, entry.expires_at)

@@ -253,7 +253,8 @@ class HashTableEngine:
                     log.epoch, log.crc, revision, log.synced_revision, now, commit.payload, commit.crc
                 )
                 log.append(pieces[0], revision, *pieces[1:])
-                store.begin(commit.backlog, Meta(now, transaction.user, transaction.comment), revision)
+                meta = Meta(now, transaction.user, transaction.comment, transaction.statements)
+                store.begin(commit.backlog, meta, revision)
                 self._after_append()
         # The log already contains the commit. So apply all its writes to the tables, even if the caller is cancelled.
         await asyncio.shield(asyncio.ensure_future(self._carry_out(commit.backlog, pause)))
@@ -292,7 +293,7 @@ class HashTableEngine:
                     )
                     data += made
                     revision += size
-                store.apply_puts(run, Meta(now, run.user, run.comment), first)
+                store.apply_puts(run, Meta(now, run.user, run.comment, run.statements), first)
                 log.crc = crc
                 log.append(data, store.revision)
                 self._after_append()
@@ -318,8 +319,9 @@ class HashTableEngine:
             if indexes.enforced and (duplicate := indexes.duplicate(transaction.writes, now)) is not None:
                 outcomes.append(duplicate)
                 continue
-            if transaction.user != meta.user or transaction.comment != meta.comment:
-                meta = Meta(now, transaction.user, transaction.comment)
+            statements = transaction.statements
+            if transaction.user != meta.user or transaction.comment != meta.comment or statements != meta.statements:
+                meta = Meta(now, transaction.user, transaction.comment, statements)
             revision += 1
             rest = pack_rest(crc, revision, durable, now, len(payload))
             header_crc = crc32(rest, prefix_crc)

@@ -317,7 +317,9 @@ class MongoEngine:
             size += sum([2 * len(put.key) + value_bytes(put.value) // 4 for put in page if isinstance(put, Put)])
             if size > records.RECORD_BYTES:  # do not read the old values of a commit that cannot fit
                 raise too_large(records.RECORD_BYTES)
-        whole = base.Transaction(transaction.guards, writes, transaction.user, transaction.comment)
+        whole = base.Transaction(
+            transaction.guards, writes, transaction.user, transaction.comment, statements=transaction.statements
+        )
         return (await self.commit_many([whole]))[0]
 
     async def commit_puts(self, run: base.PutRun, relied: Sequence[Guard] = ()) -> int | None:

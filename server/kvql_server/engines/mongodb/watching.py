@@ -87,7 +87,7 @@ class Watches:
 
     async def _commits(self, one: Logged, storage: str, seen: int) -> AsyncIterator[Commit]:
         prefix, cleared = f"{storage}\0", {clear.revision for name, clear in one.clears if name == storage}
-        for revision, user, comment, changed in one.decoded.commits:
+        for revision, user, comment, _, changed in one.decoded.commits:
             if revision <= seen:
                 continue
             before = await _loaded(self._before(storage, revision)) if revision in cleared else {}
