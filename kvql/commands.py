@@ -106,6 +106,9 @@ COMMANDS: Final[dict[str, Command]] = {
     "restore": Command(
         {"Restore": "{pairs} restored"}, writes=True, long=True, explain="plan", as_of=True, audit=True, right="WRITE"
     ),
+    "restore_revision": Command(
+        {"RestoreRevision": "{pairs} restored"}, writes=True, long=True, explain="plan", audit=True
+    ),
     "alter_namespace": Command({"AlterNamespace": "namespace altered"}, writes=True, audit=True, right="ADMIN"),
     "watch": Command({"Watch": ""}, long=True, large=True, repeat=False, right="READ"),
     "restore_namespace": Command({"RestoreNamespace": "namespace {name} restored"}, writes=True, audit=True),

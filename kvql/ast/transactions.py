@@ -74,6 +74,17 @@ class Restore(Node):
 
 
 @node
+class RestoreRevision(Node):
+    """The statement RESTORE REVISION, which undoes the commit ``first``, or those from ``first`` to ``last``.
+    ``on_conflict`` is ``NOTHING``, ``UPDATE`` or None."""
+
+    first: Operand
+    last: Operand | None = None
+    on_conflict: str | None = None
+    comment: Operand | None = None
+
+
+@node
 class Explain(Node):
     statement: Data
     analyze: bool = False

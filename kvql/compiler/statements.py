@@ -157,6 +157,8 @@ def _compile(statement: ast.Statement, bound: Parameters) -> pb.Request:
             return writes.row_write(statement, bound)
         case ast.Restore():
             return writes.restore(statement, bound)
+        case ast.RestoreRevision():
+            return writes.restore_revision(statement, bound)
         case _:
             if isinstance(statement, ast.PostgresSession):
                 message = "this statement is supported only on the PostgreSQL port"

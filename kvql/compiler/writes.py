@@ -151,6 +151,26 @@ def restore(statement: ast.Restore, bound: Parameters) -> pb.Request:
     return commented(request, statement.comment, bound)
 
 
+def restore_revision(statement: ast.RestoreRevision, bound: Parameters) -> pb.Request:
+    request = pb.Request(language=3)
+    command = request.restore_revision
+    command.first = _revision_of(statement.first, bound)
+    if statement.last is not None:
+        command.last = _revision_of(statement.last, bound)
+    if statement.on_conflict:
+        command.on_conflict = command.DO_NOTHING if statement.on_conflict == "NOTHING" else command.DO_UPDATE
+    return commented(request, statement.comment, bound)
+
+
+def _revision_of(operand: ast.Operand, bound: Parameters) -> int:
+    try:
+        return number_of(operand, bound, "a revision")
+    except errors.Error as e:
+        if e.sqlstate == errors.INVALID:
+            e.hint = "SHOW HISTORY lists the revisions"
+        raise
+
+
 def _assignments(assignments: Iterable[ast.Assignment], bound: Parameters, into: Any) -> None:
     for assignment in assignments:
         out = into.add()

@@ -35,7 +35,7 @@ def statement(node: ast.Statement) -> str:
             return _insert(node)
         case ast.Merge():
             return _merge(node)
-        case ast.Update() | ast.Delete() | ast.Truncate() | ast.Restore():
+        case ast.Update() | ast.Delete() | ast.Truncate() | ast.Restore() | ast.RestoreRevision():
             return _write(node)
         case _:
             return _admin(node)
@@ -170,7 +170,7 @@ def _scope(node: ast.Update | ast.Delete, keyword: str) -> str:
     return text + _returning(node.returning) + _comment(node.comment)
 
 
-def _write(node: ast.Update | ast.Delete | ast.Truncate | ast.Restore) -> str:
+def _write(node: ast.Update | ast.Delete | ast.Truncate | ast.Restore | ast.RestoreRevision) -> str:
     match node:
         case ast.Update(namespace=target, assignments=assignments):
             head = f"UPDATE {namespace(target)}{queries.alias(node.alias)} SET {_assignments(assignments)}"
@@ -182,6 +182,9 @@ def _write(node: ast.Update | ast.Delete | ast.Truncate | ast.Restore) -> str:
             options = " RESTART IDENTITY" * node.restart_identity + " CASCADE" * node.cascade
             names = ", ".join(map(namespace, (target, *node.others)))
             return f"TRUNCATE NAMESPACE {names}{options}{_comment(node.comment)}"
+        case ast.RestoreRevision(first=first, last=last, on_conflict=action):
+            conflict = f" ON CONFLICT DO {action}" if action else ""
+            return f"RESTORE{_clause('REVISION', first)}{_clause('TO', last)}{conflict}{_comment(node.comment)}"
         case ast.Restore(as_of=as_of, namespace=None):
             return f"RESTORE {_words(node.keys)} {queries.as_of(as_of)}{_comment(node.comment)}"
         case ast.Restore(as_of=as_of, namespace=target):

@@ -697,6 +697,7 @@ class Request(_message.Message):
     MERGE_FIELD_NUMBER: _builtins.int
     WRITING_SELECT_FIELD_NUMBER: _builtins.int
     SHOW_CREATE_FIELD_NUMBER: _builtins.int
+    RESTORE_REVISION_FIELD_NUMBER: _builtins.int
     id: _builtins.int
     """Chosen by the client, unique among its requests in flight. 0 in Execute and Select."""
     lane: _builtins.int
@@ -868,6 +869,8 @@ class Request(_message.Message):
 
     @_builtins.property
     def show_create(self) -> Global___ShowCreateCommand: ...
+    @_builtins.property
+    def restore_revision(self) -> Global___RestoreRevisionCommand: ...
     def __init__(
         self,
         *,
@@ -938,14 +941,15 @@ class Request(_message.Message):
         merge: Global___MergeCommand | None = ...,
         writing_select: Global___SelectCommand | None = ...,
         show_create: Global___ShowCreateCommand | None = ...,
+        restore_revision: Global___RestoreRevisionCommand | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_sequence", b"create_sequence", "create_user", b"create_user", "create_view", b"create_view", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "get", b"get", "grant", b"grant", "has", b"has", "insert", b"insert", "list", b"list", "merge", b"merge", "namespaces", b"namespaces", "rename", b"rename", "restore", b"restore", "restore_namespace", b"restore_namespace", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "set_constraints", b"set_constraints", "show_create", b"show_create", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_sequence", b"create_sequence", "create_user", b"create_user", "create_view", b"create_view", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "get", b"get", "grant", b"grant", "has", b"has", "insert", b"insert", "list", b"list", "merge", b"merge", "namespaces", b"namespaces", "rename", b"rename", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "set_constraints", b"set_constraints", "show_create", b"show_create", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_sequence", b"create_sequence", "create_user", b"create_user", "create_view", b"create_view", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "exact_values", b"exact_values", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "has", b"has", "id", b"id", "idempotency_key", b"idempotency_key", "inputs", b"inputs", "insert", b"insert", "lane", b"lane", "language", b"language", "list", b"list", "merge", b"merge", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "on_error", b"on_error", "postgres", b"postgres", "queries", b"queries", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "restore", b"restore", "restore_namespace", b"restore_namespace", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "set_constraints", b"set_constraints", "show_create", b"show_create", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "time_zone", b"time_zone", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_sequence", b"create_sequence", "create_user", b"create_user", "create_view", b"create_view", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "exact_values", b"exact_values", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "has", b"has", "id", b"id", "idempotency_key", b"idempotency_key", "inputs", b"inputs", "insert", b"insert", "lane", b"lane", "language", b"language", "list", b"list", "merge", b"merge", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "on_error", b"on_error", "postgres", b"postgres", "queries", b"queries", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "set_constraints", b"set_constraints", "show_create", b"show_create", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "time_zone", b"time_zone", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__resume: _TypeAlias = _typing.Literal["resume"]  # noqa: Y015
     _WhichOneofArgType__resume: _TypeAlias = _typing.Literal["_resume", b"_resume"]  # noqa: Y015
-    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["write", "get", "has", "delete", "expire", "list", "namespaces", "use", "select", "transaction", "create_namespace", "drop_namespace", "text", "insert", "update_rows", "delete_rows", "truncate", "describe", "assertion", "restore", "alter_namespace", "watch", "restore_namespace", "rename", "create_user", "alter_user", "drop_user", "create_role", "drop_role", "grant", "access_list", "cancel", "check_access", "rotate_key", "create_index", "drop_index", "vacuum", "alter", "drop", "create_view", "create_sequence", "comment_on", "set_constraints", "merge", "writing_select", "show_create"]  # noqa: Y015
+    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["write", "get", "has", "delete", "expire", "list", "namespaces", "use", "select", "transaction", "create_namespace", "drop_namespace", "text", "insert", "update_rows", "delete_rows", "truncate", "describe", "assertion", "restore", "alter_namespace", "watch", "restore_namespace", "rename", "create_user", "alter_user", "drop_user", "create_role", "drop_role", "grant", "access_list", "cancel", "check_access", "rotate_key", "create_index", "drop_index", "vacuum", "alter", "drop", "create_view", "create_sequence", "comment_on", "set_constraints", "merge", "writing_select", "show_create", "restore_revision"]  # noqa: Y015
     _WhichOneofArgType_command: _TypeAlias = _typing.Literal["command", b"command"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__resume) -> _WhichOneofReturnType__resume | None: ...
@@ -2338,6 +2342,55 @@ class RestoreCommand(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__batch_size) -> _WhichOneofReturnType__batch_size | None: ...
 
 Global___RestoreCommand: _TypeAlias = RestoreCommand  # noqa: Y015
+
+@_typing.final
+class RestoreRevisionCommand(_message.Message):
+    """RESTORE REVISION: undo commits in all namespaces, in one new commit. With MODE_DRY_RUN, the rows have two further
+    columns: `namespace` and `conflict`.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    class _OnConflict:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _OnConflictEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[RestoreRevisionCommand._OnConflict.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        FAIL: RestoreRevisionCommand._OnConflict.ValueType  # 0
+        """Fail with 55000, and change nothing."""
+        DO_NOTHING: RestoreRevisionCommand._OnConflict.ValueType  # 1
+        DO_UPDATE: RestoreRevisionCommand._OnConflict.ValueType  # 2
+
+    class OnConflict(_OnConflict, metaclass=_OnConflictEnumTypeWrapper): ...
+    FAIL: RestoreRevisionCommand.OnConflict.ValueType  # 0
+    """Fail with 55000, and change nothing."""
+    DO_NOTHING: RestoreRevisionCommand.OnConflict.ValueType  # 1
+    DO_UPDATE: RestoreRevisionCommand.OnConflict.ValueType  # 2
+
+    FIRST_FIELD_NUMBER: _builtins.int
+    LAST_FIELD_NUMBER: _builtins.int
+    ON_CONFLICT_FIELD_NUMBER: _builtins.int
+    first: _builtins.int
+    last: _builtins.int
+    """The last commit to undo. The default is `first`."""
+    on_conflict: Global___RestoreRevisionCommand.OnConflict.ValueType
+    def __init__(
+        self,
+        *,
+        first: _builtins.int = ...,
+        last: _builtins.int | None = ...,
+        on_conflict: Global___RestoreRevisionCommand.OnConflict.ValueType = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_last", b"_last", "last", b"last"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_last", b"_last", "first", b"first", "last", b"last", "on_conflict", b"on_conflict"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__last: _TypeAlias = _typing.Literal["last"]  # noqa: Y015
+    _WhichOneofArgType__last: _TypeAlias = _typing.Literal["_last", b"_last"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__last) -> _WhichOneofReturnType__last | None: ...
+
+Global___RestoreRevisionCommand: _TypeAlias = RestoreRevisionCommand  # noqa: Y015
 
 @_typing.final
 class DescribeCommand(_message.Message):

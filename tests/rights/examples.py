@@ -47,6 +47,7 @@ EXAMPLES: Final = {
     "ShowCreate": "SHOW CREATE TABLE shop",
     "Assert": "ASSERT (SELECT count(*) FROM shop) >= 0",
     "Restore": "RESTORE FROM shop AS OF TIMESTAMP now()",
+    "RestoreRevision": "RESTORE REVISION 0",  # the rights depend on the commit: see test_undo.py
     "AlterNamespace": "ALTER NAMESPACE shop SET (history = '2h')",
     "Watch": "WATCH shop",
     "RestoreNamespace": "RESTORE NAMESPACE shop",
@@ -92,6 +93,7 @@ EVERYBODY: Final = {
     "CreateSequence": "READ",
     "SetConstraints": "",
     "ShowTables": "",
+    "RestoreRevision": "",
     "RestoreNamespace": OWNER,
     "AlterUser": "ADMINISTRATOR",
     "ShowUsers": "",

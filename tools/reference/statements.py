@@ -24,6 +24,7 @@ PAGES: Final = (
     "writes",
     "expressions",
     "transactions",
+    "undo",
     "namespaces",
     "tables",
     "catalog",

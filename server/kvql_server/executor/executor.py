@@ -61,6 +61,7 @@ STATEMENTS: Final[dict[str | None, tuple[str, str]]] = {
     "set_constraints": ("constraints.modes", "set_constraints"),
     "writing_select": ("read.select", "select"),
     "restore": ("write.restore", "restore"),
+    "restore_revision": ("undoing.statement", "restore_revision"),
     "assertion": ("read.assertions", "check"),
     "watch": ("read.watch", "watch"),
     "use": ("admin.namespaces", "use"),

@@ -50,6 +50,8 @@ def check(mode: int, command: str) -> None:
 def applied(statement: Statement, mode: int, command: str) -> Statement:
     """Return a function that carries out the statement with EXPLAIN or DRY RUN, instead of running it normally."""
     check(mode, command)
+    if command == "restore_revision":  # its difference has several namespaces, definitions and conflicts
+        return statement
     return partial(dry_run, statement) if mode == pb.MODE_DRY_RUN else partial(explain, statement, command=command)
 
 

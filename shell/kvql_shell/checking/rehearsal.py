@@ -104,7 +104,7 @@ class Rehearsal:
         match statement:
             case ast.Begin() | ast.Commit() | ast.Rollback():
                 self._follow_transaction(statement)
-            case ast.RestoreNamespace():
+            case ast.RestoreNamespace() | ast.RestoreRevision():
                 self.forget()
             case ast.Use(namespace=name):
                 self._may_create(name)

@@ -104,6 +104,8 @@ def _detail(name: str, command: Any, *, is_done: bool) -> str:
             parts = [" ".join(filter(None, some)) for some in words]
         case "restore_namespace" if command.name:
             parts = [f"as {command.name}"]
+        case "restore_revision":
+            parts = [f"revision {command.first}" + (f" to {command.last}" if command.HasField("last") else "")]
         case "create_index" | "drop_index" if command.name:
             parts = [f"index {command.name}"]
         case "alter_namespace" if command.owner:

@@ -1,0 +1,1 @@
+"""Carry out RESTORE REVISION, which undoes commits."""
