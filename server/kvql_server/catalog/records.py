@@ -15,13 +15,16 @@ from __future__ import annotations
 
 import os
 from collections.abc import AsyncIterator, Callable, Iterable
+from functools import cached_property
 from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
 from kvql.recent import Recent
 from kvql.values import Json
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Pause, at_once
+from kvql_server.engines.row_layouts import UNCOMMITTED, Conversion, Step
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.transaction import Transaction
 
@@ -29,7 +32,6 @@ SEQUENCE: Final = "sequence/"
 """The prefix of the system keys that store the last generated key number of each namespace, and the last number of
 each sequence."""
 SEQUENCES: Final = "sequences/"
-LAYOUT: Final = "layout/"
 ADDED_COLUMNS: Final = "layout/added/"
 NAMESPACE: Final = "namespace/"
 DROPPED: Final = "dropped/"
@@ -92,6 +94,8 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True):
     postgres: bool = False
     """Whether the expression was declared under PostgreSQL's rules."""
     comment: str = ""
+    number: int = 0
+    """Identifies a column of a table, also after it was renamed. No other column of this table ever gets the number."""
 
 
 FORMULA: Final = "\0"
@@ -162,8 +166,36 @@ class View(msgspec.Struct, frozen=True, omit_defaults=True):
     """The number of columns that the view sees in each of ``reads``. Later ones do not change what ``*`` means."""
 
 
+class ColumnChange(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The addition, removal, renaming or retyping of one column. Its fields have only name, type and number."""
+
+    before: Field | None = None
+    after: Field | None = None
+    revision: int = 0
+    """The revision of the change. Its own commit stores 0, and ``decode_entry`` takes that of the record."""
+    time: int = 0
+    """The time of that commit, which is stored in the same way."""
+    position: int = 0
+    """The place that a dropped column had."""
+    fill: str = ""
+    """The JSON text that older rows have in an added column, if its default was a constant."""
+    is_computed: bool = False
+    """Whether the default of an added column was computed for each row instead."""
+    is_retyped: bool = False
+    keeps_rows: bool = False
+    """Whether the stored rows were left as they were, so that readers must convert them."""
+
+    @property
+    def step(self) -> Step:
+        field = self.before or self.after
+        assert field is not None
+        old = self.before.name if self.before else ""
+        new = self.after.name if self.after else ""
+        return Step(self.revision or UNCOMMITTED, field.number, old, new, self.fill)
+
+
 class Layout(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The fields that a table had before a column was renamed, dropped or given another type."""
+    """The fields that a table had before an earlier release renamed, dropped or retyped a column."""
 
     fields: tuple[Field, ...]
     marker: str
@@ -188,7 +220,7 @@ class Sequence(msgspec.Struct, frozen=True, omit_defaults=True):
     comment: str = ""
 
 
-class Namespace(msgspec.Struct, frozen=True, omit_defaults=True):
+class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
     """The record of a namespace. ``options`` are the options that CREATE NAMESPACE … WITH has set. If there are
     ``fields``, each value of the namespace is a JSON object with these fields."""
 
@@ -222,11 +254,23 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True):
     readers: tuple[str, ...] = ()
     """The views that read this namespace."""
     layouts: tuple[Layout, ...] = ()
-    """The earlier fields, oldest first."""
+    """The fields before ``changes``, oldest first. Only earlier releases have added any."""
     comment: str = ""
     constrained: bool = False
     """Whether a write needs more than the check of its fields: the namespace has constraints, children, sequences or
     generated columns, or is a view. ``encode`` sets it."""
+    changes: tuple[ColumnChange, ...] = ()
+    """The changes of columns, oldest first, as far as the history or a stored row needs them."""
+    last_number: int = 0
+    """The highest number that a column ever had."""
+
+    @cached_property
+    def conversion(self) -> Conversion | None:
+        """The conversion that gives the stored rows today's columns, or None if they have these."""
+        if not any(change.keeps_rows for change in self.changes):
+            return None
+        steps = [change.step for change in self.changes]
+        return Conversion([step for step in steps if step.old != step.new])
 
     @property
     def primary_key(self) -> Constraint | None:
@@ -332,23 +376,34 @@ def encode(record: Namespace | Dropped | Sequence | User | Role) -> Json:
     if isinstance(record, Namespace):
         is_computed = any(field.sequence or field.generated for field in record.fields)
         constrained = bool(record.constraints or record.children or record.view or is_computed)
-        record = msgspec.structs.replace(record, constrained=constrained)
+        record = replace(record, constrained=constrained)
     return Json.dump(msgspec.to_builtins(record))
 
 
-def decode(value: Any, kind: type[_Record]) -> _Record:
-    """Return the user, role or namespace that a stored JSON value describes."""
+def decode(value: Any, kind: type[_Record], revision: int = 0, time: int = 0) -> _Record:
+    """Return the user, role or namespace that a JSON value describes. If it was committed, use ``decode_entry``."""
     assert isinstance(value, Json)
     record: _Record = _DECODERS[kind](value.text)
+    if isinstance(record, Namespace):
+        return _completed(record, revision, time)
+    if isinstance(record, Dropped):
+        return replace(record, namespace=_completed(record.namespace, revision, time))
     return record
 
 
-async def as_it_was(transaction: Transaction, record: Namespace, revision: int) -> Namespace:
-    """Return a record with the fields that the rows of a table had at a revision."""
-    for layout in record.layouts:
-        marker = await transaction.get(SYSTEM_NAMESPACE, layout.marker)
-        if marker is not None and not 0 < marker.revision <= revision:
-            return msgspec.structs.replace(record, fields=layout.fields, indexes=(), constraints=(), keyed=False)
+def decode_entry(entry: Entry, kind: type[_Record]) -> _Record:
+    """Return the record in an entry of the system namespace, with the revisions of its changes of columns."""
+    return decode(entry.value, kind, entry.revision, entry.updated_at)
+
+
+def _completed(record: Namespace, revision: int, time: int) -> Namespace:
+    """Number the columns of a table of an earlier release, and date the changes that were committed with the record."""
+    if record.fields and not record.last_number and record.view is None:
+        fields = [replace(field, number=number) for number, field in enumerate(record.fields, 1)]
+        record = replace(record, fields=tuple(fields), last_number=len(fields))
+    if revision and record.changes and not record.changes[-1].revision:
+        changes = [one if one.revision else replace(one, revision=revision, time=time) for one in record.changes]
+        record = replace(record, changes=tuple(changes))
     return record
 
 
@@ -481,7 +536,7 @@ class Catalog:
         if known is not None and known[0] == revision and revision > 0:
             record: _Record = known[1]
             return record
-        record = decode(entry.value, kind)
+        record = decode_entry(entry, kind)
         if revision > 0:
             self.newest = max(self.newest, revision)
             self._decoded[key] = (revision, record)

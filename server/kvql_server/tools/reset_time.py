@@ -159,4 +159,5 @@ class _Writer(Writer):
         return value
 
     def _namespace(self, record: catalog.Namespace) -> catalog.Namespace:
-        return replace(record, created_at=self.moved(record.created_at))
+        changes = tuple([replace(change, time=self.moved(change.time)) for change in record.changes])
+        return replace(record, created_at=self.moved(record.created_at), changes=changes)

@@ -14,7 +14,8 @@ from kvql.dialects import Dialect, dialect_of
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values.sql_types import SQL_TYPES, spelling
-from kvql_server.catalog.records import Field, Namespace, as_it_was
+from kvql_server.catalog import layouts
+from kvql_server.catalog.records import Field, Namespace
 from kvql_server.engines.errors import Unusual
 from kvql_server.request.context import SUBQUERIES_MAX, Call
 from kvql_server.sql.costing import count_steps, expressions_of, steps_of
@@ -276,8 +277,8 @@ async def _table(
         is_history = source.kind == pb.Source.HISTORY
         reader = await as_of.of_select(transaction, call, namespace, record, command, before, history=is_history)
         closing.callback(reader.close)
-        if record.layouts and isinstance(reader, as_of.AsOf):
-            record = await as_it_was(transaction, record, reader.revision)
+        if (record.changes or record.layouts) and isinstance(reader, as_of.AsOf):
+            record = (await layouts.of(transaction, record)).record_at(reader.revision)
     # the plan must not show how many pairs a user may not read
     is_hidden = (reach := transaction.reach(namespace)) is not None and reach.reads is not None
     if is_hidden:

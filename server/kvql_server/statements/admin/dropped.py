@@ -35,7 +35,7 @@ from kvql_server.catalog.records import (
     Dropped,
     Namespace,
     Sequence,
-    decode,
+    decode_entry,
     encode,
 )
 from kvql_server.engines import base, management
@@ -82,7 +82,7 @@ async def put_away(
     """Move the record of a namespace on which nothing depends to the dropped ones, together with its sequences."""
     entry = await transaction.get(SYSTEM_NAMESPACE, key := NAMESPACE + name)
     assert entry is not None
-    found = decode(entry.value, Namespace)
+    found = decode_entry(entry, Namespace)
     keep_us = 0 if purge else retention.of(found)[0]
     now, storage = call.clock.now(), found.storage_of(name)
     record = msgspec.structs.replace(found, storage=storage, created_at=found.created_at or entry.created_at)
@@ -108,7 +108,7 @@ async def _purge(transaction: Transaction, call: Call, name: str) -> bool:
     for key in found:
         entry = await transaction.get(SYSTEM_NAMESPACE, key)
         assert entry is not None
-        record = msgspec.structs.replace(decode(entry.value, Dropped), until=0)
+        record = msgspec.structs.replace(decode_entry(entry, Dropped), until=0)
         transaction.put(SYSTEM_NAMESPACE, key, encode(record), None)
         await call.work.turn()
     return bool(found)
@@ -240,7 +240,7 @@ async def _remove(transaction: Transaction, engine: ManagedEngine, catalog: Cata
     entry = await transaction.get(SYSTEM_NAMESPACE, key)
     if entry is None:
         return True  # the namespace was restored meanwhile, so there is nothing to remove
-    record = decode(entry.value, Dropped)
+    record = decode_entry(entry, Dropped)
     storage = record.namespace.storage
     engine.forget(storage)
     transaction.clear(storage)

@@ -15,7 +15,7 @@ from kvql.names import VALUE, exact, short
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import of_view
-from kvql_server.catalog.records import FORMULA, NAMESPACE, Field, Index, Namespace, decode, formula_in
+from kvql_server.catalog.records import FORMULA, NAMESPACE, Field, Index, Namespace, decode_entry, formula_in
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.index_entries import Index as BuiltIndex
 from kvql_server.request import time_slices
@@ -116,7 +116,7 @@ async def _newest(transaction: Transaction, namespace: str, record: Namespace) -
         return record
     with transaction.looking():
         entry = await transaction.get_newest(SYSTEM_NAMESPACE, key)
-    newest = record if entry is None else decode(entry.value, Namespace)
+    newest = record if entry is None else decode_entry(entry, Namespace)
     if msgspec.structs.replace(newest, options=record.options, indexes=record.indexes) != record:
         return record  # the commit now fails, and the statement checks the rights of the user again
     await transaction.get_newest(SYSTEM_NAMESPACE, key)

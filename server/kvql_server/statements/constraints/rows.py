@@ -89,11 +89,11 @@ def values_of(rows: Sequence[Row], columns: Iterable[str]) -> list[Values]:
 
 
 @lru_cache(maxsize=1024)
-def _table(name: str, record: str) -> Table:
-    return Table(name, decode(Json(record), Namespace))
+def _table(name: str, record: str, revision: int) -> Table:
+    return Table(name, decode(Json(record), Namespace, revision))
 
 
 async def table_of(transaction: Transaction, name: str) -> Table | None:
     """Return a table, whatever rights the user has."""
     entry: Any = await transaction.get(SYSTEM_NAMESPACE, NAMESPACE + name)
-    return None if entry is None else _table(name, entry.value.text)
+    return None if entry is None else _table(name, entry.value.text, entry.revision)

@@ -83,7 +83,7 @@ class Watcher:
         self.namespace = namespace
         self._storage = storage
         self._since = since
-        self._layouts: object = None
+        self._altered: int | None = None
         self._where = where
         self._reach = reach
         self._position = position
@@ -299,10 +299,11 @@ class Watcher:
             if self._since and since != self._since:
                 raise dropped(self.namespace, again=since > 0)
             self._since = since
-            if self._layouts not in (None, record.layouts[-1:]) and call.request.watch.HasField("where"):
+            altered = max([change.revision for change in record.changes if change.before], default=0)
+            if self._altered is not None and altered > self._altered and call.request.watch.HasField("where"):
                 message, hint = f"the columns of table {self.namespace} have changed", "start the watch again"
                 raise errors.error(errors.NOT_SUPPORTED, message, hint=hint)
-            self._layouts = record.layouts[-1:]
+            self._altered = altered
             if since and self._commits is not None and record.storage_of(self.namespace) != self._storage:
                 # In a store without a server, a watch can begin before its namespace exists. Here the namespace was
                 # created meanwhile.

@@ -23,9 +23,9 @@ from kvql.errors import Error
 from kvql.names import counted
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog import added_columns
+from kvql_server.catalog import layouts
 from kvql_server.catalog.auth import WRITE
-from kvql_server.catalog.records import Namespace, as_it_was
+from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Entry, Page
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call, Work
@@ -89,10 +89,10 @@ async def restore(transaction: Transaction, call: Call, some: batches.Batches | 
     if command.HasField("where"):
         await time_slices.aside(call.work, count_steps(command.where), restoring.compile)
     if record.fields:
-        restoring.added = await added_columns.revisions(transaction, namespace)
+        restoring.added = await layouts.computed_columns(transaction, namespace, record)
     before = await restoring.earlier()
     try:
-        if record.layouts and await as_it_was(transaction, record, before.revision) is not record:
+        if (await layouts.of(transaction, record)).record_at(before.revision) is not record:
             message = f"cannot restore rows of table {namespace} from before a change of its columns"
             raise errors.error(errors.NOT_SUPPORTED, message, hint="copy them with INSERT … SELECT … AS OF")
         stages = restoring.stages(before) if call.request.mode else []
@@ -146,7 +146,7 @@ class _Restoring:
         self.figures = Counter[str]()
         self.last_deleted = ""
         self.added: dict[str, int] = {}
-        """The result of ``added_columns.revisions``."""
+        """The result of ``layouts.computed_columns``."""
 
     def compile(self) -> None:
         """Compile the WHERE clause of a RESTORE, and find the range of keys that can satisfy it."""

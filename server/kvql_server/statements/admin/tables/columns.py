@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog import added_columns
+from kvql_server.catalog import layouts
 from kvql_server.catalog.records import Field, Index, Namespace, formula_in
 from kvql_server.engines.base import Entry
 from kvql_server.sql.costing import costs
@@ -21,7 +21,7 @@ from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions.library.assigning import assigned
 from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.sql.expressions.partial import decoded
-from kvql_server.statements.admin.tables import constraints, fields, formulas, rows, sequences, views
+from kvql_server.statements.admin.tables import column_changes, constraints, fields, formulas, rows, sequences, views
 from kvql_server.statements.admin.tables.schema import (
     INVALID_DEFINITION,
     TABLE,
@@ -52,10 +52,10 @@ async def add(schema: Schema, table: str, given: Sequence[pb.FieldDefinition], *
     """Add columns, and give all rows their values. Return whether any was new."""
     added = await fields.add(schema, table, given, if_not_exists=if_not_exists)
     for field in sorted(added, key=lambda field: bool(field.generated)):
+        [change] = layouts.differences((), [field])
+        await column_changes.apply(schema, table, [replace(change, is_computed=bool(field.default))])
         if field.default or field.sequence or field.generated or field.not_null:
             await _fill(schema, table, field)
-        if field.default and not field.not_null:
-            await added_columns.add(schema.transaction, table, await schema.get(table), field.name)
     return bool(added)
 
 
@@ -143,8 +143,7 @@ async def drop(schema: Schema, table: str, column: str, *, cascade: bool) -> Non
     await views.remove_field(schema, table, column)
     for name in await sequences.owned(schema, table, column):
         await sequences.drop(schema, name, cascade=cascade)
-    await rows.rewrite(schema, table, lambda key, entry, members: members)
-    await rows.keep_layout(schema, table, record)
+    await column_changes.follow(schema, table, record.fields)
 
 
 async def rename(schema: Schema, table: str, old: str, new: str) -> None:
@@ -174,8 +173,7 @@ async def rename(schema: Schema, table: str, old: str, new: str) -> None:
         await schema.change(child, constraints=theirs)
     for name, sequence in (await sequences.owned(schema, table, old)).items():
         sequences.put(schema, name, replace(sequence, column=new))
-    await rows.rewrite(schema, table, lambda key, entry, row: dict(zip(names([*row]), row.values(), strict=True)))
-    await rows.keep_layout(schema, table, record)
+    await column_changes.follow(schema, table, record.fields)
 
 
 async def build_again(schema: Schema, table: str, new: dict[Index, Index]) -> None:

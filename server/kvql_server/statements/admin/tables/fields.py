@@ -53,7 +53,9 @@ async def add(
             else:
                 new[name.lower()] = item, await _read(schema, one)
     if new:
-        await schema.change(table, fields=(*existing, *[field for _, field in new.values()]))
+        last = (await schema.get(table)).last_number
+        numbered = [replace(field, number=number) for number, (_, field) in enumerate(new.values(), last + 1)]
+        await schema.change(table, fields=(*existing, *numbered), last_number=last + len(new))
     generated = {one.name for one in given if one.HasField("generated")} | {f.name for f in existing if f.generated}
     for item, field in new.values():
         with about(item, pb.PART_COLUMN):

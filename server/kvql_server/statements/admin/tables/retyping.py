@@ -24,7 +24,7 @@ from kvql_server.sql.expressions.library.assigning import is_assignable
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.sql.expressions.partial import decoded
 from kvql_server.sql.expressions.scope import type_of_field
-from kvql_server.statements.admin.tables import columns, constraints, fields, formulas, rows, sequences, views
+from kvql_server.statements.admin.tables import column_changes, columns, constraints, fields, formulas, sequences, views
 from kvql_server.statements.admin.tables.schema import INVALID_DEFINITION, Schema, field_of
 
 _DO: Final = pb.Alteration
@@ -70,7 +70,7 @@ async def retype(schema: Schema, table: str, actions: Sequence[pb.Alteration]) -
         await columns.build_again(schema, table, indexes)
         await _check_again(schema, table, set(names))
     if has_changed or any(named(field.type).stored is not named(new[field.name].type).stored for field in old):
-        await rows.keep_layout(schema, table, record)
+        await column_changes.follow(schema, table, record.fields, [field.number for field in old])
 
 
 async def _computed(

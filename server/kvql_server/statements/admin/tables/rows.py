@@ -12,17 +12,17 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json
-from kvql_server.catalog.records import LAYOUT, Layout, Namespace
-from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
+from kvql_server.catalog.records import Namespace
+from kvql_server.engines.base import Entry
 from kvql_server.request.time_slices import aside
 from kvql_server.sql.expressions.library.ordering import json_python
 from kvql_server.statements import formats
-from kvql_server.statements.admin.tables.schema import Schema, field_of, token
+from kvql_server.statements.admin.tables.schema import Schema, field_of
 from kvql_server.statements.write.admission import Admission
 
 _BYTES_PER_STEP: Final = 20
 """Converting this much JSON is estimated to cost as much as one operator of an expression."""
-_members: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+members_of: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 Members = dict[str, msgspec.Raw]
 """The columns of a row as JSON texts, so that those which stay keep every digit."""
 
@@ -54,7 +54,7 @@ async def require(schema: Schema, table: str, column: str) -> None:
     if field_of(table, await schema.get(table), column).not_null:
         return
     async for _, entry in _each(schema, table):
-        if bytes(_members(entry.value.text).get(column, b"null")) == b"null":
+        if bytes(members_of(entry.value.text).get(column, b"null")) == b"null":
             error = has_nulls(table, column)
             error.hint = f"give them a value first: UPDATE {table} SET {column} = … WHERE {column} IS NULL"
             raise error
@@ -76,7 +76,7 @@ async def rewrite(
     moved: list[tuple[str, Json, int | None, int]] = []
 
     def new_value(key: str, entry: Any) -> Json:
-        members = change(key, entry, _members(entry.value.text))
+        members = change(key, entry, members_of(entry.value.text))
         row = Json.parse(msgspec.json.encode({name: members[name] for name in names if name in members}).decode())
         return formats.check_row(schema.call.engine, record.fields, row)
 
@@ -106,19 +106,3 @@ def _key_of(record: Namespace, value: Json) -> str:
 
     assert record.primary_key is not None
     return row_keys.key_of([json_python(value)[column] for column in record.primary_key.columns])
-
-
-async def keep_layout(schema: Schema, table: str, before: Namespace) -> None:
-    """Remember the fields that the table had ``before``, for AS OF. Forget those that are older than its history."""
-    transaction, kept = schema.transaction, []
-    oldest, _ = await schema.call.engine.find_oldest(transaction.storage(table))
-    for layout in before.layouts:
-        marker = await transaction.get(SYSTEM_NAMESPACE, layout.marker)
-        if marker is not None and not marker.revision:
-            return  # this transaction has changed the fields before
-        if marker is not None and marker.revision >= oldest:
-            kept.append(layout)
-        else:
-            transaction.delete(SYSTEM_NAMESPACE, layout.marker)
-    transaction.put(SYSTEM_NAMESPACE, key := LAYOUT + token(), Json.dump({}), None)
-    await schema.change(table, layouts=(*kept, Layout(before.fields, key)))

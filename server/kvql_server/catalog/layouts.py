@@ -1,0 +1,115 @@
+"""Find the columns that a table had at an earlier revision, and read its earlier rows with later columns.
+
+``Namespace.changes`` lists each change of a column. Stores before the folder format 11 kept whole lists of columns
+instead (``Namespace.layouts``), and the revisions of added columns in a system key. Both are still read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator, Sequence
+from itertools import count
+
+from msgspec.structs import replace
+
+from kvql.values import Json
+from kvql_server.catalog.records import ADDED_COLUMNS, ColumnChange, Field, Namespace
+from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.engines.row_layouts import UNCOMMITTED, Conversion
+from kvql_server.transaction import Transaction
+
+
+class Layouts:
+    """The columns of a table at each revision of its history."""
+
+    def __init__(self, record: Namespace, changes: Sequence[ColumnChange]) -> None:
+        self._record = record
+        self.changes = changes
+
+    def since(self, revision: int) -> list[ColumnChange]:
+        """Return the changes after a revision, oldest first."""
+        return [change for change in self.changes if change.step.revision > revision]
+
+    def fields_at(self, revision: int) -> tuple[Field, ...]:
+        """Return the columns at a revision. Only their names, numbers and types are those of that time."""
+        return _undone(self._record.fields, self.since(revision))
+
+    def record_at(self, revision: int) -> Namespace:
+        """Return the record with which AS OF reads a revision. Columns that were merely added since are NULL."""
+        first = next((change for change in self.since(revision) if change.before), None)
+        if first is None:
+            return self._record
+        fields = self.fields_at(first.step.revision - 1)
+        return replace(self._record, fields=fields, indexes=(), constraints=(), keyed=False)
+
+    def conversion(self, revision: int = UNCOMMITTED) -> Conversion:
+        """Return the conversion of the engine's entries to the names of the columns at a revision, by default today's.
+        It does not convert types."""
+        return Conversion([change.step for change in self.changes if change.step.revision <= revision], revives=True)
+
+
+async def of(transaction: Transaction, record: Namespace) -> Layouts:
+    """Return the layouts of a table, with those that an earlier release has recorded."""
+    changes = list(record.changes)
+    later = _undone(record.fields, changes) if record.layouts else ()
+    unused = count(-1, -1)
+    for layout in reversed(record.layouts):
+        if (marker := await transaction.get(SYSTEM_NAMESPACE, layout.marker)) is not None:
+            earlier = _matched(layout.fields, later, unused)
+            changes[:0] = [replace(change, revision=marker.revision) for change in differences(earlier, later)]
+            later = earlier
+    return Layouts(record, changes)
+
+
+def differences(before: Sequence[Field], after: Sequence[Field], retyped: Container[int] = ()) -> list[ColumnChange]:
+    """Return the changes from one list of columns to another. The columns whose numbers are in ``retyped`` get new
+    values, even if their types stay."""
+    old = {field.number: _bare(field) for field in before}
+    new = {field.number: _bare(field) for field in after}
+    changes = [ColumnChange(old[number], position=at) for at, number in enumerate(old) if number not in new]
+    changes.reverse()  # so that each position also holds after the drops before it
+    for number, field in new.items():
+        if (was := old.get(number)) is None:
+            changes.append(ColumnChange(after=field))
+        elif was != field or number in retyped:
+            is_retyped = number in retyped or replace(was, name=field.name) != field
+            changes.append(ColumnChange(was, field, is_retyped=is_retyped))
+    return changes
+
+
+def _bare(field: Field) -> Field:
+    return Field(field.name, field.type, field.arguments, number=field.number)
+
+
+def _undone(fields: Sequence[Field], changes: Sequence[ColumnChange]) -> tuple[Field, ...]:
+    out = list(fields)
+    for change in reversed(changes):
+        before = [change.before] if change.before else []
+        if change.after is None:
+            out[change.position : change.position] = before
+        else:
+            out = [one for field in out for one in (before if field.number == change.after.number else [field])]
+    return tuple(out)
+
+
+def _matched(earlier: Sequence[Field], later: Sequence[Field], unused: Iterator[int]) -> tuple[Field, ...]:
+    """Number columns that were recorded without numbers. A column has the number of the later one with its name, or
+    else of a new name with its place and type."""
+    names = {field.name for field in earlier}
+    left = list(later)
+    out = []
+    for field in earlier:
+        same = [at for at, one in enumerate(left) if one.name == field.name]
+        is_renamed = bool(left) and left[0].name not in names and left[0].type == field.type
+        number = left.pop(0).number if same == [0] or (is_renamed and not same) else next(unused)
+        out.append(replace(field, number=number))
+    return tuple(out)
+
+
+async def computed_columns(transaction: Transaction, table: str, record: Namespace) -> dict[str, int]:
+    """Return for each column whose values ADD COLUMN has computed the last revision whose rows are older than it.
+    RESTORE gives such rows the default, and keeps the NULL of newer ones."""
+    entry = await transaction.get(SYSTEM_NAMESPACE, ADDED_COLUMNS + transaction.storage(table))
+    by_name = entry.value.load() if entry is not None and isinstance(entry.value, Json) else {}
+    by_number = {field.number: by_name.get(field.name, 0) for field in _undone(record.fields, record.changes)}
+    by_number |= {change.step.number: change.step.revision - 1 for change in record.changes if change.is_computed}
+    return {field.name: by_number.get(field.number, 0) for field in record.fields}

@@ -1,0 +1,132 @@
+"""Give the rows of a table the columns that it got after they were written.
+
+The engine keeps a row as it was written. Its *layout*, the names and the order of its members, follows from its
+revision. The revision 0 stands for a write of the running transaction, which always has the newest layout.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Collection, Iterable, Sequence
+from typing import Any, Final, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from kvql.values import Json
+
+UNCOMMITTED: Final = 2**63 - 1
+"""The revision of a step of the running transaction. All committed rows are older."""
+_members: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+class Step(NamedTuple):
+    """A change of the column ``number``, for the rows before ``revision``. The name ``old`` is empty if the column was
+    added, and ``new`` if it was dropped. ``fill`` is the JSON text that older rows have in an added column, or "" for
+    NULL."""
+
+    revision: int
+    number: int
+    old: str
+    new: str
+    fill: str = ""
+
+
+class _Labels(dict[str, bytes]):
+    """Maps the stored name of a member to the text before its value, which is empty for a dropped member."""
+
+    def __missing__(self, name: str) -> bytes:
+        self[name] = _label(name).encode()
+        return self[name]
+
+
+def _label(name: str) -> str:
+    return Json.dump([name]).text[1:-1] + ": " if name else ""
+
+
+class Mapping:
+    """Converts the rows of one layout. ``names`` has the new name of each member that changes, or "" if it is dropped.
+    ``fills`` has the columns that these rows lack, as ``Step.fill``."""
+
+    def __init__(self, names: dict[str, str], fills: dict[str, str]) -> None:
+        self.names = names
+        self.fills = fills
+        self.changes_rows = bool(names) or any(fills.values())
+        self._labels = _Labels({old: _label(new).encode() for old, new in names.items()})
+        self._added = ", ".join([_label(name) + fill for name, fill in fills.items() if fill])
+
+    @classmethod
+    def of(cls, steps: Iterable[Step], *, revives: bool) -> Mapping:
+        """Combine steps. With ``revives``, a dropped column that comes back has its old members again."""
+        origins: dict[int, Step] = {}
+        newest: dict[int, str] = {}
+        names: dict[str, str] = {}
+        for step in steps:
+            origin = origins.setdefault(step.number, step)
+            newest[step.number] = step.new
+            if origin.old:
+                names[origin.old] = step.new
+            if not step.new and not revives:
+                del origins[step.number]
+        fills = {newest[number]: origin.fill for number, origin in origins.items() if newest[number] and not origin.old}
+        return cls({old: new for old, new in names.items() if old != new}, fills)
+
+    def stored_name(self, column: str) -> str:
+        """Return the member that has the values of a column, or "" if these rows have none."""
+        for old, new in self.names.items():
+            if new == column:
+                return old
+        return "" if column in self.names or self.fills.get(column) else column
+
+    def convert(self, row: Json) -> Json:
+        if self.names:
+            labels = self._labels
+            pieces = [label + piece for name, piece in _members(row.text).items() if (label := labels[name])]
+            inside = b", ".join(pieces).decode()
+        else:
+            inside = row.text[1:-1]
+        comma = ", " if inside and self._added else ""
+        return Json(f"{{{inside}{comma}{self._added}}}")
+
+
+class Conversion:
+    """Converts rows of any revision to the layout after some steps, which are in the order of their revisions."""
+
+    def __init__(self, steps: Sequence[Step], *, revives: bool = False) -> None:
+        self.steps = tuple(steps)
+        self.revisions = [step.revision for step in steps]
+        self._newest = max(self.revisions, default=0)
+        self._revives = revives
+        self._mappings: dict[int, Mapping] = {}
+
+    def until(self, revision: int) -> Conversion | None:
+        """Return the conversion to the layout of an earlier revision, or None if it has no steps."""
+        count = bisect_right(self.revisions, revision)
+        if count == len(self.steps):
+            return self
+        return Conversion(self.steps[:count], revives=self._revives) if count else None
+
+    def mapping(self, revision: int) -> Mapping:
+        """Return the mapping for rows that were written at a revision."""
+        first = bisect_right(self.revisions, revision or UNCOMMITTED)
+        if first not in self._mappings:
+            self._mappings[first] = Mapping.of(self.steps[first:], revives=self._revives)
+        return self._mappings[first]
+
+    def affects(self, columns: Collection[str]) -> bool:
+        """Return whether some row may need to be converted before one of these columns is read."""
+        return any(step.old in columns or (step.new in columns and (step.old or step.fill)) for step in self.steps)
+
+    def value(self, value: Any, revision: int) -> Any:
+        """Convert a value that was written at a revision. Return the same object if nothing changes."""
+        if revision >= self._newest or type(value) is not Json:
+            return value
+        mapping = self.mapping(revision)
+        return mapping.convert(value) if mapping.changes_rows else value
+
+    def entry(self, entry: Any) -> Any:
+        """Convert the value of an entry, and keep its metadata. None and removals stay as they are."""
+        if entry is None or entry.revision >= self._newest:
+            return entry
+        value = self.value(entry.value, entry.revision)
+        return entry if value is entry.value else replace(entry, value=value)
