@@ -16,6 +16,7 @@ from __future__ import annotations
 import os
 from collections.abc import AsyncIterator, Callable, Iterable
 from functools import cached_property
+from itertools import dropwhile
 from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
@@ -24,7 +25,7 @@ from msgspec.structs import replace
 from kvql.recent import Recent
 from kvql.values import Json
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Pause, at_once
-from kvql_server.engines.row_layouts import UNCOMMITTED, Conversion, Step
+from kvql_server.engines.row_layouts import UNCOMMITTED, Conversion, Scrub, Step
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.transaction import Transaction
 
@@ -267,10 +268,17 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
     @cached_property
     def conversion(self) -> Conversion | None:
         """The conversion that gives the stored rows today's columns, or None if they have these."""
-        if not any(change.keeps_rows for change in self.changes):
-            return None
-        steps = [change.step for change in self.changes]
-        return Conversion([step for step in steps if step.old != step.new])
+        steps = [change.step for change in dropwhile(lambda change: not change.keeps_rows, self.changes)]
+        return Conversion([step for step in steps if step.old != step.new]) if steps else None
+
+    def scrubs(self, keep_us: int) -> list[Scrub]:
+        """Return the orders to erase the dropped columns that stored rows may have, if history lasts ``keep_us``."""
+        drops = {change.revision: change.time for change in self.changes if change.keeps_rows and not change.after}
+        return [
+            Scrub(revision, time + keep_us, conversion.stripped)
+            for revision, time in drops.items()
+            if (conversion := self.conversion and self.conversion.until(revision))
+        ]
 
     @property
     def primary_key(self) -> Constraint | None:

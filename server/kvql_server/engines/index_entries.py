@@ -9,6 +9,7 @@ from sys import maxsize
 from typing import Any, Final, Literal, NamedTuple
 
 from kvql_server.engines.index_guards import IndexUnchanged
+from kvql_server.engines.row_layouts import Conversion
 from kvql_server.engines.sorted_texts import SortedTexts
 
 END: Final = "\0"
@@ -48,6 +49,8 @@ class Definition(NamedTuple):
     form: str = ""
     """A text that is equal only for indexes with the same terms, also in other releases. Layers store the entries under
     it. Without it they do not store them."""
+    conversion: Conversion | None = None
+    """Gives stored rows the layout that ``term`` reads, if an indexed column has changed since some were written."""
 
 
 def entries_of(term: str) -> tuple[str, str]:
@@ -115,14 +118,15 @@ class Index:
     """One index of a namespace."""
 
     __slots__ = (
-        "_forgotten", "_noted", "_recent", "bytes", "complete", "definition", "duplicates", "enforced", "entries",
-        "is_kept", "is_stored", "name", "namespace", "term", "twice", "unique", "users",
+        "_forgotten", "_noted", "_recent", "bytes", "complete", "conversion", "definition", "duplicates", "enforced",
+        "entries", "is_kept", "is_stored", "name", "namespace", "term", "twice", "unique", "users",
     )  # fmt: skip
 
     def __init__(self, namespace: str, definition: Definition, revision: int) -> None:
         self.namespace = namespace
         self.definition = definition
         self.name, self.unique, self.term = definition[:3]
+        self.conversion = definition.conversion
         self.entries = SortedTexts()
         self.bytes = 0
         """The approximate memory of the entries, in bytes."""
@@ -148,13 +152,19 @@ class Index:
         self._noted = revision
         """The newest revision in ``_recent``."""
 
+    def term_at(self, key: str, entry: Any) -> str | None:
+        """Return the term of an entry of the engine. ``term`` is right only for a value with today's layout."""
+        if self.conversion is None:
+            return self.term(key, entry.value)
+        return self.term(key, self.conversion.value(entry.value, entry.revision))
+
     # ── changing ──────────────────────────────────────────────────────────────────────────────────────────────
 
     def change(self, key: str, old: Any, new: Any, revision: int) -> int:
         """Record that a commit has changed a pair from the state ``old`` to ``new``; None means that the pair did not
         exist. Return by how many bytes the index has grown."""
-        before = None if old is None else self.term(key, old.value)
-        after = None if new is None else self.term(key, new.value)
+        before = None if old is None else self.term_at(key, old)
+        after = None if new is None else self.term_at(key, new)
         size = self.bytes
         if before is not None:
             if before != after:

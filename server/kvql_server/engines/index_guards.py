@@ -25,7 +25,7 @@ class IndexUnchanged(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 class NoDuplicates(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """A condition for a commit that creates a unique index: no two pairs have the same values. If it holds, the engine
-    refuses such pairs from now on."""
+    refuses such pairs from now on. Other new indexes need it if the same commit changes their columns."""
 
     namespace: str
     index: Any

@@ -115,7 +115,7 @@ class Indexes:
                 yield key
                 continue
             entry = self.pairs.live(namespace, key)
-            term = None if entry is None else index.term(key, entry.value)
+            term = None if entry is None else index.term_at(key, entry)
             if term is not None:
                 size = index.bytes
                 index.add(term, key)
@@ -142,6 +142,7 @@ class Indexes:
         for definition in definitions:
             index = self._add(namespace, definition)
             index.is_kept = True
+            index.conversion = definition.conversion
             if index.unique:
                 if not self.is_lazy:
                     self.load(index)
@@ -155,7 +156,7 @@ class Indexes:
         entries: list[str] = []
         for key in (key for key in self.pairs.live_keys(namespace) if isinstance(key, str)):
             entry = self.pairs.live(namespace, key)
-            term = None if entry is None else index.term(key, entry.value)
+            term = None if entry is None else index.term_at(key, entry)
             if term is not None:
                 entries.append(term + END + key)
         entries.sort()
@@ -213,7 +214,10 @@ class Indexes:
             return index.unchanged(guard)
         if index.duplicates and not guard.is_known:
             return False
-        self._enforce(index)
+        if index.definition.conversion is not None:  # the rows of this commit have the new layout
+            index.conversion = index.definition.conversion.committed(self.pairs.revision + 1)
+        if index.unique:
+            self._enforce(index)
         return True
 
     # ── commits ───────────────────────────────────────────────────────────────────────────────────────────────
@@ -259,7 +263,9 @@ class Indexes:
         checked = self._checked if source is self._checked_run else {}  # another program may have checked them
         self._checked, self._checked_run = {}, None
         for index in self._of[namespace].values():
-            terms = checked.get(index) or list(map(index.term, keys, values))
+            # while a transaction changes the columns, the others still write the old layout
+            rows = values if index.conversion is None else [index.conversion.value(one, revision) for one in values]
+            terms = checked.get(index) or list(map(index.term, keys, rows))
             self.pairs.add_bytes(namespace, index.add_new(terms, keys, revision))
 
     def _are_new(self, writes: Sequence[Any]) -> bool:

@@ -7,7 +7,8 @@ revision. The revision 0 stands for a write of the running transaction, which al
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
+from functools import cached_property
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -30,6 +31,17 @@ class Step(NamedTuple):
     old: str
     new: str
     fill: str = ""
+
+
+class Scrub(NamedTuple):
+    """Asks an engine to remove the members of dropped columns from its files, at the time ``due_us`` and not before.
+
+    Only entries before ``revision`` have such members. ``strip`` takes the value and the revision of an entry, and
+    returns the same object if there is nothing to remove. Any thread may call it."""
+
+    revision: int
+    due_us: int
+    strip: Callable[[Any, int], Any]
 
 
 class _Labels(dict[str, bytes]):
@@ -71,6 +83,12 @@ class Mapping:
         fills = {newest[number]: origin.fill for number, origin in origins.items() if newest[number] and not origin.old}
         return cls({old: new for old, new in names.items() if old != new}, fills)
 
+    @cached_property
+    def dropping(self) -> Mapping | None:
+        """The mapping that only removes the dropped members, if there are any."""
+        dropped = {old: "" for old, new in self.names.items() if not new}
+        return Mapping(dropped, {}) if dropped else None
+
     def stored_name(self, column: str) -> str:
         """Return the member that has the values of a column, or "" if these rows have none."""
         for old, new in self.names.items():
@@ -99,6 +117,20 @@ class Conversion:
         self._revives = revives
         self._mappings: dict[int, Mapping] = {}
 
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Conversion) and (self.steps, self._revives) == (other.steps, other._revives)
+
+    def __hash__(self) -> int:
+        return hash(self.steps[-1:])
+
+    @property
+    def is_committed(self) -> bool:
+        return self._newest < UNCOMMITTED
+
+    def committed(self, revision: int) -> Conversion:
+        """Return the conversion after the running transaction has got its revision."""
+        return Conversion([step._replace(revision=min(step.revision, revision)) for step in self.steps])
+
     def until(self, revision: int) -> Conversion | None:
         """Return the conversion to the layout of an earlier revision, or None if it has no steps."""
         count = bisect_right(self.revisions, revision)
@@ -113,9 +145,16 @@ class Conversion:
             self._mappings[first] = Mapping.of(self.steps[first:], revives=self._revives)
         return self._mappings[first]
 
-    def affects(self, columns: Collection[str]) -> bool:
-        """Return whether some row may need to be converted before one of these columns is read."""
-        return any(step.old in columns or (step.new in columns and (step.old or step.fill)) for step in self.steps)
+    def affecting(self, columns: Collection[str]) -> list[Step]:
+        """Return the steps because of which a row must be converted before one of these columns is read."""
+        return [step for step in self.steps if step.old in columns or (step.new in columns and (step.old or step.fill))]
+
+    def stripped(self, value: Any, revision: int) -> Any:
+        """Remove the dropped members from a value that was written at a revision, and keep its layout otherwise."""
+        if type(value) is not Json or (dropping := self.mapping(revision).dropping) is None:
+            return value
+        row = dropping.convert(value)
+        return value if len(row.text) == len(value.text) else row
 
     def value(self, value: Any, revision: int) -> Any:
         """Convert a value that was written at a revision. Return the same object if nothing changes."""

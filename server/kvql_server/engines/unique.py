@@ -67,7 +67,7 @@ class Check:
             entry = self._indexes.pairs.live(namespace, key)
             if entry is None or (entry.expires_at is not None and entry.expires_at <= self._now):
                 continue
-            if index.term(key, entry.value) == term:
+            if index.term_at(key, entry) == term:
                 return key
         return None
 

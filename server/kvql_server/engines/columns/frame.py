@@ -17,6 +17,7 @@ import numpy as np
 
 from kvql_server.engines.columns.growing import Array, Growing
 from kvql_server.engines.entries import Tombstone
+from kvql_server.engines.row_layouts import Conversion
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.table import Table
@@ -67,10 +68,12 @@ def numbers_of(name: str, entries: Sequence[Any], none: int) -> list[int]:
 class View:
     """The rows of one snapshot, in chunks. No chunk is empty or ever changes, so views share them."""
 
-    __slots__ = ("chunks", "frame")
+    __slots__ = ("chunks", "conversion", "frame")
 
-    def __init__(self, frame: Frame, chunks: Iterable[Rows]) -> None:
+    def __init__(self, frame: Frame, chunks: Iterable[Rows], conversion: Conversion | None = None) -> None:
         self.frame, self.chunks = frame, [chunk for chunk in chunks if len(chunk)]
+        self.conversion = conversion
+        """Gives the rows the columns that the reader expects."""
 
     def __len__(self) -> int:
         return sum(map(len, self.chunks))
@@ -95,7 +98,7 @@ class View:
             last, high = (len(self.chunks) - 1, None) if end is None else self._place(end)
             for at in range(first, last + 1):
                 out.append(self.chunks[at][low if at == first else 0 : high if at == last else None])
-        return View(self.frame, out)
+        return View(self.frame, out, self.conversion)
 
     def joined(self, count: int) -> Iterator[Rows]:
         """Yield the rows of ``count`` chunks at a time."""

@@ -20,12 +20,13 @@ import msgspec
 
 from kvql.dialects import KVQL, dialect_of
 from kvql.errors import Error
-from kvql.names import short
+from kvql.names import VALUE, exact, short
 from kvql.values import EPOCH, Json, Type, display, to_interval_micros
 from kvql.values.sql_types import named
 from kvql.values.texts import shorten
 from kvql_server.catalog.records import Field, Index, formula_in
 from kvql_server.engines.index_entries import NULL, PART, Definition
+from kvql_server.engines.row_layouts import Conversion, Step
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.fields import MISSING, kvql, reach, shown
@@ -62,8 +63,8 @@ _NEGATED: Final = {code: 0x21 + 0x7E - code for code in range(0x21, 0x7F)}
 
 
 @lru_cache(maxsize=1024)
-def definition(index: Index, fields: tuple[Field, ...]) -> Definition:
-    """Return what the engine must know of an index. ``fields`` are the declared fields of the namespace."""
+def definition(index: Index, fields: tuple[Field, ...], conversion: Conversion | None = None) -> Definition:
+    """Return what the engine must know of an index. ``fields`` and ``conversion`` are those of the namespace."""
     dialect = dialect_of(index)
     converted = {(field.name,): field.type for field in fields if named(field.type).stored in CONVERTED}
     sortable = {(field.name,): convert for field in fields if (convert := sortable_terms(field))}
@@ -78,7 +79,7 @@ def definition(index: Index, fields: tuple[Field, ...]) -> Definition:
     term = _term_function(paths, [*conversions, *functions.items()])
     if index.condition:
         term = _partial(term, test(index.condition, fields, dialect))
-    names = {name.casefold() for text in (index.condition, *formulas.values()) for name in decoded(text).names}
+    names = _names_in(index)
     used = [(one.name, one.type) for one in fields if one.name.casefold() in names or (one.name,) in index.paths]
     version = VERSION + 0.5 if index.condition and reads_array_text(index.condition) else VERSION
     if any(one.name.casefold() in names and has_other_order(one) for one in fields):
@@ -87,10 +88,30 @@ def definition(index: Index, fields: tuple[Field, ...]) -> Definition:
         version += 0.125  # earlier releases took JSON's null for NULL
     if not dialect.folds_intervals and any(one.name.casefold() in names and one.type == "interval" for one in fields):
         version += 0.0625  # earlier releases counted 24 hours as a day
-    form = _hash(
-        json.dumps([version, index.paths, index.condition, used, *([] if dialect is KVQL else [dialect.name])])
-    )
-    return Definition(index, index.unique, term, index.name, partial(_shown, index.paths, functions), index.id, form)
+    steps = [] if conversion is None else _steps_for(index, fields, conversion)
+    rules = [] if dialect is KVQL else [dialect.name]
+    form = _hash(json.dumps([version, index.paths, index.condition, used, *rules, *steps]))
+    show = partial(_shown, index.paths, functions)
+    return Definition(index, index.unique, term, index.name, show, index.id, form, conversion if steps else None)
+
+
+def _names_in(index: Index) -> set[str]:
+    return {
+        name.casefold() for text in (index.condition, *map(formula_in, index.paths)) for name in decoded(text).names
+    }
+
+
+def reads_whole_row(index: Index, fields: tuple[Field, ...]) -> bool:
+    """Return whether the terms of an index may depend on columns that it does not name."""
+    return () in index.paths or VALUE in {*map(exact, _names_in(index))} - {field.name.casefold() for field in fields}
+
+
+def _steps_for(index: Index, fields: tuple[Field, ...], conversion: Conversion) -> list[Step]:
+    """Return the changes of columns on which the terms depend, in a form that their commit does not change."""
+    names = {*map(exact, _names_in(index)), *[path[0].casefold() for path in index.paths if path]}
+    columns = {field.name for field in fields if field.name.casefold() in names}
+    steps = conversion.steps if reads_whole_row(index, fields) else conversion.affecting(columns)
+    return [step._replace(revision=0) for step in steps]
 
 
 def sortable_terms(field: Field) -> Callable[[Any], Any] | None:

@@ -32,7 +32,7 @@ class Table:
         self.constraints = {one.name: one for one in record.constraints}
         self.key = record.primary_key if record.keyed else None
         """The primary key, if the keys of the pairs are computed from it."""
-        self.definitions = {index.name: definition(index, record.fields) for index in record.indexes}
+        self.definitions = {index.name: definition(index, record.fields, record.conversion) for index in record.indexes}
         self._exact_key = exact = record.enforced_by_keys
         self.uniques = [one for one in record.indexes if one.unique and not (exact and exact.name == one.name)]
         """The unique indexes that the keys of the pairs do not enforce."""
