@@ -183,6 +183,17 @@ class Order(Node):
 
 
 @node
+class RowLock(Node):
+    """A locking clause, such as ``FOR UPDATE OF jobs SKIP LOCKED``."""
+
+    strength: str
+    """UPDATE, NO KEY UPDATE, SHARE or KEY SHARE."""
+    of: tuple[Name, ...] = ()
+    wait: str = ""
+    """NOWAIT, SKIP LOCKED, or an empty text."""
+
+
+@node
 class Select(Node):
     """A query. For GROUP BY ALL, ``group_all`` is set and ``group_by`` is empty. For DISTINCT ON, ``distinct`` is
     false."""
@@ -202,6 +213,7 @@ class Select(Node):
     with_: With | None = None
     qualify: Expression | None = None
     with_ties: bool = False
+    locks: tuple[RowLock, ...] = ()
 
 
 @node

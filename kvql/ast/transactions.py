@@ -16,8 +16,10 @@ if TYPE_CHECKING:
 class Begin(Node):
     read_only: bool = False
     isolation: str = ""
-    """The level that was asked for, in lower case. Every level runs as serializable."""
+    """The level that was asked for, in lower case."""
     read_write: bool = False
+    immediate: bool = False
+    """Whether IMMEDIATE or EXCLUSIVE is written."""
 
 
 @node
@@ -187,6 +189,8 @@ class CopyStream(Node):
 @node
 class Lock(Node):
     names: tuple[str, ...]
+    mode: str = "ACCESS EXCLUSIVE"
+    nowait: bool = False
 
 
 @node

@@ -34,6 +34,7 @@ class Nested:
         self.is_new = False
         """Whether the statement uses anything of ``LANGUAGE`` besides scalar subqueries."""
         self.is_newest = False
+        self.locks_rows = False
         self.writes = False
         """Whether the statement has a write in its WITH, or changes a sequence."""
         self.inputs: list[Input] = []

@@ -76,7 +76,16 @@ def select(statement: ast.Select, bound: Parameters) -> pb.SelectCommand:
         out.with_ties, bound.nested.is_newest = statement.with_ties, True
     if (moment := as_of_in(source)) is not None:
         as_of(moment, bound, out.as_of)
+    for lock in statement.locks:
+        bound.nested.locks_rows = True
+        out.locks.append(_row_lock(lock))
     return out
+
+
+def _row_lock(lock: ast.RowLock) -> pb.RowLock:
+    strength = pb.RowLock.Strength.Value(lock.strength.replace(" ", "_"))
+    wait = pb.RowLock.Wait.Value(lock.wait.replace(" ", "_") or "WAIT")
+    return pb.RowLock(strength=strength, wait=wait, of=map(name_of, lock.of))
 
 
 def _count(clause: str, node: ast.Expression, bound: Parameters, into: pb.SelectCommand) -> None:
@@ -107,6 +116,7 @@ def add_queries(request: pb.Request, bound: Parameters) -> None:
         nested.names = names
         request.queries.append(select(query, bound) if isinstance(query, ast.Select) else _inner_write(query, bound))
         request.queries[-1].column_names.extend([encodable(column.text, column.span) for column in columns])
+    request.locks_rows = nested.locks_rows
     if nested.writes and request.HasField("select"):
         request.MergeFrom(pb.Request(writing_select=request.select))
     if nested.is_newest or nested.writes:

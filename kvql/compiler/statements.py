@@ -113,7 +113,11 @@ def _compile(statement: ast.Statement, bound: Parameters) -> pb.Request:
             request = pb.Request(expire=pb.ExpireCommand(key=key_of(key, bound)))
             return commented(request, statement.comment, bound)
         case ast.Begin(read_only=read_only):
-            return _transaction(pb.TransactionCommand.BEGIN, read_only=read_only)
+            request = _transaction(pb.TransactionCommand.BEGIN, read_only=read_only)
+            request.transaction.immediate = statement.immediate
+            if statement.isolation in ("serializable", "repeatable read"):  # otherwise the connection decides
+                request.transaction.read_committed = False
+            return request
         case ast.Commit():
             return _transaction(pb.TransactionCommand.COMMIT)
         case ast.Rollback(savepoint=None):

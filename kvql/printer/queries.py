@@ -12,10 +12,15 @@ from kvql.values import Type, quote, type_of
 
 def select(node: ast.Select) -> str:
     counts = _clause("LIMIT", node.limit, Level.CONCAT), _clause("OFFSET", node.offset, Level.CONCAT)
-    parts = [_body(node), order_by(node.order_by), *counts]
+    parts = [_body(node), order_by(node.order_by), *counts, *map(_lock, node.locks)]
     if node.with_ties and node.limit is not None:
         parts[2] = f"FETCH FIRST ({expression(node.limit)}) ROWS WITH TIES"
     return with_(node.with_) + " ".join(filter(None, parts))
+
+
+def _lock(node: ast.RowLock) -> str:
+    tables = ", ".join(name(one.text) for one in node.of)
+    return " ".join(filter(None, ["FOR", node.strength, tables and f"OF {tables}", node.wait]))
 
 
 def _clause(keyword: str, node: ast.Expression | None, at_least: Level = Level.EXPR) -> str:
@@ -63,7 +68,8 @@ def _combined(node: ast.Combined) -> str:
 def _term(node: ast.Select, outer: ast.Combined) -> str:
     """Return an operand of a set operation, in brackets unless it binds more tightly than the operation."""
     loose = isinstance(node.source, ast.Combined) and (_intersects(outer) or not _intersects(node.source))
-    return f"({select(node)})" if loose or node.with_ or node.order_by or node.limit or node.offset else _body(node)
+    has_clauses = node.with_ or node.order_by or node.limit or node.offset or node.locks
+    return f"({select(node)})" if loose or has_clauses else _body(node)
 
 
 def _intersects(node: ast.Combined) -> bool:

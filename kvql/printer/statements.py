@@ -202,6 +202,8 @@ def _session(node: ast.Session | ast.Import) -> str:
     match node:
         case ast.Use(namespace=target):
             return f"USE {namespace(target)}"
+        case ast.Begin(immediate=True):
+            return "BEGIN IMMEDIATE"
         case ast.Begin(read_only=read_only):
             level = node.isolation and f" ISOLATION LEVEL {node.isolation.upper()}"
             return "BEGIN" + level + " READ ONLY" * read_only + " READ WRITE" * node.read_write

@@ -651,6 +651,7 @@ class Request(_message.Message):
     POSTGRES_FIELD_NUMBER: _builtins.int
     TIME_ZONE_FIELD_NUMBER: _builtins.int
     EXACT_VALUES_FIELD_NUMBER: _builtins.int
+    LOCKS_ROWS_FIELD_NUMBER: _builtins.int
     WRITE_FIELD_NUMBER: _builtins.int
     GET_FIELD_NUMBER: _builtins.int
     HAS_FIELD_NUMBER: _builtins.int
@@ -762,6 +763,8 @@ class Request(_message.Message):
     """For SELECT: give the values that a result cannot express as the texts that a row stores for them. These are JSON's
     null, and intervals whose length does not determine their months and days.
     """
+    locks_rows: _builtins.bool
+    """Set this if a query of the request has `locks`. Otherwise they lock nothing, as on older servers."""
     @_builtins.property
     def queries(self) -> _containers.RepeatedCompositeFieldContainer[Global___SelectCommand]:
         """The queries inside the command: subqueries, those after FROM and WITH, and the operands of UNION. Steps and sources
@@ -895,6 +898,7 @@ class Request(_message.Message):
         postgres: _builtins.bool = ...,
         time_zone: _builtins.str = ...,
         exact_values: _builtins.bool = ...,
+        locks_rows: _builtins.bool = ...,
         write: Global___WriteCommand | None = ...,
         get: Global___GetCommand | None = ...,
         has: Global___HasCommand | None = ...,
@@ -945,7 +949,7 @@ class Request(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_sequence", b"create_sequence", "create_user", b"create_user", "create_view", b"create_view", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "get", b"get", "grant", b"grant", "has", b"has", "insert", b"insert", "list", b"list", "merge", b"merge", "namespaces", b"namespaces", "rename", b"rename", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "set_constraints", b"set_constraints", "show_create", b"show_create", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_sequence", b"create_sequence", "create_user", b"create_user", "create_view", b"create_view", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "exact_values", b"exact_values", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "has", b"has", "id", b"id", "idempotency_key", b"idempotency_key", "inputs", b"inputs", "insert", b"insert", "lane", b"lane", "language", b"language", "list", b"list", "merge", b"merge", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "on_error", b"on_error", "postgres", b"postgres", "queries", b"queries", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "set_constraints", b"set_constraints", "show_create", b"show_create", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "time_zone", b"time_zone", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_sequence", b"create_sequence", "create_user", b"create_user", "create_view", b"create_view", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "exact_values", b"exact_values", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "has", b"has", "id", b"id", "idempotency_key", b"idempotency_key", "inputs", b"inputs", "insert", b"insert", "lane", b"lane", "language", b"language", "list", b"list", "locks_rows", b"locks_rows", "merge", b"merge", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "on_error", b"on_error", "postgres", b"postgres", "queries", b"queries", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "set_constraints", b"set_constraints", "show_create", b"show_create", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "time_zone", b"time_zone", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__resume: _TypeAlias = _typing.Literal["resume"]  # noqa: Y015
     _WhichOneofArgType__resume: _TypeAlias = _typing.Literal["_resume", b"_resume"]  # noqa: Y015
@@ -1630,6 +1634,7 @@ class SelectCommand(_message.Message):
     OFFSET_EXPRESSION_FIELD_NUMBER: _builtins.int
     WITH_TIES_FIELD_NUMBER: _builtins.int
     WRITE_FIELD_NUMBER: _builtins.int
+    LOCKS_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     """Empty for the namespace in use (with from_session), with `sources`, or for a SELECT without data, such as SELECT 1 + 2."""
     from_session: _builtins.bool
@@ -1704,6 +1709,10 @@ class SelectCommand(_message.Message):
         this request is set; its subqueries are those of the outer request. It runs once, even if nothing reads it.
         """
 
+    @_builtins.property
+    def locks(self) -> _containers.RepeatedCompositeFieldContainer[Global___RowLock]:
+        """The locking clauses; see Request.locks_rows."""
+
     def __init__(
         self,
         *,
@@ -1732,10 +1741,11 @@ class SelectCommand(_message.Message):
         offset_expression: Global___Expression | None = ...,
         with_ties: _builtins.bool = ...,
         write: Global___Request | None = ...,
+        locks: _abc.Iterable[Global___RowLock] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_limit", b"_limit", "_offset", b"_offset", "as_of", b"as_of", "having", b"having", "limit", b"limit", "limit_expression", b"limit_expression", "offset", b"offset", "offset_expression", b"offset_expression", "qualify", b"qualify", "where", b"where", "write", b"write"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_limit", b"_limit", "_offset", b"_offset", "alias", b"alias", "as_of", b"as_of", "column_names", b"column_names", "distinct", b"distinct", "distinct_on", b"distinct_on", "from_session", b"from_session", "group_all", b"group_all", "group_by", b"group_by", "grouping_sets", b"grouping_sets", "having", b"having", "history", b"history", "joins", b"joins", "limit", b"limit", "limit_expression", b"limit_expression", "named", b"named", "namespace", b"namespace", "offset", b"offset", "offset_expression", b"offset_expression", "order_by", b"order_by", "projections", b"projections", "qualify", b"qualify", "sources", b"sources", "where", b"where", "with_ties", b"with_ties", "write", b"write"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_limit", b"_limit", "_offset", b"_offset", "alias", b"alias", "as_of", b"as_of", "column_names", b"column_names", "distinct", b"distinct", "distinct_on", b"distinct_on", "from_session", b"from_session", "group_all", b"group_all", "group_by", b"group_by", "grouping_sets", b"grouping_sets", "having", b"having", "history", b"history", "joins", b"joins", "limit", b"limit", "limit_expression", b"limit_expression", "locks", b"locks", "named", b"named", "namespace", b"namespace", "offset", b"offset", "offset_expression", b"offset_expression", "order_by", b"order_by", "projections", b"projections", "qualify", b"qualify", "sources", b"sources", "where", b"where", "with_ties", b"with_ties", "write", b"write"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__limit: _TypeAlias = _typing.Literal["limit"]  # noqa: Y015
     _WhichOneofArgType__limit: _TypeAlias = _typing.Literal["_limit", b"_limit"]  # noqa: Y015
@@ -1747,6 +1757,72 @@ class SelectCommand(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__offset) -> _WhichOneofReturnType__offset | None: ...
 
 Global___SelectCommand: _TypeAlias = SelectCommand  # noqa: Y015
+
+@_typing.final
+class RowLock(_message.Message):
+    """FOR UPDATE or FOR SHARE: lock the rows that a query returns, until the transaction ends."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    class _Strength:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _StrengthEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[RowLock._Strength.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        KEY_SHARE: RowLock._Strength.ValueType  # 0
+        SHARE: RowLock._Strength.ValueType  # 1
+        NO_KEY_UPDATE: RowLock._Strength.ValueType  # 2
+        UPDATE: RowLock._Strength.ValueType  # 3
+
+    class Strength(_Strength, metaclass=_StrengthEnumTypeWrapper): ...
+    KEY_SHARE: RowLock.Strength.ValueType  # 0
+    SHARE: RowLock.Strength.ValueType  # 1
+    NO_KEY_UPDATE: RowLock.Strength.ValueType  # 2
+    UPDATE: RowLock.Strength.ValueType  # 3
+
+    class _Wait:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _WaitEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[RowLock._Wait.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        WAIT: RowLock._Wait.ValueType  # 0
+        SKIP_LOCKED: RowLock._Wait.ValueType  # 1
+        NOWAIT: RowLock._Wait.ValueType  # 2
+        """Fail with 55P03."""
+
+    class Wait(_Wait, metaclass=_WaitEnumTypeWrapper):
+        """What happens to a row that another transaction has locked."""
+
+    WAIT: RowLock.Wait.ValueType  # 0
+    SKIP_LOCKED: RowLock.Wait.ValueType  # 1
+    NOWAIT: RowLock.Wait.ValueType  # 2
+    """Fail with 55P03."""
+
+    STRENGTH_FIELD_NUMBER: _builtins.int
+    WAIT_FIELD_NUMBER: _builtins.int
+    OF_FIELD_NUMBER: _builtins.int
+    strength: Global___RowLock.Strength.ValueType
+    wait: Global___RowLock.Wait.ValueType
+    @_builtins.property
+    def of(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The names or aliases of the sources. Empty for all."""
+
+    def __init__(
+        self,
+        *,
+        strength: Global___RowLock.Strength.ValueType = ...,
+        wait: Global___RowLock.Wait.ValueType = ...,
+        of: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["of", b"of", "strength", b"strength", "wait", b"wait"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RowLock: _TypeAlias = RowLock  # noqa: Y015
 
 @_typing.final
 class GroupingSet(_message.Message):
@@ -2478,22 +2554,34 @@ class TransactionCommand(_message.Message):
     ACTION_FIELD_NUMBER: _builtins.int
     READ_ONLY_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
+    READ_COMMITTED_FIELD_NUMBER: _builtins.int
+    IMMEDIATE_FIELD_NUMBER: _builtins.int
     action: Global___TransactionCommand.Action.ValueType
     read_only: _builtins.bool
     name: _builtins.str
     """The savepoint, for SAVEPOINT, ROLLBACK_TO and RELEASE: 1 to 64 printable characters, case-insensitive."""
+    read_committed: _builtins.bool
+    """For BEGIN: each statement sees the newest commits. Otherwise, on MongoDB and on older servers, the transaction is
+    serializable.
+    """
+    immediate: _builtins.bool
+    """For BEGIN: keep others from writing to the namespaces that the user may write."""
     def __init__(
         self,
         *,
         action: Global___TransactionCommand.Action.ValueType = ...,
         read_only: _builtins.bool = ...,
         name: _builtins.str = ...,
+        read_committed: _builtins.bool | None = ...,
+        immediate: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_read_committed", b"_read_committed", "read_committed", b"read_committed"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "name", b"name", "read_only", b"read_only"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_read_committed", b"_read_committed", "action", b"action", "immediate", b"immediate", "name", b"name", "read_committed", b"read_committed", "read_only", b"read_only"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__read_committed: _TypeAlias = _typing.Literal["read_committed"]  # noqa: Y015
+    _WhichOneofArgType__read_committed: _TypeAlias = _typing.Literal["_read_committed", b"_read_committed"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__read_committed) -> _WhichOneofReturnType__read_committed | None: ...
 
 Global___TransactionCommand: _TypeAlias = TransactionCommand  # noqa: Y015
 

@@ -83,6 +83,8 @@ ABSENT: Final[dict[str, Any]] = {
     **dict.fromkeys(("opt_modes", "opt_column_list", "opt_field_traits", "opt_constraint_traits"), ()),
     **dict.fromkeys(("opt_sequence_options", "opt_types"), ()),
     **dict.fromkeys(("opt_resolution", "opt_overriding"), ""),
+    "opt_locked": (),
+    "opt_wait": "",
     "opt_into": (None, None),
     "opt_filling": (None, False),
     "opt_arguments": ((), False, ()),

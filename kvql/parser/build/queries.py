@@ -46,7 +46,7 @@ def simple_select(
     on = distinct if type(distinct) is tuple else ()
     return _select(
         items, distinct is True, source, where, group_by, group_all, having, (), None, None, on, windows, None,
-        qualify, False, span,
+        qualify, False, (), span,
     )  # fmt: skip
 
 
@@ -102,15 +102,16 @@ def _last_operand(node: Expression) -> Expression:
 
 # ── whole queries ─────────────────────────────────────────────────────────────────────────────────────────────────
 
-_Limits = tuple[Expression | None, Expression | None, bool]
-"""The numbers after LIMIT and OFFSET, and whether WITH TIES is written."""
+_Limits = tuple[Expression | None, Expression | None, bool, tuple[ast.RowLock, ...]]
+"""The numbers after LIMIT and OFFSET, whether WITH TIES is written, and the locking clauses."""
+_NO_LIMITS: Final[_Limits] = (None, None, False, ())
 _Limit = Expression | tuple[Expression] | None
 """The number of rows. For WITH TIES, it is in a tuple."""
 
 
 def _all_of(source: FromItem | ast.Values | ast.Combined | ast.Summary, span: Span | None) -> Select:
     items = (_item(Star(span=span), None, span),)
-    return _select(items, False, source, None, (), False, None, (), None, None, (), (), None, None, False, span)
+    return _select(items, False, source, None, (), False, None, (), None, None, (), (), None, None, False, (), span)
 
 
 def values(rows: tuple[tuple[Expression, ...], ...], *, span: Span) -> Select:
@@ -130,21 +131,23 @@ def bracketed(query: Select, *, span: Span) -> Any:
 
 
 def has_outer_clauses(query: Select) -> bool:
-    """Return whether a query has WITH, ORDER BY, LIMIT or OFFSET."""
-    return bool(query.with_ or query.order_by or query.limit or query.offset)
+    """Return whether a query has WITH, ORDER BY, LIMIT, OFFSET or a locking clause."""
+    return bool(query.with_ or query.order_by or query.limit or query.offset or query.locks)
 
 
 def ordered(query: Select, order: tuple[Order, ...], limits: _Limits | None, *, span: Span) -> Select:
     """Add ORDER BY, LIMIT and OFFSET to a query. A query in brackets that has such clauses becomes a subquery."""
     if not order and limits is None:
         return query
+    limit, offset, ties, locks = limits or _NO_LIMITS
+    if not (order or limit or offset):
+        return changed(query, locks=query.locks + locks, span=span)
     q = _all_of(ast.Derived(query, span=query.span), span) if has_outer_clauses(query) else query
-    limit, offset, ties = limits or (None, None, False)
     if ties and not order:
         raise errors.error(errors.SYNTAX, "WITH TIES cannot be specified without ORDER BY", span=span)
     return _select(
         q.items, q.distinct, q.source, q.where, q.group_by, q.group_all, q.having,
-        order, limit, offset, q.distinct_on, q.windows, None, q.qualify, ties, span,
+        order, limit, offset, q.distinct_on, q.windows, None, q.qualify, ties, locks, span,
     )  # fmt: skip
 
 
@@ -172,19 +175,24 @@ def limited(query: Select, limits: _Limits, *, span: Span) -> Select:
 
 
 def limits(limit: _Limit, offset: Expression | None, *, span: Span) -> _Limits:
-    return (limit[0], offset, True) if isinstance(limit, tuple) else (limit, offset, False)
+    return (limit[0], offset, True, ()) if isinstance(limit, tuple) else (limit, offset, False, ())
 
 
 def offset_first(offset: Expression, limit: _Limit, *, span: Span) -> _Limits:
     return limits(limit, offset, span=span)
 
 
-def locks_first(locks: object, counts: _Limits | None = None, *, span: Span) -> _Limits | None:
-    return counts
+def row_lock(strength: str | None, of: tuple[Name, ...], wait: str, *, span: Span) -> ast.RowLock | None:
+    """Make a locking clause. FOR READ ONLY has no strength, and locks nothing."""
+    return None if strength is None else ast.RowLock(strength, of, wait, span=span)
 
 
-def locks_last(counts: _Limits, locks: object, *, span: Span) -> _Limits:
-    return counts
+def locks_first(locks: tuple[ast.RowLock | None, ...], counts: _Limits = _NO_LIMITS, *, span: Span) -> _Limits:
+    return (*counts[:3], tuple(filter(None, locks)))
+
+
+def locks_last(counts: _Limits, locks: tuple[ast.RowLock | None, ...], *, span: Span) -> _Limits:
+    return locks_first(locks, counts, span=span)
 
 
 def with_statement(with_: ast.With, statement: Select | ast.RowWrite, *, span: Span) -> Any:
@@ -354,6 +362,9 @@ BUILDERS: Final[dict[str, Any]] = {
     "one_row": partial(ast.Literal, 1),
     "with_recursive": partial(ast.With, recursive=True),
     "group_all": partial(fixed, GROUP_ALL),
+    "no_key_update": partial(fixed, "NO KEY UPDATE"),
+    "key_share": partial(fixed, "KEY SHARE"),
+    "skip_locked": partial(fixed, "SKIP LOCKED"),
     "join_inner": partial(fixed, "INNER"),
     "join_natural": partial(JoinStep, natural=True),
     "join_cross": partial(JoinStep, "CROSS"),

@@ -197,12 +197,25 @@ def copy_stream(source: Name | ast.Select, stream: _Stream, *, span: Span) -> as
     return ast.CopyStream("", (), source, *stream, span=span)
 
 
+_LOCK_MODES: Final = (
+    "access share", "row share", "row exclusive", "share update exclusive", "share row exclusive", "share", "exclusive",
+    "access exclusive",
+)  # fmt: skip
+
+
 def lock(names: tuple[Name, ...], atoms: _Atoms = (), *, span: Span) -> ast.Lock:
     words = _Words(atoms, span)
-    if list(iter(partial(words.take, "access", "row", "share", "update", "exclusive"), "")):
-        words.need("mode nowait", "mode")
+    if not atoms:
+        return ast.Lock(tuple(map(_text, names)), span=span)
+    mode = words.need(*_LOCK_MODES)
+    words.need("mode")
+    nowait = bool(words.take("nowait"))
     words.end()
-    return ast.Lock(tuple(map(_text, names)), span=span)
+    return ast.Lock(tuple(map(_text, names)), mode.upper(), nowait, span=span)
+
+
+def lock_nowait(names: tuple[Name, ...], *, span: Span) -> ast.Lock:
+    return ast.Lock(tuple(map(_text, names)), nowait=True, span=span)
 
 
 def listen(channel: Name, *, span: Span) -> ast.Listen:

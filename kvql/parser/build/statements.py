@@ -198,6 +198,10 @@ def begin(modes: tuple[str, ...] = (), *, span: Span) -> ast.Begin:
     return ast.Begin(access == "ONLY", level, access == "WRITE", span=span)
 
 
+def begin_immediate(*, span: Span) -> ast.Begin:
+    return ast.Begin(immediate=True, span=span)
+
+
 def revoke(
     privileges: tuple[str, ...], namespace: Name | None, key_like: ast.Operand | None, grantee: Name, *, span: Span
 ) -> ast.Grant:

@@ -31,7 +31,9 @@ SESSIONS = {
     "COPY t TO STDOUT (HEADER, FORCE_QUOTE (a))": ast.CopyStream(
         "t", options=(("header", "true"), ("force_quote", ("a",)))
     ),
-    "LOCK TABLE public.t IN ACCESS SHARE MODE": ast.Lock(("t",)),
+    "LOCK TABLE public.t IN ACCESS SHARE MODE": ast.Lock(("t",), "ACCESS SHARE"),
+    "LOCK t, u NOWAIT": ast.Lock(("t", "u"), nowait=True),
+    "LOCK t IN SHARE ROW EXCLUSIVE MODE NOWAIT": ast.Lock(("t",), "SHARE ROW EXCLUSIVE", nowait=True),
     "LISTEN a": ast.Listen("a"),
     "UNLISTEN *": ast.Unlisten(None),
     "NOTIFY a, 'b'": ast.Notify("a", "b"),
