@@ -57,6 +57,7 @@ from kvql_server.engines.index_guards import NoDuplicates as NoDuplicates
 if TYPE_CHECKING:
     from kvql.result import Notice
     from kvql_server.engines.columns.frame import Frame, View
+    from kvql_server.engines.entries import Meta
     from kvql_server.engines.hashtable.direct import Direct
     from kvql_server.engines.index_entries import Found, Search
     from kvql_server.engines.indexes import Indexes
@@ -283,6 +284,28 @@ class Commit(msgspec.Struct, frozen=True, gc=False):
     changes: Iterable[Change]
 
 
+class Summary(msgspec.Struct, gc=False):
+    """A commit, with the numbers of pairs that it has changed in one namespace."""
+
+    revision: int
+    meta: Meta
+    inserted: int = 0
+    updated: int = 0
+    deleted: int = 0
+    expired: bool = False
+    """Whether the pairs were deleted because they had expired."""
+
+    def count(self, previous: object, entry: object, *, expired: bool = False) -> None:
+        """Count the change of one pair. None stands for a pair that does not exist."""
+        if previous is None:
+            self.inserted += entry is not None
+        elif entry is None:
+            self.deleted += 1
+            self.expired = expired
+        else:
+            self.updated += 1
+
+
 # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
 Order: TypeAlias = Literal["key", "reverse", "any", "entries"]
@@ -359,11 +382,22 @@ class Snapshot(Protocol):
         namespace."""
         return None
 
-    def history(self, namespace: str, start: str = "", end: str | None = None) -> AsyncIterator[Page]:
+    def history(self, namespace: str, start: str = "", end: str | None = None, after: int = 0) -> AsyncIterator[Page]:
         """Return the present and earlier entries of all keys in [start, end), ordered by key, then revision.
 
-        A :class:`Removed` stands for each removal. Entries that the engine no longer keeps are left out.
+        A :class:`Removed` stands for each removal. Entries that the engine no longer keeps are left out, and so are
+        those that had ended at the revision ``after``.
         """
+
+    def commits(self, namespace: str, after: int, until: int) -> AsyncIterator[list[Summary]]:
+        """Return the commits after the revision ``after`` and up to ``until`` that changed the namespace, the newest
+        one first, as far as they are kept. A page may be empty. In the system namespace, only ``definitions`` count."""
+        raise Compacted("the store keeps no history", self.revision)
+
+    def changes(self, namespace: str, after: int, until: int) -> AsyncIterator[list[Change]]:
+        """Return the pairs that differ between the revisions ``after`` and ``until``, in the order of their keys, with
+        their entries at both. A page may be empty. Raises :class:`Compacted` if ``after`` is not kept."""
+        raise Compacted("the store keeps no history", self.revision)
 
     def frame(self, namespace: str, start: str = "", end: str | None = None, *, always: bool = False) -> Frame | None:
         """Return the rows of the namespace for a scan of [start, end) on columns, or None if it must read the pairs.

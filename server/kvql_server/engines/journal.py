@@ -56,7 +56,7 @@ class Journal:
 
     __slots__ = (
         "_records", "_start", "bytes", "floor", "floor_time", "implied", "implied_until", "keep_us", "limit",
-        "namespace", "newest", "on_change", "pending", "stored", "stored_until", "trimmed",
+        "namespace", "newest", "on_change", "pending", "stored", "stored_until", "sweeps", "trimmed",
     )  # fmt: skip
 
     def __init__(self, namespace: str, floor: int = 0, floor_time: int | None = None) -> None:
@@ -79,6 +79,8 @@ class Journal:
         """A function that is called with all new records, while somebody watches the namespace."""
         self.pending: Pending | None = None
         """The record of the large commit that is still being applied, if there is one."""
+        self.sweeps: list[Sweep] = []
+        """Those of the records that remove all pairs."""
         self.trimmed = 0
         """The number of times that old changes were removed from the journal."""
         self._records: list[Record] = []
@@ -107,6 +109,16 @@ class Journal:
             self._trim_bytes()
         if self.on_change is not None:
             self.on_change((record,))
+
+    def add_sweep(self, sweep: Sweep) -> None:
+        self.sweeps.append(sweep)
+        self.add(sweep)
+
+    def replace(self, records: list[Record]) -> None:
+        """Keep these records instead of all that are in memory."""
+        self._records, self._start = records, 0
+        self.bytes = sum(map(bytes_of, records))
+        self.sweeps = [record for record in records if type(record) is Sweep]
 
     def add_new(self, steps: Sequence[Step]) -> None:
         """Append the records of the newest commit, which has only created pairs."""
@@ -173,8 +185,8 @@ class Journal:
         the old records, so that the caller can free them a few at a time."""
         old, end = self._records, bisect_right(self._records, revision, lo=self._start, key=_revision)
         # do not call ``Sweep.forget``, because a watcher may still read the removed pairs
-        self._records, self._start, self.stored, self.implied = old[end:], 0, None, None
-        self.bytes = sum(map(bytes_of, self._records))
+        self.replace(old[end:])
+        self.stored = self.implied = None
         if floor > self.floor:
             self.floor, self.floor_time, self.newest = floor, floor_time, max(self.newest, floor)
         return old
@@ -270,7 +282,7 @@ class Journal:
             record = records[at]
             self.bytes -= bytes_of(record)
             if type(record) is Sweep:
-                record.forget()
+                self.sweeps.pop(0).forget()
             records[at] = _NOTHING
             at += 1
             limit -= changes_of(record)
@@ -325,7 +337,30 @@ class Journal:
         records = self._records
         first = bisect_right(records, after, lo=self._start, key=_revision)
         last = len(records) if self.newest <= until else bisect_right(records, until, lo=first, key=_revision)
+        if first <= last < len(records) and type(run := records[last]) is Puts and run.first <= until:
+            last += 1
         return records[first:last]
+
+    def last_records(self, after: int, until: int, limit: int) -> list[Record]:
+        """Return the records of the last commits between two revisions: about ``limit``, or one bulk load."""
+        records = self._records
+        first = bisect_right(records, after, lo=self._start, key=_revision)
+        end = bisect_right(records, until, lo=first, key=_revision)
+        if after < until and end < len(records) and type(run := records[end]) is Puts and run.first <= until:
+            return [run]
+        start = max(first, end - limit)
+        for at in reversed(range(start, end)):
+            if type(records[at]) is Puts:
+                return records[at + 1 : end] or [records[at]]
+        if start < end:
+            start = bisect_left(records, records[start].revision, first, start, key=_revision)
+        return records[start:end]
+
+    def has_few(self, after: int, most: int) -> bool:
+        """Return whether the changes after a revision are at most so many, and fit into the memory."""
+        if self.sweeps and self.sweeps[-1].revision > after:
+            return False
+        return len(self._records) - bisect_right(self._records, after, lo=self._start, key=_revision) <= most
 
     def changed(self, after: int, start: str, end: str | None) -> bool:
         """Return whether a key of [start, end) changed after a revision. The journal must have all later changes."""
@@ -336,7 +371,7 @@ class Journal:
             elif type(record) is Puts or type(record) is Pending:
                 if any(key >= start and (end is None or key < end) for key in _keys_after(record, after)):
                     return True
-            elif type(record) is Sweep and record.holds(start, end):
+            elif type(record) is Sweep and record.table.holds(start, end):
                 return True
         return False
 
@@ -482,7 +517,7 @@ class ChangedKeys:
         self._sweeps = sweeps
 
     def __contains__(self, key: str) -> bool:
-        return key in self._keys or any(sweep.holds(key, key + "\0") for sweep in self._sweeps)
+        return key in self._keys or any(sweep.table.holds(key, key + "\0") for sweep in self._sweeps)
 
     def among(self, keys: Collection[str]) -> Collection[str]:
         """Return those of the given keys that may have changed."""
@@ -495,7 +530,7 @@ class ChangedKeys:
         at = bisect_left(self._sorted, start)
         if at < len(self._sorted) and (end is None or self._sorted[at] < end):
             return True
-        return any(sweep.holds(start, end) for sweep in self._sweeps)
+        return any(sweep.table.holds(start, end) for sweep in self._sweeps)
 
 
 def _puts(run: Puts, after: int, until: int) -> list[base.Commit]:

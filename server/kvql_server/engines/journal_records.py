@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Sequence
+from itertools import repeat
 from typing import Any, Final, TypeAlias
 
 import msgspec
 
+from kvql_server.engines.base import Page
 from kvql_server.engines.sizes import value_bytes
 
 STEP_BYTES: Final = 160
@@ -16,6 +18,9 @@ PUT_BYTES: Final = 16
 """The approximate memory, in bytes, of a change (``STEP_BYTES``), of the earlier state of the pair (``STATE_BYTES``),
 of the value in this state (``VALUE_BYTES``), and of a new pair in a bulk load (``PUT_BYTES``). The characters of keys
 and texts are not included. Measured with ``make bench ROW=history``."""
+
+LATER: Final = object()
+"""The new state of a step that was read from a file. It is the old state of the key's next step, or the present one."""
 
 
 class Step(msgspec.Struct, frozen=True, gc=False):
@@ -38,26 +43,34 @@ class Puts(msgspec.Struct, frozen=True, gc=False):
     keys: Sequence[str]
     entries: Sequence[Any]
 
+    @property
+    def first(self) -> int:
+        return self.revision - len(self.keys) + 1
+
+    def steps(self, after: int, until: int) -> list[Step]:
+        """Return a step for each commit after the revision ``after``, up to ``until``."""
+        chosen = slice(max(0, after + 1 - self.first), max(0, until + 1 - self.first))
+        revisions = range(self.first, self.revision + 1)[chosen]
+        return list(map(Step, revisions, repeat(self.meta), self.keys[chosen], self.entries[chosen], repeat(None)))
+
 
 class Sweep(msgspec.Struct, frozen=True):
     """The removal of all pairs of a namespace by one commit. The keys in ``kept`` are left out: each has a
     :class:`Step`.
 
-    ``pairs`` returns each removed key and its last state. ``holds`` returns whether a removed key is in [start, end).
-    The journal calls ``forget`` when it no longer needs this record.
+    ``table`` has the removed pairs. The journal calls ``forget`` when it no longer needs this record.
     """
 
     revision: int
     meta: Any
-    pairs: Callable[[], Iterator[tuple[str, Any]]]
-    holds: Callable[[str, str | None], bool]
+    table: Any
     kept: frozenset[str]
     bytes: int
     forget: Callable[[], None]
 
     def states(self) -> Iterator[tuple[str, Any]]:
         kept = self.kept
-        return (pair for pair in self.pairs() if pair[0] not in kept)
+        return (pair for pair in self.table.live_pairs() if pair[0] not in kept)
 
 
 class Pending(msgspec.Struct, frozen=True, eq=False):
@@ -74,6 +87,10 @@ class Pending(msgspec.Struct, frozen=True, eq=False):
 
 
 Record: TypeAlias = Step | Puts | Sweep | Pending
+
+
+def page_of(steps: Sequence[Step]) -> Page:
+    return Page([step.key for step in steps], steps)
 
 
 def state_bytes(entry: Any) -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from contextlib import closing
 from typing import Any
 
 import pytest
@@ -54,6 +55,27 @@ async def history_of(engine: Any, namespace: str = "a", start: str = "", end: st
 async def counted(engine: Any, namespace: str = "a") -> int:
     """Compute the size that the engine should report for the pairs of a namespace."""
     return sum(pair_bytes(key, value) for key, (value, _, _) in (await state_at(engine, None, namespace)).items())
+
+
+async def commits_of(engine: Any, after: int, until: int, namespace: str = "a") -> list[tuple[int, ...]]:
+    """Read ``commits`` as (revision, inserted, updated, deleted)."""
+    with closing(engine.snapshot()) as snapshot:
+        pages = snapshot.commits(namespace, after, until)
+        return [(one.revision, one.inserted, one.updated, one.deleted) async for page in pages for one in page]
+
+
+async def changes_of(engine: Any, after: int, until: int, namespace: str = "a") -> list[tuple[Any, ...]]:
+    """Read ``changes`` as (key, before, after), with the states of a ``Model``."""
+    with closing(engine.snapshot()) as snapshot:
+        return [
+            (one.key, *[entry and (entry.value, entry.revision, entry.version) for entry in (one.previous, one.entry)])
+            async for page in snapshot.changes(namespace, after, until)
+            for one in page
+        ]
+
+
+def difference(old: Model, new: Model) -> list[tuple[Any, ...]]:
+    return [(key, old.get(key), new.get(key)) for key in sorted(old | new) if old.get(key) != new.get(key)]
 
 
 class RandomStore:
@@ -118,6 +140,31 @@ class RandomStore:
 
 class HistoryConformance:
     """Needs ``commit`` and the fixtures of ``Conformance``."""
+
+    async def test_commits_and_changes_agree_with_the_states(self, engine: Any, clock: ManualClock) -> None:
+        store = RandomStore(engine, clock, 1)
+        for n in range(40):
+            await store.step()
+            if n % 16 == 3:
+                await engine.commit_puts(PutRun("a", [f"run{n}-{at}" for at in range(40)], [n] * 40))
+        revisions = range(min(store.states), max(store.states) + 1)
+        states = {revision: await state_at(engine, revision) for revision in revisions}
+        commits = []
+        for revision in reversed(revisions[1:]):
+            if changed := difference(states[revision - 1], states[revision]):
+                _, olds, news = zip(*changed, strict=True)
+                inserted, deleted = olds.count(None), news.count(None)
+                commits.append((revision, inserted, len(changed) - inserted - deleted, deleted))
+        for _ in range(12):
+            after, until = sorted(store.random.sample(revisions, 2))
+            assert await changes_of(engine, after, until) == difference(states[after], states[until])
+            assert await commits_of(engine, after, until) == [one for one in commits if after < one[0] <= until]
+
+    async def test_history_after_a_revision_begins_with_its_state(self, engine: Any) -> None:
+        revisions = await engine.commit_many([Transaction((), [Put("a", "k", n)]) for n in range(4)])
+        with closing(engine.snapshot()) as snapshot:
+            pages = snapshot.history("a", "k", "k\0", revisions[2])
+            assert [entry.value async for page in pages for _, entry in page] == [2, 3]
 
     @pytest.mark.parametrize("seed", range(6))
     async def test_every_revision_can_be_read(self, engine: Any, clock: ManualClock, seed: int) -> None:
@@ -317,6 +364,8 @@ class HistoryConformance:
         (second,) = await engine.commit_many([Transaction((), writes)])
         assert await state_at(engine, first) == {f"k{n}": (n, first, 1) for n in range(self.many)}
         assert await state_at(engine, second) == {"last": (1, second, 1)}
+        assert await commits_of(engine, first, second) == [(second, 1, 0, self.many)]
+        assert len(await changes_of(engine, first, second)) == self.many + 1
 
     @pytest.mark.long
     async def test_a_slow_watcher_never_gets_half_a_commit(self, engine: Any, clock: ManualClock) -> None:

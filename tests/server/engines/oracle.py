@@ -103,11 +103,27 @@ class OracleSnapshot(base.Snapshot):
     async def count(self, namespace: str, pause: base.Pause = base.at_once) -> int:
         return await base.counted(self.scan(namespace, order="any"), pause)
 
-    async def history(self, namespace: str, start: str = "", end: str | None = None) -> AsyncIterator[Page]:
+    async def commits(self, namespace: str, after: int, until: int) -> AsyncIterator[list[base.Summary]]:
+        journal, found = self._engine._journal(namespace), dict[int, base.Summary]()
+        for step in reversed(journal.records(max(after, journal.oldest(self._now, self.revision)), until)):
+            commit = found.setdefault(step.revision, base.Summary(step.revision, step.meta))
+            commit.count(step.previous, step.entry, expired=step.expired)
+        yield list(found.values())
+
+    async def changes(self, namespace: str, after: int, until: int) -> AsyncIterator[list[base.Change]]:
+        journal, found = self._engine._journal(namespace), dict[str, base.Change]()
+        journal.check_kept(after, journal.oldest(self._now, self.revision))
+        for step in journal.records(after, until):
+            found[step.key] = base.Change(step.key, step.entry, found.get(step.key, step).previous, step.expired)
+        yield [one for _, one in sorted(found.items()) if one.entry or one.previous]
+
+    async def history(
+        self, namespace: str, start: str = "", end: str | None = None, after: int = 0
+    ) -> AsyncIterator[Page]:
         space = self._engine.namespaces.get(namespace)
         if space is None:
             return
-        oldest = space.journal.oldest(self._now, self._engine.revision)
+        oldest = max(after, space.journal.oldest(self._now, self._engine.revision))
         pairs: list[tuple[str, Any]] = []
         for key in space.ordered():
             if key < start or (end is not None and key >= end):

@@ -14,10 +14,9 @@ from typing import Any
 import pytest
 from kvql_server.catalog.auth import LOCAL
 from kvql_server.engines.base import Delete, Order, Page, Put, Transaction
-from kvql_server.engines.hashtable.history import PAGE_CHANGES
 from kvql_server.engines.hashtable.snapshots import KEYED_PAGE_PAIRS
+from kvql_server.engines.hashtable.steps import PAGE_CHANGES
 from kvql_server.engines.hashtable.store import EXPIRE_STEP
-from kvql_server.engines.undo import PAGE_CHANGES as PAGE_UNDONE
 from kvql_server.executor import Executor, Lane, Pages, Work, step
 from kvql_server.frontends.grpc.lanes import needs_turns
 from kvql_server.frontends.shared.text import in_turns
@@ -342,7 +341,7 @@ def test_one_pair_of_an_earlier_state_has_turns(store: Store) -> None:
     rounds = Rounds()
     rounds.run(store.carry_out(rounds, 0, f"SELECT value FROM t AS OF REVISION {revision} WHERE key = 'k0-7'"))
     rounds.check()
-    assert len(rounds.turns) >= PAIRS // PAGE_UNDONE, "others can run while the later changes are undone"
+    assert len(rounds.turns) >= PAIRS // PAGE_CHANGES, "others can run while the later changes are undone"
 
 
 @pytest.mark.long

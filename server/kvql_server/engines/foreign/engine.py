@@ -95,7 +95,7 @@ class ForeignSnapshot(base.Snapshot):
     def changed(self, namespace: str) -> int | None:
         return self._own.changed(namespace) if namespace == SYSTEM_NAMESPACE else None
 
-    def history(self, namespace: str, start: str = "", end: str | None = None) -> AsyncIterator[Page]:
+    def history(self, namespace: str, start: str = "", end: str | None = None, after: int = 0) -> AsyncIterator[Page]:
         return self._own.history(namespace, start, end)
 
     def close(self) -> None:

@@ -14,6 +14,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
+from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.engines.definitions import DEFINITIONS, table_name
 from kvql_server.engines.entries import Entry, Meta
 from kvql_server.engines.hashtable.checkpoint_columns import (
     decode_states,
@@ -23,7 +25,7 @@ from kvql_server.engines.hashtable.checkpoint_columns import (
     numbers_of,
 )
 from kvql_server.engines.journal import Journal
-from kvql_server.engines.journal_records import Record, Step, Sweep, state_bytes
+from kvql_server.engines.journal_records import LATER, Record, Step, Sweep, state_bytes
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.store import Store
@@ -106,7 +108,8 @@ def keep(journals: list[Journal], now: int, revision: int) -> list[Kept]:
 
 def step_blocks(kept: Kept) -> Iterator[tuple[bytes, int]]:
     """Encode the changes of a namespace in blocks for a checkpoint. Return each block with its number of changes."""
-    return ((encode_steps(kept.namespace, block), len(block)) for block in blocks_of(steps_of(kept.records)))
+    steps = steps_of(kept.records, is_complete=kept.namespace == DEFINITIONS)
+    return ((encode_steps(kept.namespace, block), len(block)) for block in blocks_of(steps))
 
 
 def blocks_of(steps: Iterable[Step]) -> Iterator[list[Step]]:
@@ -123,11 +126,11 @@ def blocks_of(steps: Iterable[Step]) -> Iterator[list[Step]]:
         yield block
 
 
-def steps_of(records: list[Record]) -> Iterator[Step]:
-    """Return the changes one by one. Leave out the creation of a pair if the pair shows when it was created."""
+def steps_of(records: list[Record], *, is_complete: bool = False) -> Iterator[Step]:
+    """Return the changes one by one. Unless ``is_complete``, leave out a creation if the pair shows all about it."""
     for record in records:
         if type(record) is Step:
-            if record.previous is not None or type(record.entry) is not Entry:
+            if record.previous is not None or type(record.entry) is not Entry or record.meta.statements or is_complete:
                 yield record
         elif type(record) is Sweep:
             for key, state in record.states():
@@ -174,21 +177,23 @@ class Past:
     def load(self, payload: bytes, store: Store, revision: int) -> None:
         """Read the last block of the checkpoint, and add the collected changes to the history of their namespaces. Call
         this after all pairs were read into the tables."""
-        for row in decode_journals(payload):
+        rows = decode_journals(payload)
+        if all(row.namespace != DEFINITIONS for row in rows):  # before format 11
+            rows += [
+                JournalRow(DEFINITIONS, row.floor, row.floor_time) for row in rows if row.namespace == SYSTEM_NAMESPACE
+            ]
+        for row in rows:
             journal = store.journal(row.namespace)
             steps = self._steps.pop(row.namespace, [])
-            journal.load(row.floor, row.floor_time, linked(steps, partial(store.current, row.namespace)))
+            journal.load(row.floor, row.floor_time, linked(steps, partial(store.current, table_name(row.namespace))))
             journal.newest = max(journal.newest, row.floor)
-            if row.floor < revision:
+            if row.floor < revision and row.namespace != DEFINITIONS:
                 journal.implied, journal.implied_until = partial(store.first_puts, row.namespace), revision
         # The last block of a checkpoint lists every namespace that ever changed. So other namespaces have no earlier
         # changes.
         store.unknown = (0, None)
         if self._steps:
             raise ValueError(f"namespace {next(iter(self._steps))} has history, but no journal")
-
-
-_LATER: Final = object()
 
 
 def read_steps(payload: bytes) -> tuple[str, list[Step]]:
@@ -199,7 +204,7 @@ def read_steps(payload: bytes) -> tuple[str, list[Step]]:
     steps = []
     for key, flags, revision, number in zip(columns.keys, columns.flags, revisions, which, strict=True):
         previous = next(states) if flags & _HAD else None
-        entry = None if flags & _GONE else _LATER
+        entry = None if flags & _GONE else LATER
         steps.append(Step(revision, columns.metas[number], key, entry, previous, bool(flags & _EXPIRED)))
     if next(states, None) is not None:
         raise ValueError("there are more states than steps")
@@ -211,7 +216,7 @@ def linked(steps: list[Step], present: Callable[[str], Entry | None]) -> list[St
     after: dict[str, Any] = {}
     out: list[Step] = []
     for step in reversed(steps):
-        if step.entry is _LATER:
+        if step.entry is LATER:
             entry = after[step.key] if step.key in after else present(step.key)
             if entry is None:
                 raise ValueError(f"the state of revision {step.revision} is missing")

@@ -162,17 +162,15 @@ class HashTableEngine:
         self._store.forget(namespace)
 
     async def find_oldest(self, namespace: str) -> tuple[int, int | None]:
-        journal = self._store.journal_of(namespace)
-        if journal.keep_us:
-            await journal.fetched(0, self._store.threads.read)
-        return journal.oldest(self._clock.now(), self._store.revision), journal.floor_time
+        store = self._store
+        return await store.reach(namespace, self._clock.now()), store.history_of(namespace).floor_time
 
     async def find_revision(self, namespace: str, time: int) -> int:
         self._check()
         await self.find_oldest(namespace)  # this reads the history from the layers
         store = self._store
         return await store.threads.read(
-            store.journal_of(namespace).find_revision(time, self._clock.now(), store.revision)
+            store.history_of(namespace).find_revision(time, self._clock.now(), store.revision)
         )
 
     @property

@@ -1,79 +1,111 @@
-"""Read the history of a namespace: the present state of each pair, and the earlier states that are still kept."""
+"""Read the history of a namespace: the states of its pairs, its commits, and the changes between two revisions.
+
+``base.Snapshot`` describes the results.
+"""
 
 from __future__ import annotations
 
-from bisect import bisect_right
-from collections.abc import AsyncIterator, Iterator
-from operator import itemgetter
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import AsyncIterator
+from typing import TYPE_CHECKING, Any
 
-from kvql_server.engines.base import Page
-from kvql_server.engines.hashtable.order import KeyOrder
-from kvql_server.engines.undo import past_states, within
+from kvql_server.engines import base
+from kvql_server.engines.base import Change, Page, Removed, Summary
+from kvql_server.engines.hashtable.past import PastSnapshot
+from kvql_server.engines.hashtable.steps import PAGE_CHANGES, Steps, merged
+from kvql_server.engines.hashtable.table import REVISION_MAX
+from kvql_server.engines.journal_records import LATER, Puts, Record, Step, Sweep
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.snapshots import Snapshot
     from kvql_server.engines.hashtable.store import Store
 
-PAGE_CHANGES: Final = 512
-"""The number of changes or keys that are read at a time. Other requests can run between two pages."""
-_key: Final = itemgetter(0)
+_FIRST_COMMITS = 32
 
 
-async def history(
-    store: Store, snapshot: Snapshot, now: int, namespace: str, start: str, end: str | None
+async def states(
+    store: Store, snapshot: base.Snapshot, namespace: str, start: str, end: str | None, after: int
 ) -> AsyncIterator[Page]:
-    """Return the present and earlier states of all keys in [start, end), ordered by key, then revision."""
+    """Return the entries of a snapshot in [start, end), and those that were replaced after a revision."""
+    scans = Steps(store, namespace, after, snapshot.revision, REVISION_MAX).scans(start, end, "key")
+    async for page in merged([*map(_old_states, scans), snapshot.scan(namespace, start, end)]):
+        yield page
+
+
+async def _old_states(pages: AsyncIterator[Page]) -> AsyncIterator[Page]:
+    async for page in pages:
+        found: list[tuple[str, Any]] = []
+        for key, step in page:
+            found.append((key, step.previous))
+            if step.entry is None:
+                meta = step.meta
+                found.append((key, Removed(step.revision, meta.time, meta.user, meta.comment, step.expired)))
+        yield Page.of(found)
+
+
+# ── changes ───────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+async def changes(
+    store: Store, newest: Snapshot, namespace: str, after: int, until: int
+) -> AsyncIterator[list[Change]]:
+    """Return the changes between two revisions. The snapshot ``newest`` must also show expired pairs."""
+    await store.history_of(namespace).recalled(after, store.threads.read)
     await store.settled(namespace)
-    journal = store.journals.get(namespace)
-    past = _Past()
-    if journal is not None and journal.keep_us:
-        await journal.fetched(0, store.threads.read)
-        journal.trim(now)
-        records = journal.records(journal.floor, snapshot.revision)
-        for at in range(0, len(records), PAGE_CHANGES):
-            past.add(past_states(records[at : at + PAGE_CHANGES], within(start, end)))
-            yield Page((), ())
-    async for page in snapshot.scan(namespace, start, end):
-        if not len(page):
-            yield page
+    later = PastSnapshot(store, newest, until, None, base.at_once)
+    found: list[Change] = []
+    async for page in merged(Steps(store, namespace, after, until).scans("", None, "key")):
+        for key, step in page:
+            previous = found.pop().previous if found and found[-1].key == key else step.previous
+            found.append(Change(key, step.entry, previous, step.expired))
+        whole, found = found[:-1], found[-1:]  # the last key may have more steps
+        yield await _completed(later, namespace, whole)
+    yield await _completed(later, namespace, found)
+
+
+async def _completed(later: PastSnapshot, namespace: str, found: list[Change]) -> list[Change]:
+    """Add the new entries that files do not have, and leave out the pairs that came and went."""
+    if keys := [change.key for change in found if change.entry is LATER]:
+        entries = iter(await later.get_many(namespace, keys))
+        found = [Change(one.key, next(entries), one.previous) if one.entry is LATER else one for one in found]
+    return [change for change in found if change.entry is not None or change.previous is not None]
+
+
+# ── commits ───────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+async def commits(store: Store, namespace: str, after: int, until: int) -> AsyncIterator[list[Summary]]:
+    journal, limit = store.history_of(namespace), _FIRST_COMMITS
+    while until > max(after, journal.floor):
+        if until <= journal.implied_until:
+            await journal.recalled(max(after, journal.floor), store.threads.read)
+        await store.settled(namespace)
+        known = max(after, journal.floor, 0 if journal.implied is None else journal.implied_until)
+        records = journal.last_records(known, until, limit)
+        found: list[Summary] = []
+        for end in range(len(records), 0, -PAGE_CHANGES):
+            _count(found, records[max(0, end - PAGE_CHANGES) : end], max(known, until - limit), until)
+            yield []
+        yield [_with_sweep(one, journal.sweeps) for one in found] if journal.sweeps else found
+        until = found[-1].revision - 1 if found else min(known, until)
+        limit = PAGE_CHANGES
+
+
+def _count(found: list[Summary], records: list[Record], after: int, until: int) -> None:
+    """Add earlier records to the commits in ``found``. The revisions limit only the commits of a bulk load."""
+    for record in reversed(records):
+        if type(record) is Puts:
+            last = min(until, record.revision)
+            first = max(record.first, min(after + 1, last))
+            found += [Summary(revision, record.meta, 1) for revision in range(last, first - 1, -1)]
             continue
-        at = 0
-        for states, last in past.pages(start, page.keys[-1] + "\0"):
-            until = bisect_right(page.keys, last)
-            present = Page(page.keys[at:until], page.entries[at:until])
-            # Sort the states only by key. Python keeps the order of equal keys, so the newest state of a key stays the
-            # last one.
-            yield Page.of(sorted([*states, *present], key=_key))
-            at = until
-        if at < len(page):
-            yield Page(page.keys[at:], page.entries[at:]) if at else page
-        start = page.keys[-1] + "\0"
-    for states, _ in past.pages(start, end):
-        yield Page.of(states)
+        if not found or found[-1].revision != record.revision:
+            found.append(Summary(record.revision, record.meta))
+        if type(record) is Step:
+            found[-1].count(record.previous, record.entry, expired=record.expired)
 
 
-class _Past:
-    """The earlier states of each key, oldest first. The keys are sorted when they are read."""
-
-    __slots__ = ("_order", "_states")
-
-    def __init__(self) -> None:
-        self._states: dict[str, list[Any]] = {}
-        self._order = KeyOrder(self._states)
-
-    def add(self, states: Iterator[tuple[str, Any]]) -> None:
-        for key, state in states:
-            known = self._states.get(key)
-            if known is None:
-                self._states[key] = [state]
-                self._order.add(key)
-            else:
-                known.append(state)
-
-    def pages(self, start: str, end: str | None) -> Iterator[tuple[list[tuple[str, Any]], str]]:
-        """Yield the earlier states of all keys in [start, end) in pages, each with its last key. Each state can be read
-        only once, because its memory is then freed."""
-        while keys := self._order.page(start, end, PAGE_CHANGES):
-            yield [(key, state) for key in keys for state in self._states.pop(key)], keys[-1]
-            start = keys[-1] + "\0"
+def _with_sweep(commit: Summary, sweeps: list[Sweep]) -> Summary:
+    for sweep in sweeps:
+        if sweep.revision == commit.revision:
+            commit.deleted = sweep.table.live - commit.updated
+    return commit

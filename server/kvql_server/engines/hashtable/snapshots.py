@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from kvql_server.engines import base
 from kvql_server.engines.base import Order, Page
 from kvql_server.engines.entries import Entry, Tombstone, part, visible
+from kvql_server.engines.hashtable import history
 from kvql_server.engines.hashtable.direct import Direct
-from kvql_server.engines.hashtable.history import history
 from kvql_server.engines.hashtable.layers.stored_index import StoredEntries
-from kvql_server.engines.hashtable.table import REVISION_MAX, Table, seen
+from kvql_server.engines.hashtable.table import ALWAYS, REVISION_MAX, Table, seen
 from kvql_server.engines.index_entries import Found, Search
 
 if TYPE_CHECKING:
@@ -211,10 +211,26 @@ class Snapshot(base.Snapshot):
             return table.live
         return await super().count(namespace, pause)
 
-    async def history(self, namespace: str, start: str = "", end: str | None = None) -> AsyncIterator[Page]:
+    async def history(
+        self, namespace: str, start: str = "", end: str | None = None, after: int = 0
+    ) -> AsyncIterator[Page]:
+        store = self._store
+        after = max(after, await store.reach(namespace, self.time))
         # an expired pair belongs to the history, also if no program has removed it yet
-        lenient = Snapshot(self._store, self.revision, self.time - self._store.journal_of(namespace).keep_us)
-        async for page in history(self._store, lenient, self.time, namespace, start, end):
+        lenient = Snapshot(store, self.revision, self.time - store.history_of(namespace).keep_us)
+        async for page in history.states(store, lenient, namespace, start, end, after):
+            yield page
+
+    async def commits(self, namespace: str, after: int, until: int) -> AsyncIterator[list[base.Summary]]:
+        after = max(after, await self._store.reach(namespace, self.time))
+        async for page in history.commits(self._store, namespace, after, min(until, self.revision)):
+            yield page
+
+    async def changes(self, namespace: str, after: int, until: int) -> AsyncIterator[list[base.Change]]:
+        store = self._store
+        store.history_of(namespace).check_kept(after, await store.reach(namespace, self.time))
+        newest = Snapshot(store, self.revision, ALWAYS)
+        async for page in history.changes(store, newest, namespace, after, min(until, self.revision)):
             yield page
 
     def close(self) -> None:

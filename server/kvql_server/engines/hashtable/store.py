@@ -15,6 +15,7 @@ from kvql.values import Json
 from kvql_server.engines import base
 from kvql_server.engines.base import Put
 from kvql_server.engines.commit_feed import Watchers
+from kvql_server.engines.definitions import DEFINITIONS, SystemJournal, journal_name
 from kvql_server.engines.entries import ChangedEntry, Entry, Meta, Tombstone, part
 from kvql_server.engines.hashtable.backlog import ALL, Backlog
 from kvql_server.engines.hashtable.expiry import ExpiryWheel
@@ -217,8 +218,8 @@ class Store:
     def record_sweep(self, old: Table, meta: Meta, revision: int, kept: frozenset[str]) -> None:
         """Add the removal of all pairs of a namespace to its history. This keeps the old table, which has the pairs."""
         old.holders += 1
-        self.tables[old.name].journal.add(
-            Sweep(revision, meta, old.live_pairs, old.holds, kept, old.bytes, partial(self._release_table, old))
+        self.tables[old.name].journal.add_sweep(
+            Sweep(revision, meta, old, kept, old.bytes, partial(self._release_table, old))
         )
 
     def table(self, namespace: str) -> Table:
@@ -234,11 +235,12 @@ class Store:
         """Return the recent changes of the namespace (its journal); create the journal if necessary."""
         journal = self.journals.get(namespace)
         if journal is None:
-            journal = self.journals[namespace] = self.journal_of(namespace)
+            journal = self.journal_of(namespace)
             if namespace == base.SYSTEM_NAMESPACE:
-                journal.keep(0, 0)
+                journal = SystemJournal(self.journal(DEFINITIONS), *self.unknown)
             elif self.unsettled:
                 journal.keep_all()
+            self.journals[namespace] = journal
         return journal
 
     def journal_of(self, namespace: str) -> Journal:
@@ -246,11 +248,35 @@ class Store:
         journal = self.journals.get(namespace)
         return Journal(namespace, *self.unknown) if journal is None else journal
 
+    def history_of(self, namespace: str) -> Journal:
+        """Return the journal from which earlier states of the namespace are read."""
+        return self.journal_of(journal_name(namespace))
+
+    async def reach(self, namespace: str, now: int) -> int:
+        """Return the oldest revision at which the namespace can be read. Its large commits are then applied."""
+        journal = self.history_of(namespace)
+        if journal.keep_us:
+            await journal.fetched(0, self.threads.read)
+        await self.settled(namespace)
+        return journal.oldest(now, self.revision)
+
     def keep_history(self, namespace: str, keep_us: int, bytes_max: int) -> None:
         """Set how long changes of the namespace are kept, in microseconds, and about how many bytes of them."""
         with self.mutex:
             self.abandoned.discard(namespace)
             self.journal(namespace).keep(keep_us, bytes_max)
+            if (definitions := self.journals.get(DEFINITIONS)) is not None:
+                definitions.keep_us = max(definitions.keep_us, keep_us)
+
+    def _settle(self) -> None:
+        """Give the default limits to the journals that have got none, and the longest period to the definitions."""
+        if self.unsettled:
+            self.unsettled = False
+            for journal in self.journals.values():
+                journal.settle()
+        if (definitions := self.journals.get(DEFINITIONS)) is not None:
+            periods = [journal.keep_us for journal in self.journals.values() if journal is not definitions]
+            definitions.keep(max([base.HISTORY_US, *periods]), base.HISTORY_BYTES)
 
     def unsettle(self) -> None:
         """Remove no history until its limits are set again, because another program has changed them."""
@@ -548,7 +574,7 @@ class Store:
     def history_figures(self, now: int) -> Iterator[tuple[str, dict[str, int | None]]]:
         """Return size and age of the history of each namespace, for operators."""
         for name, journal in self.journals.items():
-            if name != base.SYSTEM_NAMESPACE and journal.keep_us:
+            if name != DEFINITIONS and journal.keep_us:
                 yield name, journal.figures(now, self.revision)
 
     def size(self, namespace: str) -> tuple[int, int]:
@@ -561,7 +587,8 @@ class Store:
         for name, journal in self.journals.items():
             table = self.tables.get(name)
             columns = 0 if table is None or table.frame is None else table.frame.bytes
-            yield name, 0 if table is None else table.bytes, journal.bytes + columns
+            if name != DEFINITIONS:
+                yield name, 0 if table is None else table.bytes, journal.bytes + columns
 
     def trim_history(self, namespace: str) -> None:
         """Free memory: drop all columns, or else forget some hundred of the oldest changes of this namespace."""
@@ -607,10 +634,7 @@ class Store:
         """Free unused memory and sort new keys. Other requests can run at each ``yield``: there is one every half
         millisecond."""
         yield from self.in_steps(partial(self.readers.trim, FREE_STEP))
-        if self.unsettled:
-            self.unsettled = False
-            for journal in self.journals.values():
-                journal.settle()
+        self._settle()
         steps = FEW_STEPS if self.readers else UPKEEP_STEPS
         for journal in list(self.journals.values()):
             yield from self.in_steps(partial(journal.trim, now, FORGET_STEP), steps)

@@ -132,7 +132,9 @@ class Database(Protocol):
         """Return the records after a slot, and whether more may follow. Begin with the record of this slot, unless it
         has the given time."""
 
-    async def records_of(self, storage: str, after: int, until: int) -> tuple[list[Record], bool]:
+    async def records_of(
+        self, storage: str, after: int, until: int, reverse: bool = False
+    ) -> tuple[list[Record], bool]:
         """Return the next records that change a storage, and whether more may follow. The limits are revisions."""
 
     async def record_at(self, time: int) -> tuple[int, int, int] | None:

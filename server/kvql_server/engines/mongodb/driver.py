@@ -232,16 +232,18 @@ class Driver:
         [last] = reply["cursor"]["firstBatch"] or [{"_id": -1, "t": 0}]
         return Newest(last["_id"], last["t"], reply["operationTime"].time * 1_000_000)  # this read writes to the oplog
 
-    async def _records(self, condition: Document, order: str) -> tuple[list[Record], bool]:
-        command = {"find": "log", "filter": condition, "projection": {"b": 1}, "sort": {order: 1}}
+    async def _records(self, condition: Document, order: str, direction: int = 1) -> tuple[list[Record], bool]:
+        command = {"find": "log", "filter": condition, "projection": {"b": 1}, "sort": {order: direction}}
         found, more = await self._read(command | {"limit": _RECORDS_MAX, "batchSize": _RECORDS_MAX}, "log", "b")
         return [as_record(document["b"]) for document in found], more
 
     async def records(self, after: int, time: int = -1) -> tuple[list[Record], bool]:
         return await self._records({"_id": {"$gte": after}, "$nor": [{"_id": after, "t": time}]}, "_id")
 
-    async def records_of(self, storage: str, after: int, until: int) -> tuple[list[Record], bool]:
-        return await self._records({"last": {"$gt": after, "$lte": until}, "s": storage}, "last")
+    async def records_of(
+        self, storage: str, after: int, until: int, reverse: bool = False
+    ) -> tuple[list[Record], bool]:
+        return await self._records({"last": {"$gt": after, "$lte": until}, "s": storage}, "last", -1 if reverse else 1)
 
     async def record_at(self, time: int) -> tuple[int, int, int] | None:
         more = {"sort": {"t": -1, "_id": -1}, "limit": 1, "projection": {"last": 1, "t": 1}}

@@ -372,6 +372,8 @@ class MongoEngine:
 
     async def find_oldest(self, namespace: str) -> tuple[int, int | None]:
         head, keep_us = self.window.head, self._keep_us.get(namespace, base.HISTORY_US)
+        if namespace == SYSTEM_NAMESPACE:
+            keep_us = self.longest_us
         if not keep_us:
             return head.last, head.time
         found = await patiently(self.log.database.record_at, self.log.clock.now() - keep_us)

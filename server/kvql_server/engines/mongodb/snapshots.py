@@ -9,7 +9,7 @@ from typing import Any, Final
 from kvql_server.engines import base
 from kvql_server.engines.base import Entry, Order, Page, Removed, WholeEntry
 from kvql_server.engines.index_entries import Found, Search, escaped, unescaped
-from kvql_server.engines.mongodb import filtering
+from kvql_server.engines.mongodb import commits, filtering
 from kvql_server.engines.mongodb.database import Choice
 from kvql_server.engines.mongodb.indexes import StoredIndexes
 from kvql_server.engines.mongodb.reading import PAGE, Reader, States
@@ -102,9 +102,23 @@ class Snapshot(base.Snapshot):
                     return Found([entry.value for _, entry in entries], [], unescaped(entries[-1][0]))
         return Found([entry.value for _, entry in entries], [])
 
-    async def history(self, namespace: str, start: str = "", end: str | None = None) -> AsyncIterator[Page]:
-        reader, cut = self._reader, len(namespace) + 1
+    async def commits(self, namespace: str, after: int, until: int) -> AsyncIterator[list[base.Summary]]:
         oldest, _ = await self._oldest(namespace)
+        async for page in commits.commits(self._reader, namespace, max(after, oldest), min(until, self.revision)):
+            yield page
+
+    async def changes(self, namespace: str, after: int, until: int) -> AsyncIterator[list[base.Change]]:
+        oldest, _ = await self._oldest(namespace)
+        if after < oldest:
+            raise base.Compacted(f"revision {after} of {namespace} has been compacted", oldest)
+        async for page in commits.changes(self._reader, namespace, after, min(until, self.revision)):
+            yield page
+
+    async def history(
+        self, namespace: str, start: str = "", end: str | None = None, after: int = 0
+    ) -> AsyncIterator[Page]:
+        reader, cut = self._reader, len(namespace) + 1
+        oldest = max(after, (await self._oldest(namespace))[0])
         clears = [one for one in reader.window.clears.get(namespace, ()) if one.revision <= self.revision]
         span = span_of(namespace, start, end)
         async for part, states in reader.pages(span, Choice(0, self.revision), limit=_HISTORY_KEYS):

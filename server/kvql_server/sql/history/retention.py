@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql_server.catalog.records import DROPPED, NAMESPACE, ROLE, STORAGE, USER, Catalog, Dropped, Namespace, decode
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, Write
+from kvql_server.engines.definitions import DEFINITIONS
 from kvql_server.engines.index_entries import Definition
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.model.key_ranges import prefix_end
@@ -121,7 +122,7 @@ def keep_in_copy(store: Store, catalog: Catalog) -> None:
         limits |= {kept.namespace.storage: of(kept.namespace) for _, kept in step(catalog.all_dropped(snapshot))}
     finally:
         snapshot.close()
-    for storage in store.journals.keys() - {SYSTEM_NAMESPACE}:
+    for storage in store.journals.keys() - {SYSTEM_NAMESPACE, DEFINITIONS}:
         # the others were removed permanently, and their pairs are freed when their history ends
         store.keep_history(storage, *limits.get(storage, (base.HISTORY_US, base.HISTORY_BYTES)))
 

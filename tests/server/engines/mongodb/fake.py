@@ -113,9 +113,9 @@ class FakeMongo:
         found = [record for record in self._after(after - 1) if (record.slot, record.time) != (after, time)]
         return found[:20], len(found) >= 20
 
-    def records_of(self, storage, after, until):
+    def records_of(self, storage, after, until, reverse=False):
         found = [r for r in self.log.values() if after < r.last <= until and any(storage in g.sizes for g in r.groups)]
-        return found[:5], len(found) >= 5
+        return found[:: -1 if reverse else 1][:5], len(found) >= 5
 
     def record_at(self, time):
         return max([(one.slot, one.last, one.time) for one in self.log.values() if one.time <= time], default=None)

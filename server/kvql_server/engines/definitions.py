@@ -1,0 +1,136 @@
+"""The history of definitions: those records of the system namespace that describe namespaces and sequences.
+
+The system namespace keeps no history, because it has passwords and signing keys. Its journal copies the changes of
+definitions to a second journal, which is kept as long as the longest history of any namespace. A namespace that is
+removed permanently leaves this history, too. ``catalog.records`` describes the keys and values.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from typing import Any, Final, NamedTuple, TypeAlias
+
+import msgspec
+
+from kvql.values import Json
+from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.engines.journal import Journal
+from kvql_server.engines.journal_records import Pending, Record, Step
+
+DEFINITIONS: Final = "$definitions"
+"""The name of the second journal. No table has this name."""
+PREFIXES: Final = ("namespace/", "dropped/", "sequences/", "layout/")
+_COUNTER: Final = "sequence/"
+_STORAGE: Final = "storage/"
+_NOTED: Final = (*PREFIXES, _COUNTER, _STORAGE)
+
+States: TypeAlias = set[tuple[str, int]]
+"""The keys of some records, each with the revision that wrote it."""
+
+
+def is_kept(key: str, entry: object) -> bool:
+    """Return whether the change of a system key to ``entry`` has a history. A counter has one only for its removal."""
+    return key.startswith(PREFIXES) or (entry is None and key.startswith(_COUNTER))
+
+
+def journal_name(namespace: str) -> str:
+    return DEFINITIONS if namespace == SYSTEM_NAMESPACE else namespace
+
+
+def table_name(journal: str) -> str:
+    return SYSTEM_NAMESPACE if journal == DEFINITIONS else journal
+
+
+class Purge(NamedTuple):
+    """The permanent removal of a storage, and its records that have left the history in memory."""
+
+    revision: int
+    storage: str
+    states: States
+
+
+class SystemJournal(Journal):
+    """The journal of the system namespace."""
+
+    __slots__ = ("definitions", "purges")
+
+    def __init__(self, definitions: Journal, floor: int, floor_time: int | None) -> None:
+        super().__init__(SYSTEM_NAMESPACE, floor, floor_time)
+        self.definitions = definitions
+        self.purges: list[Purge] = []
+        """The removals whose records may still be in files of history."""
+        self.keep(0, 0)
+
+    def add(self, record: Record) -> None:
+        Journal.add(self, record)
+        if type(record) is Step and record.key.startswith(_NOTED):
+            if is_kept(record.key, record.entry):
+                self.definitions.add(record)
+            elif record.key.startswith(_STORAGE) and record.entry is not None and record.entry.expires_at is not None:
+                self._purge(record.key.removeprefix(_STORAGE), record.revision)
+
+    def add_new(self, steps: Sequence[Step]) -> None:
+        for step in steps:
+            self.add(step)
+
+    def begin(self, pending: Pending) -> None:
+        super().begin(pending)
+        self.definitions.begin(pending)
+
+    def carried_out(self, steps: Sequence[Step]) -> None:
+        super().carried_out(steps)
+        self.definitions.carried_out([step for step in steps if is_kept(step.key, step.entry)])
+
+    def complete(self) -> None:
+        super().complete()
+        self.definitions.complete()
+
+    def forget(self, revision: int) -> None:
+        super().forget(revision)
+        self.purges = [purge for purge in self.purges if purge.revision > revision]
+
+    def _purge(self, storage: str, revision: int) -> None:
+        records = self.definitions.between(0, revision)
+        states = states_of(records, (storage,))
+        self.definitions.replace(without(records, states))
+        self.purges.append(Purge(revision, storage, states))
+
+
+class _Record(msgspec.Struct):
+    """The record of a namespace, or of a dropped one."""
+
+    storage: str = ""
+    namespace: _Record | None = None
+
+
+_decode: Final = msgspec.json.Decoder(_Record).decode
+
+
+def _storage_of(key: str, value: object) -> str:
+    if type(value) is Json and key.startswith(("namespace/", "dropped/")):
+        record = _decode(value.text)
+        return (record.namespace or record).storage or key.partition("/")[2]
+    return key.removeprefix(_COUNTER).removeprefix("layout/added/")
+
+
+def states_of(records: Iterable[Record], storages: Collection[str]) -> States:
+    """Return the records of these storages that the changes have replaced or removed."""
+    return {
+        (step.key, step.previous.revision)
+        for step in records
+        if type(step) is Step and step.previous is not None and _storage_of(step.key, step.previous.value) in storages
+    }
+
+
+def without(records: Iterable[Record], states: States) -> list[Any]:
+    """Return the changes as they would be if these states had never existed."""
+    kept: list[Record] = []
+    for step in records:
+        if type(step) is not Step:
+            kept.append(step)
+            continue
+        entry = None if (step.key, step.revision) in states else step.entry
+        previous = None if step.previous is None or (step.key, step.previous.revision) in states else step.previous
+        if entry is not None or previous is not None:
+            kept.append(Step(step.revision, step.meta, step.key, entry, previous))
+    return kept
