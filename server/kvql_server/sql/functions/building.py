@@ -23,6 +23,7 @@ from kvql_server.sql.expressions.library.arrays import (
     text_of,
 )
 from kvql_server.sql.expressions.library.functions import Help, define
+from kvql_server.sql.expressions.library.json_scalars import contains_json
 from kvql_server.sql.expressions.library.lengths import check_length
 from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, OperandType, Origin
 from kvql_server.sql.expressions.library.ordering import json_python
@@ -40,6 +41,7 @@ from kvql_server.sql.expressions.library.signatures import (
 )
 from kvql_server.sql.expressions.postgres.calls import Plain
 from kvql_server.sql.expressions.postgres.conversions import JSONB, computed, for_json, marked, sql_of
+from kvql_server.sql.expressions.postgres.jsons import as_item
 from kvql_server.sql.functions.documents import JSONB_RESULT, define_json, items_in, to_json
 
 if TYPE_CHECKING:
@@ -125,7 +127,8 @@ define_json(_JSONB_BUILD_OBJECT)
 
 def _row(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:
     record = SQL_TYPES["record"]._replace(fields=tuple(map(sql_of, operands)))
-    return marked(_of_json(builder, name, operands, plain), record)
+    fields = [as_item(builder, item) if contains_json(sql_of(item)) else for_json(builder, item) for item in operands]
+    return marked(plain(fields), record)
 
 
 define(
@@ -149,6 +152,7 @@ define(
     _help("row_to_json(row)", "A row, or the name of a source, as an object.", ["row_to_json(ROW(1, 'a'))"]),
     postgres_type="json",
     takes_source=True,
+    postgres=_of_json,
 )
 define(
     "array_to_json",

@@ -188,7 +188,7 @@ def _of_records(rows: Rows, columns: Sequence[str]) -> Rows:
 
     def records(*arguments: Any) -> Iterator[Json]:
         for row in rows.call(*arguments) or ():
-            yield object_of(dict(zip(columns, map(piece_of, row), strict=True)))
+            yield object_of(dict(zip(columns, map(piece_of, map(json_scalars.to_item, row)), strict=True)))
 
     fields = tuple([one.sql or named("any") for one in rows.types])
     return Rows(rows.name, records, [of_type(named("record")._replace(fields=fields))])

@@ -62,8 +62,14 @@ def required(kind: str, action: str, value: Any) -> Any:
 # ── in rows and arrays ────────────────────────────────────────────────────────────────────────────────────────────
 
 
+def contains_json(sql: SqlType) -> bool:
+    """Return whether a type is JSON, or an array or a row with JSON in it."""
+    parts = sql.fields if sql.element is None else [sql.element]
+    return sql.name in ("json", "jsonb") or any(map(contains_json, parts))
+
+
 def to_item(value: Any) -> Any:
-    """Return what a JSON column or an item of ``jsonb[]`` stores for a value."""
+    """Return what a JSON column, a field of ``ROW(…)`` or an item of ``jsonb[]`` stores for a value."""
     if type(value) is str and value == STORED_NULL:
         raise errors.error("22P05", "unsupported Unicode escape sequence: \\u0000 cannot begin this JSON string")
     return STORED_NULL if is_json_null(value) else value

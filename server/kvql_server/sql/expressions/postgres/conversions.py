@@ -209,7 +209,7 @@ def for_json(builder: Builder, item: Item) -> Item:
     record = record_of(sql, builder.rules)
     if not record.has_json_spelling:
         return item
-    return computed(builder, record.json_text, JSONB if sql.element else TEXT, item)
+    return computed(builder, record.json_text, JSONB if sql.stored is Type.JSON else TEXT, item)
 
 
 def as_plain(builder: Builder, item: Item) -> Item:

@@ -113,7 +113,7 @@ def field_of_record(builder: Builder, record: SqlType, name: str, field: Item) -
     if sql is None or sql.name not in JSONS:
         return field
     builder.needs_rows = True
-    return marked(comparands.with_json_null(builder, field) if name == "value" else field, sql)
+    return computed(builder, json_scalars.from_item, sql, field)
 
 
 def first_of_path(builder: Builder, name: str, operands: list[Item], plain: Plain) -> Item:

@@ -8,7 +8,7 @@ from typing import Any, Final
 from kvql import errors
 from kvql.values import Json, Type, type_of
 from kvql.values.sql_types import OF_STORED, SQL_TYPES
-from kvql_server.sql.expressions.library import arrays
+from kvql_server.sql.expressions.library import arrays, json_scalars
 from kvql_server.sql.expressions.library.types.base import INT32, NULL, DataType, define, of, sized
 from kvql_server.sql.expressions.library.types.jsons import Nested
 
@@ -31,6 +31,17 @@ class Record(Nested):
             field = of(sql, self.rules)
             fields.append((field, field.from_item(item)))
         return fields
+
+    @property
+    def has_json_spelling(self) -> bool:
+        return json_scalars.contains_json(self.sql)
+
+    def json_text(self, value: Json) -> Json:
+        pieces = arrays.member_pieces(value)
+        for name, (field, item) in zip(pieces, self._fields(value), strict=True):
+            if item is not None and json_scalars.contains_json(field.sql):
+                pieces[name] = arrays.piece_of(field.json_text(item))
+        return arrays.object_of(pieces)
 
     def format(self, value: Json) -> str:
         texts = ["" if item is None else _quoted(field.text(item)) for field, item in self._fields(value)]
