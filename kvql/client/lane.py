@@ -70,6 +70,7 @@ class Lane:
             request.language = 3
         if self.exports:
             request.export = True
+            request.exact_values = True
         if self.tells_changed:
             request.tell_changed = True
         if timeout is not None:

@@ -7,6 +7,7 @@ import os
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from itertools import chain, islice
 from typing import Any, Final, TextIO
 
@@ -20,7 +21,7 @@ from kvql.files.results import DIALECTS, text_file
 from kvql.files.spool import Batch, Spool, batches
 from kvql.names import KEY, VALUE, counted, listed, part, short
 from kvql.result import Notice, Result, ResultColumn
-from kvql.values import Type, dates
+from kvql.values import Type, as_json, dates
 
 _OPTIONS: Final = ("delimiter", "header", "sheet", "escape_formulas")
 _PAIR: Final = (ResultColumn(KEY, Type.TEXT), ResultColumn(VALUE))
@@ -105,7 +106,6 @@ class _Export:
         fields = self._definition.fields.items()
         has_dates = host.session.declared_types and form != formats.KVQL
         self._dates = [name for name, kind in fields if has_dates and kind.split(" ")[0] in (dates.DATE, dates.DATES)]
-        self._intervals = [column for column, kind in fields if kind.split(" ")[0].lower() == "interval"]
 
     def write(self, path: str, destination: Destination) -> None:
         chosen, definition = self._options, self._definition
@@ -150,11 +150,13 @@ class _Export:
     def _result(self, query: ast.Statement, source: str | None, *, tells_expiry: bool) -> Iterator[Result]:
         session = self._host.session
         told, session.tells_expiry, result = session.tells_expiry, tells_expiry, Result()
+        session.exports = True
         try:
             yield (result := session.run(query, source=source))
             self.notices[:0] = result.notices
         finally:
             session.tells_expiry = told
+            session.exports = False
             if close := getattr(result.rows, "close", None):
                 close()
 
@@ -164,7 +166,7 @@ class _Export:
         session, statement = self._host.session, self._statement
         columns = [*self._definition.pair, *[ast.Column((KEY, "expires_at"))] * self._definition.hides_pair]
         query = ast.ShowData(statement.namespace) if statement.where is None else self._select(*columns)
-        session.exports, foreign = True, session.foreign
+        foreign = session.foreign
         if foreign is not None:
             foreign.exact, foreign.skips_expiring_fields = True, self._form == formats.KVQL
         try:
@@ -172,7 +174,6 @@ class _Export:
             with self._result(query, self._source, tells_expiry=True) as result:
                 yield map(self._respelt, self._with_nulls(self._pages(result.rows)))
         finally:
-            session.exports = False
             if foreign is not None:
                 foreign.exact, foreign.skips_expiring_fields = False, True
 
@@ -208,13 +209,13 @@ class _Export:
         spell = self._spelling
         return [(key, json_columns.respelt(row, columns, spell), end) for key, row, end in page] if columns else page
 
-    def _respelt_cells(self, names: list[str], cells: tuple[Any, ...]) -> tuple[Any, ...]:
-        """Spell the JSON and interval columns of a result's row. Its last cell is the stored row, which tells null from
-        NULL, and has the months and days of an interval."""
-        pieces = json_columns.scalars(cells[-1], self._definition.json_columns, self._spelling)
-        pieces |= json_columns.scalars(cells[-1], self._intervals, str)
-        texts = {name: json.loads(piece) for name, piece in pieces.items() if piece[0] == '"'}
-        return tuple(map(texts.get, names, cells))
+    def _respelt_cells(self, positions: Sequence[int], row: tuple[Any, ...]) -> tuple[Any, ...]:
+        """Spell the strings in the JSON columns of a result's row."""
+        cells = list(row)
+        for at in positions:
+            if type(cells[at]) is str:
+                cells[at] = json.loads(self._spelling(as_json(cells[at])))
+        return tuple(cells)
 
     def _batches(self, pages: Iterator[list[tuple[Any, ...]]]) -> Iterator[Batch]:
         for page in pages:
@@ -235,27 +236,26 @@ class _Export:
             self._write_result(path, result.columns or (), chain.from_iterable(self._pages(result.rows)))
 
     def _write_table(self, path: str) -> None:
-        """Write the declared columns. The query also reads the time of expiry, and the stored row if cells need it."""
-        session, definition = self._host.session, self._definition
+        """Write the declared columns. The query also reads the time of expiry."""
+        definition = self._definition
         names = [*definition.fields] if definition.hides_pair or self._omits_key else [KEY, *definition.fields]
-        is_respelt = bool(definition.json_columns or self._intervals)
-        further = [ast.Column((KEY, "expires_at")), *[definition.pair[1]] * is_respelt]
 
         def cells(row: tuple[Any, ...]) -> tuple[Any, ...]:
-            self._expiring += row[len(names)] is not None
-            return self._respelt_cells(names, row) if is_respelt else row[: len(names)]
+            self._expiring += row[-1] is not None
+            return row[:-1]
 
-        query = self._select(*[ast.Column((part(name),)) for name in names], *further)
-        session.exports = True
-        try:
-            with self._result(query, None, tells_expiry=False) as result:
-                rows = map(cells, chain.from_iterable(self._pages(result.rows)))
-                self._write_result(path, (result.columns or ())[: len(names)], rows)
-        finally:
-            session.exports = False
+        query = self._select(*[ast.Column((part(name),)) for name in names], ast.Column((KEY, "expires_at")))
+        with self._result(query, None, tells_expiry=False) as result:
+            rows = map(cells, chain.from_iterable(self._pages(result.rows)))
+            self._write_result(path, (result.columns or ())[: len(names)], rows)
 
     def _write_result(self, path: str, columns: Sequence[ResultColumn], rows: Iterator[tuple[Any, ...]]) -> None:
         declared_types = self._host.session.declared_types
+        positions = [at for at, column in enumerate(columns) if column.declared in ("json", "jsonb")]
+        # released programs rely on the bare strings of a query
+        is_query = self._statement.query is not None or bool(self._definition.view)
+        if positions and (declared_types or self._form in results.BINARY or not is_query):
+            rows = map(partial(self._respelt_cells, positions), rows)
         self.notices += results.write(path, self._form, self._options, columns, rows, declared_types=declared_types)
 
     def _write_script(self, pages: Iterator[list[tuple[Any, ...]]], file: TextIO) -> None:

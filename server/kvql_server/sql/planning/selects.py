@@ -56,6 +56,11 @@ def plan(clauses: Clauses, *, is_ordered: bool) -> Plan:
     columns = projected.columns
     if clauses.is_statement and not flow.context.describes:
         columns = [_by_name(flow, slot) for slot in columns]
+        if flow.context.call.statement.exact_values:
+            from kvql_server.sql.planning.exact_values import as_stored
+
+            both = zip(columns, clauses.values, strict=True)
+            columns = [as_stored(flow, slot, node, has_pairs=not clauses.is_grouped) for slot, node in both]
     _choose_plain_scan(flow, clauses)
     return Plan(flow.last, columns, [name for name, _ in clauses.items], clauses.has_documents, clauses.values)
 

@@ -127,6 +127,23 @@ def test_export_and_import(con, own, table, file):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("file", ["'d.csv'", "'d.jsonl'", "'d.xlsx'", "'d.parquet'"])
+@pytest.mark.parametrize(
+    "query",
+    ["SELECT * FROM docs", "SELECT DISTINCT id, b.j, a.span FROM docs a JOIN docs b USING (id) ORDER BY 1 DESC"],
+)
+def test_the_export_of_a_query_keeps_json_and_intervals(port, con, tmp_path, query, file):
+    fill(con, "keyed")
+    con.execute("ALTER TABLE docs ADD span interval")
+    con.execute("UPDATE docs SET span = (ARRAY['36:00:00', '1 mon -1 days +02:00:00', '2 days'])[id % 4]::interval")
+    spans = firsts(con, "SELECT span::text FROM docs ORDER BY id")
+    with port.connect(files=tmp_path, declared_types=True) as own:
+        own.executescript(f"USE docs; EXPORT ({query}) TO {file}; DELETE FROM docs; IMPORT FROM {file}")
+    assert stored(con) == TEXTS
+    assert "36:00:00" in spans and firsts(con, "SELECT span::text FROM docs ORDER BY id") == spans
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("table", ["keyed", "plain"])
 def test_a_copy_and_a_new_table_from_a_script(con, own, kvql, table, tmp_path: Path):
     fill(con, table)
