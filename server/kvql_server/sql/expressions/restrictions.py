@@ -7,7 +7,7 @@ constants, such as ``email = 'ann@example.com'``.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from copy import copy
 from datetime import datetime
 from decimal import Decimal
@@ -36,6 +36,8 @@ MIRRORED: Final[dict[int, int]] = {
 _COMPARISONS: Final = frozenset({*MIRRORED, pb.OP_BETWEEN, pb.OP_IN})
 _RESTRICTING: Final = _COMPARISONS | {pb.OP_ANY, pb.OP_IS_NULL, pb.OP_LIKE, pb.OP_STARTS_WITH}
 _RANGES: Final = _COMPARISONS - {pb.OP_EQ, pb.OP_IN}
+_INCLUSIVE: Final[dict[int, int]] = {pb.OP_GT: pb.OP_GE, pb.OP_GE: pb.OP_GE, pb.OP_LT: pb.OP_LE, pb.OP_LE: pb.OP_LE}
+_BRANCHES_MAX: Final = 8
 _COMPARABLE: Final = frozenset({int, float, Decimal, str, bool, bytes, datetime, Json, Quoted})
 
 
@@ -54,6 +56,8 @@ class Written(NamedTuple):
     casts: Sequence[SqlType | None] = ()
     """If a constant may need a conversion: the type to which each one is cast, or None."""
     rules: Rules = OWN
+    is_of_branches: bool = False
+    """Whether it has one constant from each branch of an OR. It holds only if these are equal."""
 
 
 class Restriction(NamedTuple):
@@ -92,6 +96,8 @@ class Condition(NamedTuple):
     computed: Mapping[Node, Known[Any]]
     """The constants that are results of expressions, such as ``now() - 1d``."""
     rules: Rules
+    implied: Sequence[Written] = ()
+    """Comparisons that follow from a term, but do not replace it."""
 
     @classmethod
     def of(
@@ -109,10 +115,12 @@ class Condition(NamedTuple):
             if node.op == pb.OP_CONSTANT:
                 reader.place(node, node.value)
         written = [reader.either(term) if term.op == pb.OP_OR else reader.written(term) for term in terms]
-        return cls(terms, written, reader.places, reader.constants, reader.computed, rules)
+        implied = [one for term in terms if term.op == pb.OP_OR for one in reader.common_ends(term)]
+        return cls(terms, written, reader.places, reader.constants, reader.computed, rules, implied)
 
     def restrictions(self) -> list[Restriction]:
-        return [one for written in self.written if written for one in restricted(written, self.constants)]
+        comparisons = filter(None, (*self.written, *self.implied))
+        return [one for written in comparisons for one in restricted(written, self.constants)]
 
 
 class _Reader:
@@ -140,13 +148,27 @@ class _Reader:
         places, cast = [at for one in found for at in one.places], [sql for one in found for sql in one.casts]
         return found[0]._replace(operator=pb.OP_IN, places=places, casts=cast)
 
+    def common_ends(self, term: Node) -> Iterator[Written]:
+        """Yield ``a >= 5`` for ``a > 5 OR (a = 5 AND b > 7)``, which is how programs ask for their next page."""
+        parts = terms_of(term, pb.OP_OR)
+        if len(parts) > _BRANCHES_MAX:
+            return
+        branches = [[*filter(None, map(self.written, terms_of(part)))] for part in parts]
+        ranges = [one for branch in branches for one in branch if one.operator in _INCLUSIVE]
+        for field, end in dict.fromkeys([(one.field, _INCLUSIVE[one.operator]) for one in ranges]):
+            found = [one for branch in branches if (one := _ending(branch, field, end))]
+            if len(found) == len(branches) and len({tuple(one.casts) for one in found}) == 1:
+                places = [one.places[0] for one in found]
+                cast = [sql for one in found for sql in one.casts]
+                yield found[0]._replace(operator=end, places=places, casts=cast, is_of_branches=True)
+
     def written(self, term: Node) -> Written | None:
         step, op, children = term.step, term.op, term.children
         if op not in _RESTRICTING or step.flags & (NEGATED | INSENSITIVE | HAS_ESCAPE):
             return None
         if op in MIRRORED and not children[0].slots:
             op, children = MIRRORED[op], children[::-1]
-        if (field := self._field(children[0])) is None:
+        if (field := self._field(children[0])) is None or field.type.times:  # an index has a file's times as texts
             return None
         if op == pb.OP_IS_NULL:  # in documents, the pairs without a value would make the field seem misspelt
             return Written(op, field, ()) if (found := children[0].field) and found.declared else None
@@ -178,6 +200,14 @@ class _Reader:
         self.computed[result] = item.known
         self.place(result, item.known.peek())
         return result, None
+
+
+def _ending(branch: Sequence[Written], field: _Field, end: int) -> Written | None:
+    """Return the first comparison from which ``field >= constant`` follows, or ``<=`` if this is ``end``."""
+    for one in branch:
+        if one.field == field and (one.operator == pb.OP_EQ or _INCLUSIVE.get(one.operator) == end):
+            return one
+    return None
 
 
 def _needs_no_conversion(item: Item, field: OperandType, rules: Rules) -> bool:
@@ -283,6 +313,9 @@ def restricted(written: Written, constants: Sequence[Any]) -> list[Restriction]:
         # under KVQL's rules, JSON's null is NULL too
         return [Restriction(field.path, pb.OP_EQ, (None, JSON_NULL) if field.type.is_json else (None,), written)]
     values = values_of(written, constants)
+    if written.is_of_branches:
+        are_equal = all(type(one) is type(values[0]) and one == values[0] for one in values)
+        values = values[:1] if are_equal else []
     if not values:
         return []
     if field.as_text:

@@ -145,6 +145,8 @@ def _for_plain(
         return general
     if not used or any(one.operator not in _RANGES or one.field.path in index.paths[:count] for one in rest):
         return general
+    if any(one.is_of_branches for one in rest):
+        return general
     declared: dict[tuple[str, ...], Any] = {(one.name,): class_of(named(one.type)).plain for one in record.fields}
     tests: list[Any] = []
     for one in used:  # for each constant: the type that is always plain, and whether ``twins.is_plain`` is enough

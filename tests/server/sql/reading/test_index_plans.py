@@ -258,6 +258,35 @@ def test_short_statements_with_changing_values_run_as_functions(connections, mon
         assert sum(one is not None for one in results) > 15, text
 
 
+@pytest.mark.quick(1)
+@pytest.mark.parametrize(
+    ("text", "sign"),
+    [
+        ("SELECT id FROM t WHERE at > ?1 OR (at = ?2 AND id > ?3) ORDER BY at, id LIMIT 4", "@"),
+        ("SELECT id FROM t WHERE (?2 = a AND id < ?3) OR ?1 > a ORDER BY a DESC, id DESC LIMIT 4", "#"),
+        ("SELECT id FROM t WHERE b > ?1 OR b = ?2 AND a > 4 OR b = ?1 AND id > ?3 ORDER BY b, a, id LIMIT 4", "$"),
+        ("SELECT key FROM docs WHERE x > ?1 OR (x = ?2 AND key > ?3::text) ORDER BY x, key LIMIT 4", "&"),
+    ],
+)
+def test_the_next_page_is_that_of_a_scan(connections, monkeypatch, text, sign):
+    stores = Stores(connections, monkeypatch, 0)
+    for step in range(30):
+        first, other = stores.chance.choices(VALUES[sign], k=2)
+        stores.compare(text, [first, other if step % 6 == 5 else first, stores.chance.randrange(90)])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("index", ["at", "at, id"])
+@pytest.mark.parametrize("last", ["2020-01-02 00:00", "2020-01-08 00:00", datetime(2020, 1, 5, tzinfo=UTC)])
+def test_the_next_page_reads_few_pairs(connections, index, last):
+    con = connections[0]
+    con.executescript(f"{TABLES} CREATE INDEX ON t ({index})")
+    con.execute("INSERT INTO t (id, at) SELECT n, TIMESTAMP '2020-01-01' + n / 3 * 3m FROM generate_series(1, 11000) n")
+    text = "SELECT id FROM t WHERE at > ? OR (at = ? AND id > ?) ORDER BY at, id LIMIT 10"
+    first = con.execute(f"EXPLAIN ANALYZE {text}", [last, last, 5]).fetchone()
+    assert first[1].endswith("in order") and first[2] < 200
+
+
 def test_an_index_finds_every_value_by_its_text(connections):
     con = connections[0]
     con.executescript("CREATE NAMESPACE docs; CREATE INDEX ON docs (x); CREATE INDEX ON docs (y)")
