@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 from kvql_shell.checking.script import Checker
@@ -65,14 +64,25 @@ def test_fmt_keeps_the_syntax_trees(folder: str) -> None:
         assert reformat(iter([formatted]))[1] == formatted
 
 
-@pytest.mark.parametrize("name", ["tables/show_create", "declared/defaults"])
-def test_fmt_keeps_the_results(name: str, tmp_path: Path) -> None:
-    script = harness.read(harness.HERE / f"{name}.kvql")
-    path = tmp_path / "formatted.kvql"
-    path.write_text(reformat(iter([script.text]))[1], encoding="utf-8")
-    before, after = (
-        harness.through_api(one, lambda _: kvql.connect(":memory:", autocommit=True))
-        for one in (script, harness.read(path))
-    )
-    assert path.read_text(encoding="utf-8") != script.text
-    assert [(one.rows, one.message) for one in after] == [(one.rows, one.message) for one in before]
+def _formatted(text: str) -> str:
+    """Return a statement as ``fmt`` writes it, or unchanged if it has a mistake."""
+    try:
+        kvql.parse(text)
+    except kvql.Error:
+        return text
+    return reformat(iter([text]))[1]
+
+
+@pytest.mark.sampled(2)
+@pytest.mark.parametrize("folder", FOLDERS)
+def test_fmt_keeps_the_results(folder: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    for script in [one for one in _scripts(folder) if not (one.server or one.sessions)]:
+        written = [text for _, text in harness.statements(script)]
+        with monkeypatch.context() as patch:
+            patch.setattr(harness, "statements", lambda _, texts=written: [("a", _formatted(text)) for text in texts])
+            blocks = harness.through_api(script, lambda _: kvql.connect(":memory:", autocommit=True))
+        expected = re.split(r"(?m)^(?=> )", script.expected())[1:]
+        for text, block, wanted in zip(written, blocks, expected, strict=True):
+            block.statement = text
+            if "\nERROR " not in wanted:  # an error quotes the statement as it is laid out
+                assert harness.transcript([block]).rstrip() == wanted.rstrip(), script.path.name
