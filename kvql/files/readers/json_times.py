@@ -73,11 +73,11 @@ class MemberTimes:
                 times = times.as_written()
             if times.is_sorted and not self._format:
                 findings.note(*kept_notice(name))
-                continue
+                times = times.as_written()
             if times.convert is not None and not converts:
                 message = f"the dates or times of column {short(name)} are kept as written, and do not sort by time"
                 findings.warn(message, f"to convert them, add WITH (date_format = {quote(AUTOMATIC)})")
-                continue
+                times = times.as_written()
             if times.notice:
                 tell = findings.warn if times.hint else findings.note
                 tell(times.notice, times.hint or "to keep them, add WITH (date_format = '')")

@@ -260,7 +260,7 @@ class Survey:
                 times = times.as_written()
             elif times.is_sorted:
                 self._note("date", *kept_notice(name))
-                return Reading(Type.TEXT)
+                times = times.as_written()
         if times.form is not None:
             self._findings.times[name] = times.form
         if times.notice:

@@ -50,7 +50,7 @@ class Times(NamedTuple):
 
 def kept_notice(name: str) -> tuple[str, str]:
     """Return the notice and the hint for pairs whose dates stay as they are, because they sort by time."""
-    message = f"the dates of column {short(name)} are kept as written, so write constants in the same way"
+    message = f"the dates of column {short(name)} are kept as written; in a store, write constants in the same way"
     return message, f"for ISO 8601, add WITH (date_format = {quote(AUTOMATIC)})"
 
 

@@ -29,6 +29,7 @@ from kvql_shell.scripts.file_store import FileStore
 if TYPE_CHECKING:
     from kvql.client import Client
     from kvql.transport.local import LocalTransport
+    from kvql.values.date_texts import TimeForm
     from kvql_shell.display.output import Output
 
 _REJECTED: Final = re.compile(r"[\d,]+ rows? (?:was|were) rejected")
@@ -58,6 +59,7 @@ class Opened:
         """Read the file, and print the notices about it. Raise ``Misuse`` if it is not a data file."""
         self._path, self._client = path, client
         self._file: DataFile | None = None
+        self._times: dict[str, TimeForm] = {}
         self._stamp = self._stamp_now()
         name = ast.Name(namespace_of(path))
         statement = ast.Import(path=ast.Literal(path))
@@ -75,7 +77,9 @@ class Opened:
                 e.hint = "; ".join(filter(None, [e.hint, self._options_hint([e.hint])])) or None
                 raise
             host.detach()
-        self.store = cast("LocalTransport", client._transport).interpose(lambda one: FileStore(one, name.text, rows))
+        self.store = cast("LocalTransport", client._transport).interpose(
+            lambda one: FileStore(one, name.text, rows, self._times)
+        )
         self.store.rejections = [notice for notice in result.notices if _REJECTED.match(notice.message)]
         self.store.has_just_told = is_script
         for notice in result.notices:
@@ -88,6 +92,7 @@ class Opened:
     def _read(self, host: Host, statement: ast.Import) -> tuple[Input | None, Result]:
         """Return the rows for queries to read. Import them instead if they have keys, which decide their order."""
         file = DataFile(host, statement.path, as_pairs=True)
+        self._times = file.times
         if file.key is not None or not file.count:
             from kvql.files.importing import import_file
 

@@ -7,7 +7,7 @@ shell, and the console, see an ordinary connection.
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
@@ -23,8 +23,10 @@ from kvql.values import Json
 
 if TYPE_CHECKING:
     from kvql.inputs import Input
+    from kvql.values.date_texts import TimeForm
 
 _WITHOUT_ROWS: Final = frozenset({"use", "namespaces"})
+_WITH_QUERIES: Final = frozenset({"select", "update_rows", "delete_rows", "insert", "merge", "assertion"})
 _LOOK_S: Final = 0.05
 
 
@@ -33,8 +35,11 @@ class FileStore:
 
     reopen = None
 
-    def __init__(self, store: LocalStore, namespace: str, rows: Input | None) -> None:
+    def __init__(self, store: LocalStore, namespace: str, rows: Input | None, times: Mapping[str, TimeForm]) -> None:
         self._store, self.namespace, self.rows = store, namespace, rows
+        forms = [pb.TimeColumn(column=at, **form._asdict()) for at, form in enumerate(times.values())]
+        self.times = pb.Input(namespace=namespace, columns=list(times), times=forms) if times else None
+        """An input without rows, which makes statements compare the file's dates by time."""
         self.rejections: list[Notice] = []
         """The notices about rejected rows, which each query of the namespace repeats."""
         self.has_just_told = False
@@ -103,12 +108,12 @@ class _Session:
             command == "list" and listing.what == listing.COUNT and not (listing.HasField("pattern") or request.mode)
         )
         if rows is not None and command == "select" and all(map(_is_in_file, _messages(request))):
-            request = pb.Request.FromString(request.SerializeToString())
-            request.language = 3
-            request.inputs.append(rows.message)
+            request = _with_input(request, rows.message)
         elif rows is not None and command not in _WITHOUT_ROWS and not counts:
             store.import_rows(self._check)
             rows = None
+        if store.times is not None and command in _WITH_QUERIES:
+            request = _with_input(request, store.times)
         self._session.on_commit = self.on_commit
         results = self._session.execute(request)
         result = results[-1]
@@ -126,11 +131,12 @@ class _Session:
             raise errors.cancelled()
 
     def repeat(self, *arguments: Any) -> Result | None:
-        is_plain = self._store.rows is None and not self._store.rejections
+        is_plain = self._store.rows is None and self._store.times is None and not self._store.rejections
         return self._session.repeat(*arguments) if is_plain else None
 
     def execute_group(self, requests: Sequence[pb.Request], *, waits: bool) -> list[Result | Error]:
-        return self._session.execute_group(requests, waits=waits) if self._store.rows is None else []
+        is_plain = self._store.rows is None and self._store.times is None
+        return self._session.execute_group(requests, waits=waits) if is_plain else []
 
     def watch(self, request: pb.Request) -> Any:
         self._is_cancelled = False
@@ -140,6 +146,13 @@ class _Session:
     def cancel(self) -> None:
         self._is_cancelled = True
         self._session.cancel()
+
+
+def _with_input(request: pb.Request, given: pb.Input) -> pb.Request:
+    request = pb.Request.FromString(request.SerializeToString())
+    request.language = max(request.language, 3)
+    request.inputs.append(given)
+    return request
 
 
 def _messages(message: Any) -> Iterator[Any]:

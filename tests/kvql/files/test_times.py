@@ -157,6 +157,17 @@ def test_import_keeps_dates_that_sort_as_they_are(load: Importer, name: str, con
     assert load(content, "WITH (date_format = 'auto')", name).column("c") == ["2015-01-30", "2015-11-02"]
 
 
+@pytest.mark.parametrize("copies", [1, 6000])
+@pytest.mark.parametrize("test", [">= '2015-05-01'", "= '2015-11-02'"])
+def test_kept_dates_beside_an_iso_constant_get_a_warning(load: Importer, copies: int, test: str) -> None:
+    load("c\n" + "2015/01/30\n2015/11/02\n" * copies)
+    cursor = load.con.execute(f"SELECT count(*) FROM main WHERE c {test}")
+    cursor.fetchall()
+    [notice] = cursor.notices
+    assert "is compared as a text" in notice.message and "write c::timestamp" in notice.hint
+    assert column(load, f"SELECT count(*) FROM main WHERE c::timestamp {test}") == [copies]
+
+
 def test_other_constants_stay_texts(load: Importer) -> None:
     write(load, "a.csv", ["2026-01-05T09:00:00Z", "2026-02-05T09:00:00Z"])
     assert column(load, "SELECT n FROM 'a.csv' WHERE c BETWEEN '2026-01-01' AND '2026-02'") == [0]

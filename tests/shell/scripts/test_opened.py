@@ -17,6 +17,7 @@ from kvql_shell.scripts.data_file import Opened, namespace_of
 import kvql as library
 from kvql.client import Client, connect
 from tests.kvql.files.test_sources import QUERIES, varied
+from tests.kvql.files.test_times import COLUMNS
 from tests.server.frontends.http.ui import Ui
 from tests.shell.conftest import Kvql
 from tests.shell.terminal import Terminal
@@ -192,3 +193,33 @@ def test_files_after_from(kvql: Kvql, tmp_path: Path) -> None:
     joined = "SELECT n, city FROM '-' a JOIN 'orders.csv' o ON o.id = a.n WHERE n IN (SELECT n FROM '-')"
     assert kvql(":memory:", "-c", joined, input='{"n": 2}\n{"n": 99}\n').stdout == "n\tcity\n2\tBonn\n"
     assert "write SELECT key, value.*" in kvql("orders.csv", "--format", "csv", "-c", "SELECT *").stderr
+
+
+@pytest.mark.quick(6)
+@pytest.mark.parametrize(("name", "columnar_rows"), [("a.csv", 0), ("keyed.csv", 10_000), ("a.jsonl", 10_000)])
+@pytest.mark.parametrize(("cells", "constants"), [(one[0], one[2]) for one in COLUMNS if one[2]])
+def test_dates_compare_by_time_before_and_after_a_write(tmp_path, monkeypatch, name, columnar_rows, cells, constants):
+    monkeypatch.setattr(inputs, "COLUMNAR_ROWS", columnar_rows)
+    head, line = {
+        "a.csv": ("n;c\n", "{0};{1}\n"),
+        "keyed.csv": ("key;n;c\n", "k{0};{0};{1}\n"),
+        "a.jsonl": ("", '{{"n": {0}, "c": "{1}"}}\n'),
+    }[name]
+    (tmp_path / name).write_text(head + "".join(line.format(*row) for row in enumerate(cells.split("|"))))
+    table = namespace_of(name)
+    with connect(":memory:") as client:
+        opened = Opened(str(tmp_path / name), client, Output(io.StringIO(), io.StringIO(), Format.TABLE, Style()))
+
+        def numbers(text):
+            return [row[0] for row in client.run(library.parse(text)[0]).rows]
+
+        for _ in range(2):
+            for constant in constants.split("|"):
+                assert numbers(f"SELECT n FROM {table} WHERE c >= '{constant}' ORDER BY c DESC LIMIT 5") == [2, 1]
+                assert numbers(f"SELECT n FROM {table} WHERE c = '{constant}'") == [1]
+            assert numbers(f"SELECT n FROM {table} ORDER BY c LIMIT 1") == [0]
+            assert numbers(f"SELECT n FROM {table} WHERE c = (SELECT max(c) FROM {table})") == [2]
+            assert numbers(f"SELECT x.n FROM {table} x JOIN {table} y ON x.c = y.c ORDER BY 1") == [0, 1, 2]
+            numbers(f"CREATE INDEX IF NOT EXISTS by_c ON {table} (c)")
+        assert numbers(f"DELETE FROM {table} WHERE c < '{constant}' RETURNING n") == [0]
+        opened.close()

@@ -104,7 +104,7 @@ class Found(NamedTuple):
     clock: str = ""
     """For a name such as ``current_date``, this name. It means the field ``path`` in a pair that has it."""
     seen: OperandType | None = None
-    """Under PostgreSQL's rules: the type that the value or field has in the pairs of its namespace."""
+    """Under PostgreSQL's rules, or for a file's times: the type that the value or field has in its namespace."""
 
     @property
     def type(self) -> OperandType:

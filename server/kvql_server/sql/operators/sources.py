@@ -90,8 +90,10 @@ class Scan(Operator):
         return Scan(self.context, self.table, self.keys, self.entries)
 
     def field_of(self, node: Node) -> Found | None:
-        """Return the meaning of an expression, if it names the value of these pairs or one of its fields."""
-        return node.field if self.entries in node.slots else None
+        """Return the meaning of an expression, if it names the value of these pairs or one of its fields. A file's
+        times do not count, because an index has them as texts."""
+        found = node.field if self.entries in node.slots else None
+        return None if found is None or found.path in self.table.times else found
 
     @property
     def is_whole(self) -> bool:

@@ -47,6 +47,8 @@ class Table:
         self.scan_size = ""
         self.lent: Input | None = None
         """Rows of the client that are read in place of the pairs."""
+        self.times: dict[tuple[str, ...], tuple[str, str, str]] = {}
+        """If the pairs are the rows of a file: the forms of its dates and times, by their paths."""
         self.seen: dict[tuple[str, ...] | None, Any] = {}
         """The ``describing.seen.Members`` that the planning has asked for, by their parent."""
         self.relied: dict[tuple[tuple[str, ...] | None, str], Any] = {}

@@ -69,7 +69,7 @@ def operands(
     nodes: dict[Hashable, Node] = {}
     for clause in clauses if len(planner.queries) > 1 or len(names.members) > 1 else ():
         nodes |= _operands_in(planner, clause, names, target)
-    if target is not None and target.is_typed and target.has_documents:
+    if target is not None and (target.is_typed or target.table.times) and target.has_documents:
         planner.context.builder.seen = _seen_in(clauses, names, target)
     conditions: Sequence[Node] = [planner.binder.bind(where.expression, where.base, names)] if where else []
     refuse(conditions, AGGREGATE | WINDOW | ROWS, "WHERE")

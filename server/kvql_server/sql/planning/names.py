@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Hashable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from kvql import errors, names
 from kvql.errors import Error
@@ -15,7 +15,14 @@ from kvql.names import CLOCKS, RESERVED, exact, listed, nearest, short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql_server.sql.expressions.items import HAS_ELSE, HAS_OPERAND, NEGATED, OF_ROW
-from kvql_server.sql.expressions.library.operand_types import AS_JSON_TYPE, NULL_TYPE, OperandType, exactly, united
+from kvql_server.sql.expressions.library.operand_types import (
+    AS_JSON_TYPE,
+    FIELD_TYPE,
+    NULL_TYPE,
+    OperandType,
+    exactly,
+    united,
+)
 from kvql_server.sql.expressions.scope import COLUMNS, Found, Scope
 from kvql_server.sql.expressions.trees import Node, Reference, Slot
 from kvql_server.sql.operators.base import Context
@@ -138,6 +145,8 @@ class Pairs(Member):
             found = self.scope.find(["key", "value", *parts])
         if self.is_typed and self.has_documents and found.column == "value" and not found.clock:
             found = found._replace(seen=self.seen(found.path))
+        elif found.path in self.table.times:
+            found = found._replace(seen=replace(FIELD_TYPE, times=self.table.times[found.path]))
         is_key = found.column == "key"
         found = found._replace(entry=self.entries.code, key=self.keys.code, nullable=found.nullable and not is_key)
         return self.nodes.named(Reference(self.keys if is_key else self.entries, found, self.scope.columns, written))

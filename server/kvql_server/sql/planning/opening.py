@@ -252,6 +252,11 @@ async def _add_inputs(call: Call, queries: dict[int, Query]) -> None:
     await inputs.receive(call)
     lent = [LENT.get(given.token) if call.principal.local else None for given in call.statement.inputs]
     as_pairs = {one.message.namespace: one for one in lent if one is not None}
+    times: dict[str, dict[tuple[str, ...], tuple[str, str, str]]] = {
+        given.namespace: {(given.columns[one.column],): (one.kind, one.order, one.spelling) for one in given.times}
+        for given in call.statement.inputs
+        if call.principal.local and given.namespace and given.times
+    }
     for index, query in queries.items():
         await call.work.turn()
         own = {at: one.query for at, one in enumerate(query.sources) if one.kind == pb.Source.INPUT}
@@ -259,6 +264,7 @@ async def _add_inputs(call: Call, queries: dict[int, Query]) -> None:
         for table in query.tables.values():
             if isinstance(table, Table):
                 table.lent = as_pairs.get(table.namespace)
+                table.times = times.get(table.namespace, {})
 
 
 def _is_named(name: str, queries: Sequence[pb.SelectCommand]) -> bool:

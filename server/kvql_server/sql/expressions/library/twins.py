@@ -57,6 +57,11 @@ def time_of(constant: Any) -> datetime | None:
     return time_in(constant) if isinstance(constant, str) and _DATE.match(constant) else None
 
 
+def _stored_time(text: str) -> datetime | None:
+    """Do as ``time_of``, but also read 2026/01/31, which IMPORT keeps as it is written."""
+    return time_of(text.replace("/", "-", 2))
+
+
 def has_time(*constants: Any) -> bool:
     return any(map(time_of, constants))
 
@@ -135,7 +140,7 @@ class Twins:
 
     def unequal_times(self, result: bool | None, value: Any, site: Site, skipped: Skipped) -> bool | None:
         """Do as ``unequal``, and also report a text that is the same time as a constant."""
-        if not result and type(value) is str and (time := time_of(value)) is not None:
+        if not result and type(value) is str and (time := _stored_time(value)) is not None:
             if self._times is None:
                 self._times = {time_of(one): one for one in self._constants}
             if (constant := self._times.get(time)) is not None:
@@ -165,7 +170,7 @@ class TimeBounds:
 
     def ordered(self, result: bool | None, value: Any, tests: Any, site: Site, skipped: Skipped) -> bool | None:
         """Return ``result``, and report it if it is another for times. ``tests`` compare a time with each constant."""
-        if type(value) is str and value.startswith(self._near) and (time := time_in(value)) is not None:
+        if type(value) is str and value.startswith(self._near) and (time := _stored_time(value)) is not None:
             passes = all(end is None or test(time, end) for test, end in zip(tests, self._ends, strict=True))
             if passes is not result and (not passes or None not in self._ends):
                 near = min(self._constants, key=lambda one: abs((time_of(one) or time) - time))
@@ -174,6 +179,7 @@ class TimeBounds:
 
 
 def _days_around(text: str) -> Iterable[str]:
+    yield f"{text[:4]}/"  # all dates of this year with slashes sort after those with hyphens
     for distance in range(-2, 3):
         with suppress(OverflowError, ValueError, Error):
             yield (date.fromisoformat(text[:10]) + timedelta(distance)).isoformat()
@@ -196,7 +202,8 @@ def _of_types(name: str, value: Any, constant: Any) -> Notice:
 
 
 def _of_times(name: str, value: str, constant: str) -> Notice:
+    as_time = f"TIMESTAMP {_shown(constant)}" if time_of(value) else f"{name}::timestamp"
     return WarningNotice(
         f"{name} is compared as a text, and {_shown(value)} would have another result as a time",
-        f"to compare times, write TIMESTAMP {_shown(constant)}; to compare texts, write {_shown(constant)}::text",
+        f"to compare times, write {as_time}; to compare texts, write {_shown(constant)}::text",
     )

@@ -139,6 +139,12 @@ def doubting(kernel: Kernel, subject: int, tests: Sequence[tuple[int, str]]) -> 
                 return None
             differs = first[0].codes != second[0].codes
             aside = either(either(aside, first[1]), some(differs if no_times is None else differs & ~no_times))
+            if no_times is not None:  # dates of the constant's year with slashes are among these
+                below = await compared(pb.OP_LT, texts, Constant(f"{text[:4]}0", len(texts)), work)
+                above = await compared(pb.OP_GE, texts, Constant(f"{text[:4]}/", len(texts)), work)
+                if not (below and above and isinstance(below[0], Coded) and isinstance(above[0], Coded)):
+                    return None
+                aside = either(aside, some((below[0].codes == TRUE) & (above[0].codes == TRUE)))
         return answer[0], aside
 
     return checked
