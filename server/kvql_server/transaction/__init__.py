@@ -9,10 +9,20 @@ The module ``write_set`` collects the writes and implements savepoints.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Iterable,
+    Iterator,
+    Mapping,
+    MutableMapping,
+    Sequence,
+)
 from contextlib import AbstractContextManager, closing, contextmanager
 from itertools import chain, islice, repeat
-from typing import TYPE_CHECKING, Any, TypeGuard, cast
+from typing import TYPE_CHECKING, Any, Final, TypeGuard, TypeVar, cast
 
 from kvql import errors
 from kvql.changes import Changes
@@ -38,8 +48,8 @@ from kvql_server.engines.management import Figures, file_reading
 from kvql_server.model.key_ranges import Range, Reach, denied
 from kvql_server.transaction.index_use import IndexUse
 from kvql_server.transaction.interfaces import Decided, SharedSnapshot, Space, Work, merge
-from kvql_server.transaction.statement_writes import DELETED, UPDATED, StatementWrites
-from kvql_server.transaction.write_set import PAGE_WRITES, Mark, PutNew, WriteSet
+from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED, StatementWrites
+from kvql_server.transaction.write_set import PAGE_WRITES, Mark, PutNew, WriteSet, has_none
 
 if TYPE_CHECKING:
     from kvql_server.engines.columns.frame import Frame, View
@@ -47,6 +57,15 @@ if TYPE_CHECKING:
     from kvql_server.engines.peers import Grouping, PeerSnapshot, Test
     from kvql_server.transaction.bulk_writes import BulkWrites
     from kvql_server.transaction.checks import Checks
+
+V = TypeVar("V")
+
+READS_MAX = 200_000
+"""If a transaction whose writes have spilled has read more single keys, it guards their ranges instead."""
+SCRATCH_KEYS = 8192
+"""The number of items from which ``lightened`` moves them to the file."""
+_FEW_READS: Final = 1000
+"""The keys of a namespace with so few reads keep their own guards."""
 
 
 class Transaction(IndexUse):
@@ -181,7 +200,7 @@ class Transaction(IndexUse):
         keys = [key for key in keys if self._reads.get((storage, key)) != 0]
         if not keys or storage in self.writes.cleared:
             return {}
-        pairs = list(zip(keys, await self._snapshot.get_many(storage, keys), strict=True))
+        pairs = list(zip(keys, await self._stored(storage, keys), strict=True))
         if self._tracked:
             self._reads.update([((storage, key), 0 if entry is None else entry.revision) for key, entry in pairs])
         return {key: entry.value for key, entry in pairs if entry is not None}
@@ -276,14 +295,18 @@ class Transaction(IndexUse):
         """Return the values and metadata of keys, in their order; None for missing keys. ``look`` has ``decided``."""
         if len(keys) == 1:
             return [await self.get(namespace, keys[0], decided)]
-        if self.writes or self._reaches:
+        storage = self._storages.get(namespace, namespace)
+        if self._reaches or (self.writes and not self.writes.is_spilled):
             await self.expect(namespace, keys)
             return [await self.get(namespace, key, decided) for key in keys]
-        namespace = self._storages.get(namespace, namespace)
-        out = await self._snapshot.get_many(namespace, keys)
-        if self._tracked:
-            for key, entry in zip(keys, out, strict=True):
-                self._reads[namespace, key] = 0 if entry is None else entry.revision
+        own, cleared = decided or (self.writes.of(storage), storage in self.writes.cleared)
+        out: list[Entry | None] = [None] * len(keys) if cleared else await self._stored(storage, keys)
+        for at, key in enumerate(keys) if own or self._tracked else ():
+            entry = out[at]
+            if (write := own.get(key)) is not None:
+                out[at] = self._over(write, entry)
+            elif self._tracked and not cleared:
+                self._reads[storage, key] = 0 if entry is None else entry.revision
         return out
 
     async def expect(self, namespace: str, keys: Iterable[str]) -> None:
@@ -317,6 +340,10 @@ class Transaction(IndexUse):
         0."""
         is_new = cleared or isinstance(put, PutNew)
         return self._after(put, None if is_new else await self._snapshot.get(put.namespace, put.key))
+
+    def _over(self, write: Put | Delete, stored: Entry | None) -> Entry | None:
+        """Return the pair after an own write, given the one in the snapshot."""
+        return self._after(write, None if type(write) is PutNew else stored) if self._lives(write) else None
 
     def _after(self, put: Put, before: Entry | None) -> Entry:
         if isinstance(before, ForeignEntry):
@@ -385,6 +412,16 @@ class Transaction(IndexUse):
     ) -> AsyncIterator[Page]:
         namespace = self.storage(namespace)
         decided = decided or Decided(self.writes.of(namespace), namespace in self.writes.cleared)
+        if not isinstance(decided.writes, dict):
+            from kvql_server.transaction.spilled_reading import overlaid
+
+            reverse = order == "reverse"
+            stored = (
+                None if decided.cleared else self._snapshot.scan(namespace, start, end, order if reverse else "key")
+            )
+            async for page in overlaid(stored, decided.writes.pages(start, end, reverse), self._over, reverse):
+                yield page
+            return
         own = {key: write for key, write in decided.writes.items() if key >= start and (end is None or key < end)}
         cleared = decided.cleared
         pending: dict[str, Entry] = {}
@@ -411,7 +448,7 @@ class Transaction(IndexUse):
     async def view(self, frame: Frame, decided: Decided, pause: base.Pause) -> View | None:
         """Return the rows of a frame that are the pairs with the writes in ``decided``, or None if the pairs must be
         read. The caller must guard them, and leave out those that the user may not read."""
-        if decided.cleared:
+        if decided.cleared or not isinstance(decided.writes, dict):
             return None
         own: dict[str, Entry | None] = {}
         for number, (key, write) in enumerate(decided.writes.items(), 1):
@@ -429,7 +466,7 @@ class Transaction(IndexUse):
         """Return the number of pairs in the namespace, as this transaction sees it. Calls ``pause`` from time to time,
         to let other requests run."""
         self.guard(namespace, "", None)
-        if self.reach(namespace) is not None:
+        if self.reach(namespace) is not None or not isinstance(self.writes.of(self.storage(namespace)), dict):
             return await base.counted(self.look(namespace, order="any"), pause)
         namespace = self.storage(namespace)
         own = self.writes.of(namespace)
@@ -456,11 +493,11 @@ class Transaction(IndexUse):
     def forget_reads(self, mark: tuple[int, int]) -> None:
         """Stop guarding the pairs and index entries that an abandoned attempt has read. It may have looked for a number
         of a sequence that another session then took. The catalog stays guarded, because it is not read again."""
-        for read in [*islice(reversed(self._reads), len(self._reads) - mark[0])]:
+        for read in [*islice(reversed(self._reads), max(0, len(self._reads) - mark[0]))]:
             if read[0] != base.SYSTEM_NAMESPACE:
                 del self._reads[read]
         guards = {} if self._uses is None else self._uses.guards
-        for guard in [*islice(reversed(guards), len(guards) - mark[1])]:
+        for guard in [*islice(reversed(guards), max(0, len(guards) - mark[1]))]:
             if type(guard) is base.IndexUnchanged:
                 del guards[guard]
 
@@ -468,7 +505,7 @@ class Transaction(IndexUse):
         """Return a copy of the writes that the transaction has made to a namespace so far. A query reads this copy, so
         that it does not see later writes."""
         namespace = self.storage(namespace)
-        return Decided(dict(self.writes.of(namespace)), namespace in self.writes.cleared)
+        return Decided(self.writes.of(namespace).copy(), namespace in self.writes.cleared)
 
     def share(self) -> SharedSnapshot:
         """Return the snapshot (the pairs at one moment) for a result that is read after the transaction has ended. The
@@ -520,6 +557,8 @@ class Transaction(IndexUse):
         """Write a pair. ``is_checked`` says that it satisfies the constraints and unique indexes. ``effect`` says how
         the write counts in ``statement_writes``; None leaves it out."""
         self._check_writable(namespace, key)
+        if self.writes.must_spill:
+            self._spill()
         if effect is not None and self.statement_writes is not None:
             self.statement_writes.add(namespace, key, effect)
         namespace = self._storages.get(namespace, namespace)
@@ -532,16 +571,16 @@ class Transaction(IndexUse):
         if self._checks is not None and namespace in self._checks.tables:
             self._checks.touched.setdefault(namespace, {}).setdefault(key, own)
         elif self.is_block and self._engine.indexes.enforced:
-            self.uses.unchecked.append(put)
+            self.uses.unchecked.setdefault(namespace, {})[key] = None
 
     def lacks(self, namespace: str, keys: Sequence[str]) -> bool:
         """Return True if it is quickly seen that none of these keys exists, as ``get_many`` would find."""
         storage = self.storage(namespace)
-        if not keys or storage in self._reaches or not self.writes.of(storage).keys().isdisjoint(keys):
+        if not keys or storage in self._reaches or not has_none(self.writes.of(storage), keys):
             return False
         if storage in self.writes.cleared:
             return True
-        if not self._snapshot.lacks(storage, keys, remembers=self.bulk is None):
+        if not self._snapshot.lacks(storage, keys, remembers=self.bulk is None and not self.writes.is_spilled):
             return False
         if self._tracked:
             self._reads.update(dict.fromkeys(zip(repeat(storage), keys), 0))
@@ -551,19 +590,59 @@ class Transaction(IndexUse):
         """Write many new pairs at once. Return False, and write none, unless this is clearly allowed."""
         if self.read_only or len(set(keys)) < len(keys) or not self.lacks(namespace, keys):
             return False
-        puts = list(map(Put, repeat(self.storage(namespace)), keys, values, repeat(expires_at)))
-        texts = [value.text for value in values] if set(map(type, values)) == {Json} else None
-        self.writes.add_new(puts, keys, sum(map(len, map(str.encode, texts)) if texts else map(encoded_size, values)))
-        if self.statement_writes is not None:
-            self.statement_writes.add_new(namespace, keys)
-        if self.is_constrained(puts[0].namespace):
-            self.checks.touched.setdefault(puts[0].namespace, {}).update(dict.fromkeys(keys))
-        elif self.is_block and self._engine.indexes.enforced:
-            self.uses.unchecked += puts
+        self.put_many(namespace, keys, values, [expires_at] * len(keys), effect=INSERTED)
         return True
+
+    def put_many(
+        self,
+        namespace: str,
+        keys: Sequence[str],
+        values: Sequence[Any],
+        ends: Sequence[int | None],
+        is_checked: bool = False,
+        effect: int = UPDATED,
+    ) -> None:
+        """Do the same as ``put`` for a page of different keys, but faster. ``ends`` are the times of expiry."""
+        storage = self.storage(namespace)
+        if not self._takes_page(storage, keys):
+            for key, value, end in zip(keys, values, ends, strict=True):
+                self.put(namespace, key, value, end, is_checked, effect)
+            return
+        texts = [value.text for value in values] if set(map(type, values)) == {Json} else None
+        size = sum(map(len, map(str.encode, texts)) if texts else map(encoded_size, values))
+        self.writes.add_new(list(map(Put, repeat(storage), keys, values, ends)), keys, size)
+        self._note_page(namespace, keys, is_checked, effect)
+
+    def delete_many(self, namespace: str, keys: Sequence[str], is_checked: bool = False) -> None:
+        """Do the same as ``delete`` for a page of different keys, but faster."""
+        storage = self.storage(namespace)
+        if not self._takes_page(storage, keys):
+            for key in keys:
+                self.delete(namespace, key)
+            return
+        self.writes.add_new(list(map(Delete, repeat(storage), keys)), keys, 0)
+        self._note_page(namespace, keys, is_checked, DELETED)
+
+    def _takes_page(self, storage: str, keys: Sequence[str]) -> bool:
+        """Return whether these are the first writes to several keys, and the user may make them all."""
+        may_write = not self.read_only and storage not in self._reaches
+        return may_write and len(keys) > 1 and has_none(self.writes.of(storage), keys)
+
+    def _note_page(self, namespace: str, keys: Sequence[str], is_checked: bool, effect: int) -> None:
+        storage = self.storage(namespace)
+        if self.statement_writes is not None:
+            self.statement_writes.add_new(namespace, keys, effect)
+        if not is_checked and self.is_constrained(storage):
+            self.checks.touched.setdefault(storage, {}).update(dict.fromkeys(keys))
+        elif not is_checked and self.is_block:
+            self.add_unchecked(namespace, keys)
+        if self.writes.must_spill:
+            self._spill()
 
     def delete(self, namespace: str, key: str, effect: int | None = DELETED) -> None:
         self._check_writable(namespace, key)
+        if self.writes.must_spill:
+            self._spill()
         if effect is not None and self.statement_writes is not None:
             self.statement_writes.add(namespace, key, effect)
         storage = self.storage(namespace)
@@ -636,6 +715,52 @@ class Transaction(IndexUse):
         if write is None:
             return None if cleared else await self._snapshot.get(namespace, key)
         return await self._pending(write, cleared) if isinstance(write, Put) else None
+
+    # ── large transactions ────────────────────────────────────────────────────────────────────────────────────
+
+    def lightened(self, items: MutableMapping[str, V], least: int = 0) -> MutableMapping[str, V]:
+        """Return a dict to use in place of ``items``. If the writes have spilled and it has many items in memory, or at
+        ``least`` so many, it is a ``SpilledDict``. Call this after each page for a dict that grows with the rows."""
+        file = self.writes.file
+        if file is None or not self.writes.is_spilled or len(getattr(items, "recent", items)) < (least or SCRATCH_KEYS):
+            return items
+        from kvql_server.transaction.spilled import spill
+
+        return spill(items, file)
+
+    def _spill(self) -> None:
+        self.writes.spill()
+        if not self.writes.is_spilled:
+            return
+        if self.statement_writes is not None:
+            self.statement_writes.lighten(self.lightened)
+        for storage, earlier in () if self._checks is None else self._checks.touched.items():
+            has_values = any(getattr(earlier, "recent", earlier).values())
+            self.checks.touched[storage] = self.lightened(earlier, 1 if has_values else 0)
+        for storage, keys in () if self._uses is None else self._uses.unchecked.items():
+            self.uses.unchecked[storage] = self.lightened(keys)
+        self.widen_guards()
+
+    def widen_guards(self) -> None:
+        """Replace very many guards by a few for their ranges, if the writes have spilled."""
+        if not self.writes.is_spilled:
+            return
+        if len(self._reads) > READS_MAX:
+            read: dict[str, list[str]] = {}
+            for storage, key in self._reads:
+                read.setdefault(storage, []).append(key)
+            kept: dict[tuple[str, str], int] = {}
+            for storage, keys in read.items():
+                if storage == base.SYSTEM_NAMESPACE or len(keys) <= min(_FEW_READS, READS_MAX):
+                    kept |= {(storage, key): self._reads[storage, key] for key in keys}
+                else:
+                    self._ranges.add((storage, min(keys), max(keys) + "\0"))
+            self._reads.clear()
+            self._reads.update(kept)
+        if self._uses is not None and len(guards := self._uses.guards) > READS_MAX:
+            for guard in [guard for guard in guards if type(guard) is base.IndexUnchanged]:
+                self._ranges.add((guard.namespace, "", None))
+                del guards[guard]
 
     # ── ending ────────────────────────────────────────────────────────────────────────────────────────────────
 

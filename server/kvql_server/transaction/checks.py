@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import MutableMapping
 from typing import Any
 
 from kvql_server.engines.base import Delete, Put
@@ -14,7 +15,7 @@ class Checks:
         """The names of the tables whose writes are recorded, by their storage."""
         self.reaches: dict[str, Reach | None] = {}
         """The user's rights in those of them that a statement has named."""
-        self.touched: dict[str, dict[str, Put | Delete | None]] = {}
+        self.touched: dict[str, MutableMapping[str, Put | Delete | None]] = {}
         """For each storage, the keys that were written since the last check, each with its own write before that."""
         self.cleared: set[str] = set()
         self.deferred: dict[Any, dict[Any, Any]] = {}

@@ -2,14 +2,38 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Hashable,
+    Iterable,
+    Iterator,
+    Mapping,
+    MutableMapping,
+    Sequence,
+)
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Any, Final
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql_server.engines import base, peers
 from kvql_server.engines.base import Conflict, Duplicate, Engine, Entry, IndexUnchanged, NoDuplicates, Put, Snapshot
 from kvql_server.engines.errors import NotLoaded
-from kvql_server.engines.index_entries import END, Definition, Found, Index, Search, entries_of, key_of, term_of
+from kvql_server.engines.index_entries import (
+    AFTER,
+    END,
+    Definition,
+    Found,
+    Index,
+    Search,
+    entries_of,
+    is_null,
+    key_of,
+    term_of,
+)
 from kvql_server.engines.index_guards import dropping
 from kvql_server.engines.sorted_texts import SortedTexts
 from kvql_server.engines.unique import Check
@@ -23,9 +47,21 @@ if TYPE_CHECKING:
     from kvql_server.engines.indexes import Fetch
     from kvql_server.transaction.own_index import OwnIndex
 
+T = TypeVar("T")
+
 _OWN_FEW: Final = 8
 """The number of own writes up to which a look-up reads all of them."""
 _ALL: Final = 2**62
+_MANY_TERMS: Final = 16
+_DENSE: Final = 4
+"""If the range of some terms has at most so many entries for each, one search reads all of it."""
+
+
+async def pages_of(items: Iterable[T], turn: base.Pause, size: int = PAGE_WRITES) -> AsyncIterator[list[T]]:
+    rest = iter(items)
+    while page := list(islice(rest, size)):
+        await turn()
+        yield page
 
 
 class _Uses:
@@ -38,8 +74,8 @@ class _Uses:
         """The conditions for the commit that depend on indexes."""
         self.built: list[Index] = []
         """The indexes that this transaction creates."""
-        self.unchecked: list[Put] = []
-        """Writes that a unique index may forbid. ``check_unique`` checks them before the commit."""
+        self.unchecked: dict[str, MutableMapping[str, None]] = {}
+        """For each storage, the keys of writes that a unique index may forbid. ``check_unique`` checks them."""
         self.own: dict[tuple[str, str], OwnIndex] = {}
         self.scanned: dict[tuple[str, str], SortedTexts] = {}
         """The entries in the snapshot, for indexes that the engine cannot show at its revision."""
@@ -68,6 +104,7 @@ class IndexUse:
     revision: int
     time: int
     storage: Callable[[str], str]
+    lightened: Callable[[Any], Any]
     readable: Callable[[str], Iterable[Range]]
     looking: Callable[[], AbstractContextManager[None]]
     get_many: Callable[[str, Sequence[str]], Awaitable[list[Entry | None]]]
@@ -129,6 +166,49 @@ class IndexUse:
             keys += [key for key in map(key_of, entries) if self._lives(own[key])]
         return keys
 
+    async def duplicates(
+        self, storage: str, definition: Definition, pairs: AsyncIterator[list[tuple[str, Any]]], turn: base.Pause
+    ) -> AsyncIterator[tuple[str, list[str]]]:
+        """Find those of some keys and values whose term several pairs have. Yield each key with the keys of these."""
+        entries: MutableMapping[str, None] = {}
+        async for page in pairs:
+            terms = [(definition.term(key, value), key) for key, value in page]
+            entries.update({term + END + key: None for term, key in terms if term is not None and not is_null(term)})
+            entries = self.lightened(entries)  # this also sorts them, so the index is read once
+        async for some in pages_of(entries, turn):
+            if len(some) >= _MANY_TERMS and self._engine.abilities.is_only_server:
+                with self.looking():  # the commit checks unique indexes again
+                    doubtful = await self._doubtful(storage, definition, sorted(set(map(term_of, some))), turn)
+                some = [entry for entry in some if term_of(entry) in doubtful] if doubtful else []
+            for entry in some:
+                with self.looking():
+                    holders = await self.holders(storage, definition, term_of(entry), turn)
+                if len(holders) > 1:
+                    yield key_of(entry), holders
+
+    async def _doubtful(self, storage: str, definition: Definition, terms: list[str], turn: base.Pause) -> set[str]:
+        """Return those of some sorted terms that several pairs may have."""
+        own = self.writes.of(storage)
+        is_own = own.__contains__ if isinstance(own, dict) else own.probably_has
+        whole = Search(definition.name, ((terms[0], terms[-1] + AFTER),), _DENSE * len(terms))
+        near = await self._search(storage, definition, whole, turn)
+        committed = Counter[str | None]()
+        if near is None or not all(map(is_own, [*near.keys, *near.changed])):
+            search = Search(definition.name, tuple(map(entries_of, terms)), _ALL)
+            committed.update([term for _, term in await self._committed_keys(storage, definition, search, turn)])
+        await self._own_entries(storage, definition, turn)
+        estimate = self.own_index(storage, definition).estimate
+        return {term for term in terms if committed.get(term, 0) + estimate(term) > 1}
+
+    async def _search(self, storage: str, definition: Definition, search: Search, turn: base.Pause) -> Found | None:
+        """Search the snapshot, if the engine has this index."""
+        index = self._engine.indexes.named(storage).get(search.name)
+        if index is None or not index.is_kept or index.definition.form != definition.form:
+            return None
+        for fetch in () if index.complete else self._engine.indexes.complete(storage, search.name):
+            await (fetch or turn)()
+        return await self._snapshot.find(storage, search)
+
     async def last_keys(self, storage: str, definition: Definition, turn: base.Pause) -> list[str]:
         """Return some keys, among them that of the last pair in the order of an index, unless it was changed."""
         with self.looking():
@@ -157,23 +237,29 @@ class IndexUse:
         await turn()
         if storage in self.writes.cleared:
             return []
-        found, index, [span] = None, self._engine.indexes.named(storage).get(search.name), search.ranges
-        if index is not None and index.is_kept and index.definition.form == definition.form:
-            for fetch in () if index.complete else self._engine.indexes.complete(storage, search.name):
-                await (fetch or turn)()
-            found = await self._snapshot.find(storage, search)
+        found = await self._search(storage, definition, search, turn)
         if found is None:
             scanned = await self._scanned(storage, definition, turn)
-            found = Found(list(map(key_of, scanned.page_reverse(*span, search.limit))), [])
+            entries = [entry for span in search.ranges for entry in scanned.page_reverse(*span, search.limit)]
+            found = Found(list(map(key_of, entries)), [])
         elif self._tracked:
-            self.uses.guards[IndexUnchanged(storage, search.name, *span, self.revision)] = None
+            for span in search.ranges:
+                self.uses.guards[IndexUnchanged(storage, search.name, *span, self.revision)] = None
         own, out = self.writes.of(storage), list[tuple[str, str | None]]()
         keys = [key for key in dict.fromkeys((*found.keys, *found.changed)) if key not in own]
         for at in range(0, len(keys), PAGE_WRITES):
             await turn()
-            pairs = zip(some := keys[at : at + PAGE_WRITES], await self._snapshot.get_many(storage, some), strict=True)
+            pairs = zip(some := keys[at : at + PAGE_WRITES], await self._stored(storage, some), strict=True)
             out += [(key, definition.term(key, entry.value)) for key, entry in pairs if entry is not None]
         return out
+
+    async def _stored(self, storage: str, keys: Sequence[str]) -> list[Entry | None]:
+        """Return pairs of the snapshot, without guards."""
+        if len(keys) < _MANY_TERMS or not self.writes.is_spilled:
+            return await self._snapshot.get_many(storage, keys)
+        from kvql_server.transaction.spilled_reading import stored_entries
+
+        return await stored_entries(self._snapshot, storage, keys)
 
     async def _scanned(self, storage: str, definition: Definition, turn: base.Pause) -> SortedTexts:
         if self._tracked:
@@ -293,28 +379,38 @@ class IndexUse:
     def add_unchecked(self, namespace: str, keys: Iterable[str]) -> None:
         """Let ``check_unique`` check the writes to these keys, also outside BEGIN … COMMIT."""
         if self._engine.indexes.enforced:
-            storage = self.storage(namespace)
-            writes = [self.writes.write(storage, key) for key in keys]
-            self.uses.unchecked += [write for write in writes if isinstance(write, Put)]
+            self.uses.unchecked.setdefault(self.storage(namespace), {}).update(dict.fromkeys(keys))
 
     async def check_unique(self, turn: Callable[[], Awaitable[None]]) -> None:
         """Raise error 23505 if a unique index forbids a write since the last call. The commit checks this again."""
         if self._uses is None or not self._uses.unchecked:
             return
-        unchecked, self._uses.unchecked = self._uses.unchecked, []
+        unchecked, self._uses.unchecked = self._uses.unchecked, {}
+        for storage, keys in unchecked.items():
+            if (duplicate := await self._forbidden(storage, keys, turn)) is not None:
+                raise duplicate_error(duplicate, self._reaches.get(storage))
+
+    async def _forbidden(self, storage: str, keys: Iterable[str], turn: base.Pause) -> Duplicate | None:
+        own = self.writes.of(storage)
+        if not isinstance(own, dict):
+            return await self._forbidden_spilled(storage, keys, turn)
+        puts = [write for write in map(own.get, keys) if isinstance(write, Put)]
         if (shared := peers.of(self._engine)) is not None:
-            puts = [put for put in unchecked if self.writes.write(put.namespace, put.key) is put]
-            cleared = self.writes.cleared
-            found = await shared.find_duplicate(
-                [p for p in puts if p.namespace not in cleared], self.writes.write, self._uses.claimed
-            )
-            if found is not None:
-                raise duplicate_error(found, self._reaches.get(found.namespace))
-            return
-        for number, put in enumerate(unchecked, 1):
-            if self.writes.write(put.namespace, put.key) is put:
-                duplicate = self._uses.check.add(put)
-                if duplicate is not None:
-                    raise duplicate_error(duplicate, self._reaches.get(put.namespace))
+            if storage in self.writes.cleared:
+                return None
+            return await shared.find_duplicate(puts, self.writes.write, self.uses.claimed)
+        for number, put in enumerate(puts, 1):
+            if (duplicate := self.uses.check.add(put)) is not None:
+                return duplicate
             if not number % PAGE_WRITES:
                 await turn()
+        return None
+
+    async def _forbidden_spilled(self, storage: str, keys: Iterable[str], turn: base.Pause) -> Duplicate | None:
+        """Check writes without ``Check``, which keeps all terms in memory."""
+        own: Mapping[str, Any] = self.writes.of(storage)
+        for known in [index.definition for index in self._engine.indexes.named(storage).values() if index.enforced]:
+            pairs = ((write.key, write.value) for write in map(own.get, keys) if write and self._lives(write))
+            async for key, holders in self.duplicates(storage, known, pages_of(pairs, turn), turn):
+                return Duplicate(storage, known, key, own[key].value, next(one for one in holders if one != key))
+        return None

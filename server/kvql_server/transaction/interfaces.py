@@ -8,6 +8,7 @@ from typing import NamedTuple, Protocol
 
 from kvql_server.engines import base
 from kvql_server.engines.base import Delete, Entry, Order, Page, Put, Snapshot
+from kvql_server.transaction.write_set import Own
 
 
 class Space(Protocol):
@@ -59,6 +60,10 @@ class SharedSnapshot:
         self.snapshot = snapshot
         self._holders = 1
 
+    @property
+    def is_held(self) -> bool:
+        return self._holders > 0
+
     def hold(self) -> None:
         self._holders += 1
 
@@ -72,7 +77,7 @@ class Decided(NamedTuple):
     """The writes that a transaction has made to one namespace so far. ``cleared`` is true if it has deleted all older
     pairs."""
 
-    writes: dict[str, Put | Delete]
+    writes: Own
     cleared: bool
 
 

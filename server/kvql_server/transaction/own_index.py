@@ -3,28 +3,44 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kvql_server.engines.base import Put
-from kvql_server.engines.index_entries import END, Found, Search, key_of
+from kvql_server.engines.index_entries import END, Found, Search, entries_of, key_of
 from kvql_server.engines.sorted_texts import SortedTexts
-from kvql_server.transaction.write_set import PAGE_WRITES, WriteSet
+from kvql_server.transaction.write_set import PAGE_WRITES, WriteSet, in_memory
+
+if TYPE_CHECKING:
+    from kvql_server.transaction.spilled_index import SpilledEntries
 
 
 class OwnIndex:
     """The entries of one index for the pairs that a transaction has written. Call ``advance`` before each use."""
 
-    __slots__ = ("_at", "_entry_of", "_keys", "_storage", "_term", "_writes", "entries")
+    __slots__ = ("_at", "_entry_of", "_keys", "_spilled", "_storage", "_term", "_writes", "entries")
 
     def __init__(self, writes: WriteSet, storage: str, term: Callable[[str, Any], str | None]) -> None:
         self._writes, self._storage, self._term = writes, storage, term
-        self._keys, self._at = writes.follow(storage), 0
+        self._spilled: SpilledEntries | None = None
+        self._begin()
+
+    def _begin(self) -> None:
+        self._keys = self._writes.follow(self._storage)
+        self._at = 0
         self._entry_of: dict[str, str] = {}
         self.entries = SortedTexts()
+        if self._writes.is_spilled:
+            from kvql_server.transaction.spilled_index import SpilledEntries
+
+            self.entries = self._spilled = SpilledEntries(self._writes, self._storage, self._term, self._spilled)
 
     def advance(self) -> bool:
         """Apply some of the writes that were made or undone since the last call. Return whether there are more."""
-        own, entry_of, entries = self._writes.of(self._storage), self._entry_of, self.entries
+        if self._writes.follow(self._storage) is not self._keys:
+            self._begin()
+        if self._spilled is not None and self._spilled.advance():
+            return True
+        own, entry_of, entries = in_memory(self._writes.of(self._storage)), self._entry_of, self.entries
         keys = self._keys[self._at : self._at + PAGE_WRITES]
         for key in keys:
             if key in entry_of:
@@ -34,6 +50,11 @@ class OwnIndex:
                 entries.add(entry)
         self._at += len(keys)
         return self._at < len(self._keys)
+
+    def estimate(self, term: str) -> int:
+        """Return whether no pair (0), one (1) or several have this term, without reading. It may be too high."""
+        count = len(SortedTexts.page(self.entries, *entries_of(term), 2))
+        return count if self._spilled is None else count + self._spilled.estimate(term)
 
     def added_to(self, found: Found, search: Search) -> Found | None:
         """Add the own pairs to the committed ones that a search has found. Return None if they are too many."""

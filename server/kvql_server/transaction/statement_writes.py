@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from typing import Final
+from collections.abc import Callable, Iterable, Mapping, MutableMapping
+from itertools import islice
+from typing import Any, Final
 
 from kvql.changes import Changes, of_table, summed
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Pause
 from kvql_server.model.key_ranges import Reach
 
-INSERTED, UPDATED, DELETED, UPSERTED, _UNDONE = range(5)
+INSERTED, UPDATED, DELETED, UPSERTED, _UNDONE, _MOVED = range(6)
 _AFTER_PUT: Final = {DELETED: UPDATED, _UNDONE: INSERTED}
 _PAGE: Final = 2048
 
@@ -24,7 +25,7 @@ class StatementWrites:
 
     def clear(self) -> None:
         """Forget the writes of an attempt that was undone."""
-        self._effects: dict[str, dict[str, int]] = {}
+        self._effects: dict[str, MutableMapping[str, int]] = {}
         self._unlisted: Changes = ()
         self.has_cascades = False
         """Whether a foreign key has changed rows. The user may have no right to read them."""
@@ -42,16 +43,19 @@ class StatementWrites:
             return
         effects = self._effects.setdefault(table, {})
         earlier = effects.get(key)
-        if earlier is None:
+        if earlier is None or earlier == _MOVED:
             effects[key] = effect
         elif effect == DELETED:
             effects[key] = _UNDONE if earlier in (INSERTED, _UNDONE) else DELETED
         else:
             effects[key] = _AFTER_PUT.get(earlier, earlier)
 
-    def add_new(self, table: str, keys: Iterable[str]) -> None:
-        """Record new pairs whose keys the statement has not written before."""
-        self._effects.setdefault(table, {}).update(dict.fromkeys(keys, INSERTED))
+    def add_new(self, table: str, keys: Iterable[str], effect: int = INSERTED) -> None:
+        """Record writes to keys that the statement has not written before."""
+        self._effects.setdefault(table, {}).update(dict.fromkeys(keys, effect))
+
+    def lighten(self, lightened: Callable[[Any], Any]) -> None:
+        self._effects = {table: lightened(effects) for table, effects in self._effects.items()}
 
     def add_unlisted(self, changes: Changes) -> None:
         """Record changes without their keys, as for TRUNCATE. The user must have the right to read these pairs."""
@@ -59,7 +63,10 @@ class StatementWrites:
 
     def move_from(self, table: str, key: str) -> int:
         """Take out a row whose primary key changes, and return its effect for ``move_to``. It stays one row."""
-        return self._effects.setdefault(table, {}).pop(key, UPDATED)
+        effects = self._effects.setdefault(table, {})
+        effect = effects.get(key, _MOVED)
+        effects[key] = _MOVED
+        return UPDATED if effect == _MOVED else effect
 
     def move_to(self, table: str, key: str, effect: int) -> None:
         effects = self._effects[table]
@@ -72,11 +79,13 @@ class StatementWrites:
         changes: Changes = ()
         for table, effects in self._effects.items():
             reach = reaches.get(table)
-            counts = [0] * (_UNDONE + 1)
-            for number, (key, effect) in enumerate(effects.items(), 1):
-                if reach is None or not reach.hides(key):
-                    counts[effect] += 1
-                if not number % _PAGE:
+            counts = [0] * _UNDONE
+            shown = iter(effects.values())
+            if reach is not None:
+                shown = (_UNDONE if reach.hides(key) else effect for key, effect in effects.items())
+            while page := list(islice(shown, _PAGE)):
+                counts = [count + page.count(effect) for effect, count in enumerate(counts)]
+                if len(page) == _PAGE:
                     await turn()
-            changes += of_table(table, *counts[:_UNDONE])
+            changes += of_table(table, *counts)
         return summed(changes, self._unlisted)

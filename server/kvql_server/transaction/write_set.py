@@ -4,18 +4,27 @@ A savepoint is a mark (a position in the sequence of writes) with a name. DRY RU
 statement. While there are marks, a log in memory keeps what each write has replaced. So setting a mark costs nothing,
 and going back undoes only the later writes. The log cannot grow without limit, because the transaction's limits also
 count replaced writes.
+
+If the engine has bulk commits, a large write set *spills*: it moves its writes to a temporary file, and can still read
+and undo them. Writes to the system namespace stay in memory.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from itertools import islice
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from kvql import errors
+from kvql.values import encoded_size
 from kvql_server.engines import garbage
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Clear, Delete, Put, Write
 from kvql_server.system.accounts import Held
+
+if TYPE_CHECKING:
+    from kvql_server.system.temporary import TemporaryFile
+    from kvql_server.transaction.spilled import SpilledDict
 
 PAGE_WRITES: Final = 256
 """The maximum number of writes that a commit handles without a pause. Between such pages of a larger commit, other
@@ -24,6 +33,24 @@ _BLOCK_BYTES: Final = 65_536
 """The memory of the writes is counted for their user in steps of this many bytes. So most writes need no new count."""
 _ENTRY_BYTES: Final = 100
 """The estimated memory, in bytes, that a write takes in addition to its key and value."""
+SPILL_BYTES = 6 << 20
+"""The size of the writes at which they first spill."""
+BATCH_WRITES = 4096
+"""After that, they also spill if there are so many, so that it never takes long."""
+_SPILLED_ENTRY_BYTES: Final = 40
+"""The estimated memory that a write still takes after it has spilled: the hashes of its key and terms."""
+_NO_LIMIT: Final = 2**62
+
+Own: TypeAlias = "dict[str, Put | Delete] | SpilledDict[Put | Delete]"
+"""The last write to each key of a namespace."""
+
+
+def has_none(items: dict[str, Any] | SpilledDict[Any], keys: Collection[str]) -> bool:
+    return items.keys().isdisjoint(keys) if isinstance(items, dict) else items.lacks(keys)
+
+
+def in_memory(own: Own) -> dict[str, Put | Delete]:
+    return own if isinstance(own, dict) else own.recent
 
 
 class PutNew(Put, frozen=True, gc=False, array_like=True):
@@ -74,15 +101,35 @@ class _Swept(NamedTuple):
     undone. Also says whether it had deleted all pairs before."""
 
     namespace: str
-    own: dict[str, Put | Delete]
+    own: Own
     cleared: bool
+
+
+class _Moved(NamedTuple):
+    """The number and size of all writes at the last spill, and by how much they exceed the memory that is left."""
+
+    writes: int = 0
+    bytes: int = 0
+    freed_bytes: int = 0
+
+
+_NONE_MOVED: Final = _Moved()
+
+
+class _Spilled(NamedTuple):
+    """Remembers the whole write set at a mark. It replaces the log from there up to a spill."""
+
+    writes: dict[str, Own]
+    cleared: frozenset[str]
+    moved: _Moved
+    memory_bytes: int
 
 
 class Before(NamedTuple):
     """The writes that a transaction had made to a namespace at an earlier moment, such as a savepoint. To find the
     write to a key, look in ``replaced`` first, and then in ``own``."""
 
-    own: dict[str, Put | Delete]
+    own: Own
     replaced: dict[str, Put | Delete | None]
     cleared: bool
 
@@ -98,38 +145,47 @@ class WriteSet:
     """
 
     __slots__ = (
-        "_count", "_followed", "_log", "_marks", "_savepoints", "_taken", "bytes", "bytes_max", "cleared", "comment",
-        "held", "is_full", "modes", "savepoints_max", "seen", "writes", "writes_max",
+        "_count", "_followed", "_log", "_marks", "_moved", "_removed_bytes", "_savepoints", "_taken", "bytes",
+        "bytes_max", "cleared", "comment", "file", "held", "is_full", "limits_spilled", "modes", "new_file",
+        "savepoints_max", "seen", "writes", "writes_max",
     )  # fmt: skip
 
     def __init__(self) -> None:
-        self.writes: dict[str, dict[str, Put | Delete]] = {}
+        self.writes: dict[str, Own] = {}
         self.cleared: set[str] = set()
         self.comment = ""
         self.modes: dict[str, bool] = {}
         """Whether SET CONSTRAINTS has deferred a constraint; the empty name stands for all. Marks share the dict."""
         self._count = 0
         self.bytes = 0
-        """The estimated memory of the writes, in bytes."""
+        """The estimated size of the writes, in bytes."""
+        self.new_file: Callable[[], TemporaryFile] | None = None
+        """Makes the temporary file. Without it, the writes do not spill."""
+        self.file: TemporaryFile | None = None
+        self.limits_spilled = False
+        """Whether ``writes_max`` and ``bytes_max`` also count the writes in the file."""
+        self._moved = _NONE_MOVED
+        self._removed_bytes = 0
+        """The size of the values that were deleted since the last spill. An ordinary commit would load them."""
         self.is_full = False
         """Whether a write was refused because the transaction would be too large."""
         self._taken = 0
         self.held: Held | None = None
         """Counts the memory of the writes for their user. It is None if this memory has no limit."""
-        self._log: list[_Replaced | _Added | _Swept] = []
+        self._log: list[_Replaced | _Added | _Swept | _Spilled] = []
         self.seen: dict[Any, Any] = {}
         """The types of documents that ``describing.seen`` has found for this transaction."""
         self._followed: dict[str, list[str]] = {}
-        self._marks = 0
+        self._marks: list[Mark] = []
         self._savepoints: list[tuple[str, Mark]] = []
-        self.writes_max = 2**62
-        self.bytes_max = 2**62
-        self.savepoints_max = 2**62
+        self.writes_max = _NO_LIMIT
+        self.bytes_max = _NO_LIMIT
+        self.savepoints_max = _NO_LIMIT
 
     def __bool__(self) -> bool:
         return bool(self.writes or self.cleared)
 
-    def of(self, namespace: str) -> dict[str, Put | Delete]:
+    def of(self, namespace: str) -> Own:
         return self.writes.get(namespace, {})
 
     def write(self, namespace: str, key: str) -> Put | Delete | None:
@@ -137,9 +193,10 @@ class WriteSet:
         return self.writes.get(namespace, {}).get(key)
 
     def follow(self, namespace: str) -> list[str]:
-        """Return a list of the written keys, to which a key is appended whenever its write is replaced or undone."""
+        """Return a list of the written keys in memory, to which a key is appended whenever its write is replaced or
+        undone. After a spill, or if one is undone, this returns another list."""
         if namespace not in self._followed:
-            self._followed[namespace] = list(self.of(namespace))
+            self._followed[namespace] = list(in_memory(self.of(namespace)))
         return self._followed[namespace]
 
     def _changed(self, namespace: str, keys: Iterable[str]) -> None:
@@ -155,7 +212,7 @@ class WriteSet:
             self._changed(write.namespace, (write.key,))
         own[write.key] = write
 
-    def add_new(self, writes: Sequence[Put], keys: Sequence[str], value_bytes: int) -> None:
+    def add_new(self, writes: Sequence[Put | Delete], keys: Sequence[str], value_bytes: int) -> None:
         """Add writes to different keys of one namespace that have none yet."""
         self._take(value_bytes + _ENTRY_BYTES * len(keys) + sum(map(len, keys)), len(keys))
         namespace = writes[0].namespace
@@ -168,7 +225,7 @@ class WriteSet:
         """Delete all pairs of the namespace, including those that this transaction has written so far."""
         self._take(_ENTRY_BYTES)
         own = self.writes.pop(namespace, {})
-        self._changed(namespace, own)
+        self._changed(namespace, in_memory(own))
         if self._marks:
             self._log.append(_Swept(namespace, own, namespace in self.cleared))
         self.cleared.add(namespace)
@@ -177,15 +234,16 @@ class WriteSet:
         self._count += count
         self.bytes += size
         self.is_full = True
-        if self._count > self.writes_max:
+        moved = _NONE_MOVED if self.limits_spilled else self._moved
+        if self._count - moved.writes > self.writes_max:
             message = f"a transaction has at most {self.writes_max:,} writes"
             raise errors.error(errors.LIMIT, message, hint="commit more often").limited_by("transaction_writes_max")
-        if self.bytes > self.bytes_max:
-            setting = "statement_bytes_max" if self.writes_max == 2**62 else "transaction_bytes_max"
+        if self.bytes - moved.freed_bytes > self.bytes_max + moved.writes * _SPILLED_ENTRY_BYTES:
+            setting = "statement_bytes_max" if self.writes_max == _NO_LIMIT else "transaction_bytes_max"
             message = f"the writes of a transaction have at most {self.bytes_max:,} bytes"
             raise errors.error(errors.LIMIT, message, hint="write less at a time").limited_by(setting)
-        if self.held is not None and self.bytes > self._taken:
-            more = max(_BLOCK_BYTES, self.bytes - self._taken)
+        if self.held is not None and (more := self.bytes - self._moved.freed_bytes - self._taken) > 0:
+            more = max(_BLOCK_BYTES, more)
             self.held.take(more)
             self._taken += more
         self.is_full = False
@@ -196,7 +254,9 @@ class WriteSet:
     def is_large(self) -> bool:
         """Whether a commit of these writes may take so long that other requests should run in between. This is always
         so if a whole namespace is deleted, because the commit may have to wait for another large one."""
-        return bool(self.cleared) or (self._count > PAGE_WRITES and sum(map(len, self.writes.values())) > PAGE_WRITES)
+        if self.cleared or self._moved.writes:
+            return True
+        return self._count > PAGE_WRITES and sum(map(len, self.writes.values())) > PAGE_WRITES
 
     def pages(self) -> Iterator[list[Write]]:
         """Yield all writes in the order in which the engine must carry them out. They are split into lists of limited
@@ -220,7 +280,7 @@ class WriteSet:
             del self._log[-PAGE_WRITES:]
             return True
         for namespace, own in self.writes.items():
-            if namespace != SYSTEM_NAMESPACE and own:
+            if namespace != SYSTEM_NAMESPACE and own and isinstance(own, dict):
                 for _ in range(min(PAGE_WRITES, len(own))):
                     own.popitem()
                 return True
@@ -238,15 +298,92 @@ class WriteSet:
         self.cleared.clear()
         self._savepoints.clear()
         self._log.clear()
-        self._marks = 0
+        self._marks.clear()
+
+    # ── spilling ──────────────────────────────────────────────────────────────────────────────────────────────
+
+    @property
+    def is_spilled(self) -> bool:
+        return self._moved.writes > 0
+
+    @property
+    def must_spill(self) -> bool:
+        if self.new_file is None:
+            return False
+        moved = self._moved
+        is_heavy = self.bytes - moved.bytes + self._removed_bytes >= SPILL_BYTES
+        return is_heavy or 0 < moved.writes <= self._count - BATCH_WRITES
+
+    def note_removed(self, size: int) -> None:
+        self._removed_bytes += size
+
+    @contextmanager
+    def without_spills(self) -> Iterator[None]:
+        """Keep the writes inside a ``with`` block in memory, so that :meth:`before` can list them."""
+        new_file, self.new_file = self.new_file, None
+        try:
+            yield
+        finally:
+            self.new_file = new_file
+
+    def spill(self) -> None:
+        """Move the writes to the file. If the first attempt fails, they stay in memory, within the usual limits."""
+        from kvql_server.transaction.spilled import spill
+
+        assert self.new_file is not None
+        try:
+            file = self.file = self.file or self.new_file()
+            writes: dict[str, Own] = {
+                name: dict(own) if name == SYSTEM_NAMESPACE else spill(own, file, name)
+                for name, own in self.writes.items()
+            }
+        except errors.Error:
+            if self.is_spilled:
+                raise
+            self.new_file = None
+            return
+        cleared = frozenset(self.cleared)
+        if self._marks:
+            self._fold_log(self._marks[-1])
+        kept = self._count * _SPILLED_ENTRY_BYTES + sum(one.memory_bytes for one in self._log if type(one) is _Spilled)
+        for write in writes.get(SYSTEM_NAMESPACE, {}).values():
+            kept += _ENTRY_BYTES + (encoded_size(write.value) if isinstance(write, Put) else 0)
+        self._replace(writes, cleared, _Moved(self._count, self.bytes, self.bytes - kept))
+
+    def _fold_log(self, mark: Mark) -> None:
+        """Go back to the newest mark, and log that state as a whole."""
+        log = self._log
+        earlier = next((at for at in range(mark.position, len(log)) if type(log[at]) is _Spilled), len(log))
+        del log[earlier + 1 :]
+        while len(log) > mark.position:
+            self._undo(log.pop())
+        log.append(_Spilled(self.writes, frozenset(self.cleared), self._moved, mark.write_bytes - self._moved.bytes))
+
+    def _replace(self, writes: dict[str, Own], cleared: frozenset[str], moved: _Moved) -> None:
+        self.writes = writes
+        self.cleared.clear()  # the check of unique indexes shares this set
+        self.cleared |= cleared
+        self._moved = moved
+        self._removed_bytes = 0
+        self._followed.clear()
+
+    def take_back(self) -> bool:
+        """Charge the user for having all writes in memory again. Return False if the limits do not allow it."""
+        if self._count > self.writes_max or self.bytes > self.bytes_max:
+            return False
+        if self.held is not None:
+            if self.bytes - self._taken > self.held.left:
+                return False
+            self.held.take(max(0, self.bytes - self._taken))
+        return True
 
     # ── going back ────────────────────────────────────────────────────────────────────────────────────────────
 
     def mark(self) -> Mark:
         """Return a mark of this moment in the transaction. Later writes can be undone back to it. Call ``forget`` when
         the mark is no longer needed."""
-        self._marks += 1
-        return Mark(len(self._log), self._count, self.bytes, self.comment, self.modes)
+        self._marks.append(Mark(len(self._log), self._count, self.bytes, self.comment, self.modes))
+        return self._marks[-1]
 
     def back_to(self, mark: Mark) -> Iterator[None]:
         """Undo all writes that the transaction has made after ``mark``. The mark can be used again. Other requests can
@@ -257,12 +394,15 @@ class WriteSet:
             yield
         _, self._count, self.bytes, self.comment, self.modes = mark
 
-    def _undo(self, last: _Replaced | _Added | _Swept) -> None:
+    def _undo(self, last: _Replaced | _Added | _Swept | _Spilled) -> None:
+        if isinstance(last, _Spilled):
+            self._replace(last.writes, last.cleared, last.moved)
+            return
         if isinstance(last, _Added):
             for key in last.keys:
                 self._undo(_Replaced(last.namespace, key, None))
             return
-        self._changed(last.namespace, last.own if isinstance(last, _Swept) else (last.key,))
+        self._changed(last.namespace, in_memory(last.own) if isinstance(last, _Swept) else (last.key,))
         if isinstance(last, _Swept):
             own = self.writes[last.namespace] = last.own
             if not last.cleared:
@@ -279,7 +419,7 @@ class WriteSet:
     def forget(self) -> None:
         """Forget the newest mark (a moment to which writes can be undone). Without marks, the log of replaced writes is
         freed."""
-        self._marks -= 1
+        del self._marks[-1:]
         if not self._marks:
             self._log.clear()
 
@@ -292,6 +432,9 @@ class WriteSet:
             if not index % PAGE_WRITES:
                 await turn()
             last = self._log[index]
+            if isinstance(last, _Spilled):
+                own, replaced, cleared = last.writes.get(namespace, {}), {}, namespace in last.cleared
+                continue
             if last.namespace != namespace:
                 continue
             if isinstance(last, _Replaced):

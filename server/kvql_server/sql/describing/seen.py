@@ -129,13 +129,21 @@ async def members_of(
     storage, writes = transaction.storage(namespace), transaction.writes
     place = storage, record.since, tuple(transaction.readable(namespace)), parent, with_history
     members: Members
-    members, done = writes.seen.get(place) or (await _committed(transaction, call, namespace, place), 0)
+    known = writes.seen.get(place) or (await _committed(transaction, call, namespace, place), None, 0, 0)
+    members, followed, done, offset = known
     if own := writes.of(storage):
-        members, keys = members if done else members.copy(), writes.follow(storage)[done:]
-        await members.add([write.value for key in keys if isinstance(write := own.get(key), Put)], call.work)
-        done += len(keys)
+        members = members.copy() if followed is None else members
+        if not isinstance(own, dict):
+            for batch in [batch for batch in own.batches.values() if batch.offsets[0] >= offset]:
+                for _, page in own.stored.pages([batch]):
+                    await members.add([write.value for write in page if isinstance(write, Put)], call.work)
+                offset = batch.offsets[-1]
+        keys = writes.follow(storage)
+        new = keys[done:] if keys is followed else keys
+        await members.add([write.value for key in new if isinstance(write := own.get(key), Put)], call.work)
+        followed, done = keys, len(keys)
     if len(writes.seen) < _KEPT_MAX or place in writes.seen:
-        writes.seen[place] = members, done
+        writes.seen[place] = members, followed, done, offset
     return members
 
 

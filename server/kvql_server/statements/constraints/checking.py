@@ -3,13 +3,14 @@
 A statement writes a changed row under its old key. Each *round* then moves the rows whose primary key has changed, and
 changes their children, which the next round handles. At the end all rows are checked as they are then. The checks read
 rows that the user may not read, so an error shows only values of rows that the statement itself has written.
+
+Only changed columns are checked. Each collection of rows is a dict that ``Transaction.lightened`` can move to a file.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Sequence
-from itertools import islice
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
+from collections.abc import AsyncIterator, Iterable, Mapping, MutableMapping, Sequence
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvql import errors
 from kvql.errors import Error
@@ -27,23 +28,17 @@ from kvql_server.statements.constraints.rows import Row, Table, Turn, Values, ta
 from kvql_server.statements.constraints.rules import check as check_row
 from kvql_server.statements.constraints.rules import completer
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.write_set import PAGE_WRITES
+from kvql_server.transaction.index_use import pages_of
 
 if TYPE_CHECKING:
     from kvql_server.request.context import Call
 
-T = TypeVar("T")
-Change: TypeAlias = tuple[str, Any, Row | None, Row | None]
-"""The key of a pair, its new value, and its indexed columns before and after the change."""
+Change: TypeAlias = tuple[Row | None, Row | None]
+"""The indexed columns of a row before and after a change."""
+Changes: TypeAlias = MutableMapping[str, Change]
+_SEEN_MAX: Final = 65_536
 _MOVING: Final = frozenset({"insert", "update_rows", "merge", "delete_rows", "writing_select"})
 """The commands that can change a primary key."""
-
-
-async def _pages(items: Iterable[T], turn: Turn) -> AsyncIterator[list[T]]:
-    rest = iter(items)
-    while page := list(islice(rest, PAGE_WRITES)):
-        await turn()
-        yield page
 
 
 async def check(
@@ -97,9 +92,10 @@ class _Checker:
         self._reaches = self._checks.reaches
         self._keys_off = self._checks.keys_off
         self._tables: dict[str, Table | None] = {}
-        self._written: dict[Table, dict[str, Change]] = {}
-        self._vanished: list[tuple[Table, Constraint, Values, bool, str]] = []
-        """The values that a parent has lost, each with a foreign key that may still have them."""
+        self._written: dict[Table, Changes] = {}
+        """The rows whose indexed columns differ from those before the statement."""
+        self._vanished: list[tuple[Table, Constraint, Mapping[str, tuple[Values, bool, str]]]] = []
+        """Foreign keys, each with the values that their parents have lost and that they may still have."""
 
     async def table(self, name: str) -> Table | None:
         if name not in self._tables:
@@ -120,7 +116,7 @@ class _Checker:
         checks, is_first = self._checks, True
         self._keys_off |= command == "restore"  # related tables are restored one after the other
         while checks.touched:
-            touched, checks.touched, found = checks.touched, {}, list[tuple[Table, list[Change]]]()
+            touched, checks.touched, found = checks.touched, {}, list[tuple[Table, Changes]]()
             for storage, earlier in touched.items():
                 table = await self.table(checks.tables[storage])
                 if table is None or table.storage != storage or not table.record.fields:  # it was dropped or renamed
@@ -133,54 +129,72 @@ class _Checker:
                 found.append((table, changes))
             checks.touched, is_first = {}, False
             for table, changes in found:
-                if table.record.children and (had := [change for change in changes if change[2] is not None]):
-                    for child, key in await self._references(table):
-                        await self._act(table, child, key, had, cascades=command != "restore")
+                for child, key in await self._references(table) if changes else ():
+                    await self._act(table, child, key, changes, cascades=command != "restore")
+        await self._check_result()
+
+    async def _check_result(self) -> None:
+        checks = self._checks
         for table, written in self._written.items():
-            async for page in _pages(written.values(), self._turn):
-                for index in table.uniques:
-                    await self._unique(table, index, page)
-        for child, key, values, is_shown, action in self._vanished:
-            await self.again(child, key, {values: (violations.referenced, is_shown)}, may_defer=action == NO_ACTION)
+            for index in table.uniques if written else ():
+                await self._unique(table, index, self._new_values(table, index, written))
+        for child, key, vanished in self._vanished:
+            for values, is_shown, action in vanished.values():
+                failed = {values: (violations.referenced, is_shown)}
+                await self.again(child, key, failed, may_defer=action == NO_ACTION)
         for table, written in self._written.items():
             for key in table.foreign_keys:
                 seen: set[Values] = set()
-                async for page in _pages(written.values(), self._turn):
-                    await self._parents(table, key, page, seen)
+                async for page in pages_of(written.items(), self._turn):
+                    await self._parents(table, key, _changed(page, key.columns), seen)
         for storage in checks.cleared:
-            if (table := await self.table(checks.tables[storage])) is not None:
-                for child, key in await self._references(table):
+            if (parent := await self.table(checks.tables[storage])) is not None:
+                for child, key in await self._references(parent):
                     await self.validate(child, key.name)
 
     # ── rounds ────────────────────────────────────────────────────────────────────────────────────────────────
 
     async def _changes(
-        self, table: Table, earlier: dict[str, Put | Delete | None]
-    ) -> tuple[list[Change], dict[str, str]]:
-        """Return the changes of a table in this round, and the right key for each row that has another."""
-        own, written = self._transaction.writes.of(table.storage), self._written.setdefault(table, {})
-        changes, moves, is_again = list[Change](), dict[str, str](), bool(written)
-        async for some in _pages(earlier, self._turn):
-            keys = [key for key in some if key in own]
-            puts: list[Any] = [None if type(write := own[key]) is Delete else write for key in keys]
-            if table.record.children and any(put and put.expires_at is not None for put in puts):
-                message = f'a row of table "{table.name}" cannot expire, because a foreign key references the table'
-                raise errors.error(errors.NOT_SUPPORTED, message, hint="write it without a time to live")
-            values = [put and put.value for put in puts]
-            olds = table.rows(await self._transaction.earlier_values(table.storage, keys, earlier))
-            page = list(zip(keys, values, olds, table.rows(values), strict=True))
-            changes += page
+        self, table: Table, earlier: Mapping[str, Put | Delete | None]
+    ) -> tuple[Changes, Mapping[str, str]]:
+        """Return the changes of this round that may concern children, and the right key for each row with another."""
+        transaction = self._transaction
+        written = self._written.get(table, {})
+        is_again = bool(written)
+        keeps_all = not all(map(_is_plain, table.uniques))
+        changes: Changes = {}
+        moves: MutableMapping[str, str] = {}
+        async for some in pages_of(earlier.items(), self._turn):
+            page = await self._compared(table, dict(some))
+            moved = _misplaced(table, page)
+            if not keeps_all:
+                page = {key: one for key, one in page.items() if one[0] != one[1] or key in moved}
+            if table.record.children:
+                changes.update({key: one for key, one in page.items() if one[0] is not None})
             if is_again:  # the last check compares a row with its state before the statement
-                page = [
-                    (key, value, written.pop(key)[2] if key in written else old, new) for key, value, old, new in page
-                ]
-            kept: dict[str, Any] = {change[0]: change for change in page if change[3] is not None}
-            written |= kept
-            if table.key is not None and (right := table.keys([change[3] for change in kept.values()])) != list(kept):
-                moves |= {key: new for key, new in zip(kept, right, strict=True) if key != new}
+                page = {key: (_first(written.get(key), old), new) for key, (old, new) in page.items()}
+            written.update(page)
+            moves.update(moved)
+            written = transaction.lightened(written)
+            changes = transaction.lightened(changes)
+            moves = transaction.lightened(moves)
+        self._written[table] = written
         return changes, moves
 
-    def _allow(self, table: Table, moves: dict[str, str], command: str, in_batches: bool) -> None:
+    async def _compared(self, table: Table, earlier: dict[str, Put | Delete | None]) -> dict[str, Change]:
+        own = self._transaction.writes.of(table.storage)
+        writes = list(filter(None, map(own.get, earlier)))
+        keys = [write.key for write in writes]
+        puts: list[Any] = [None if type(write) is Delete else write for write in writes]
+        if table.record.children and any(put and put.expires_at is not None for put in puts):
+            message = f'a row of table "{table.name}" cannot expire, because a foreign key references the table'
+            raise errors.error(errors.NOT_SUPPORTED, message, hint="write it without a time to live")
+        self._transaction.widen_guards()
+        olds = table.rows(await self._transaction.earlier_values(table.storage, keys, earlier))
+        news = table.rows([put and put.value for put in puts])
+        return dict(zip(keys, zip(olds, news, strict=True), strict=True))
+
+    def _allow(self, table: Table, moves: Mapping[str, str], command: str, in_batches: bool) -> None:
         """Raise an error unless the statement may change these primary keys."""
         if command not in _MOVING:
             raise violations.wrong_key(table.name, *next(iter(moves.items())))
@@ -191,44 +205,56 @@ class _Checker:
                 if not reach.may_write(key):
                     raise denied(table.name, key)
 
-    async def _move(self, table: Table, moves: dict[str, str]) -> None:
-        transaction, written, moved = self._transaction, self._written[table], list[Any]()
+    async def _move(self, table: Table, moves: Mapping[str, str]) -> None:
+        transaction, written = self._transaction, self._written[table]
+        own = transaction.writes.of(table.storage)
+        puts: Mapping[str, Any] = {key: own[key] for key in moves} if isinstance(own, dict) else own.copy()
+        moved: MutableMapping[str, Any] = {}
         assert table.key is not None
         for old, new in moves.items():  # remove all first, because rows may exchange their keys
             await self._turn()
-            write = transaction.writes.write(table.storage, old)
-            moved.append((new, write, transaction.move_from(table.name, old), written.pop(old)))
-        for new, put, effect, (old, value, before, row) in moved:
+            moved[old] = new, transaction.move_from(table.name, old), written[old]
+            written[old] = None, None
+            moved = transaction.lightened(moved)
+            written = transaction.lightened(written)
+        for old, (new, effect, (before, row)) in moved.items():
             await self._turn()
             if await transaction.get(table.name, new) is not None:
                 shown = values_of([row], table.key.columns)[0] if self._shows(table, old, new) else None
                 raise violations.duplicate(table.name, table.key.name, table.key.columns, shown)
-            transaction.move_to(table.name, new, value, put.expires_at, effect)
-            written[new] = new, value, before, row
+            transaction.move_to(table.name, new, puts[old].value, puts[old].expires_at, effect)
+            written[new] = before, row
+            written = transaction.lightened(written)
+        self._written[table] = written
 
-    async def _act(self, parent: Table, child: Table, key: Constraint, changes: list[Any], *, cascades: bool) -> None:
+    async def _act(self, parent: Table, child: Table, key: Constraint, changes: Changes, *, cascades: bool) -> None:
         """Carry out ON DELETE and ON UPDATE of one foreign key."""
         transaction, turn, columns = self._transaction, self._turn, key.parent_columns
-        due: list[tuple[str, str, Values | None]] = []
-        for name, _, old, new in changes:
+        due: MutableMapping[str, tuple[str, Values | None]] = {}
+        vanished: MutableMapping[str, tuple[Values, bool, str]] = {}
+        for name, (old, new) in changes.items():
             await turn()
-            before, after = values_of([old, new or {}], columns)
+            before, after = values_of([old or {}, new or {}], columns)
             if None in before or before == after:
                 continue
             if new is None and not await parent.lacking(transaction, columns, [before], turn):
                 continue  # the row has only got another key
             action = (key.on_delete if new is None else key.on_update) if cascades else NO_ACTION
             if action in (NO_ACTION, SET_DEFAULT):
-                self._vanished.append((child, key, before, self._shows(parent, name), action))
+                vanished[name] = before, self._shows(parent, name), action
+                vanished = transaction.lightened(vanished)
             if action != NO_ACTION:
                 found = await child.referring(transaction, key, before, turn)
                 if found and action == RESTRICT:
                     raise violations.referenced(child.name, key, before if self._shows(parent, name) else None)
-                due += [(one, action, None if new is None else after) for one in found]
+                due.update(dict.fromkeys(found, (action, None if new is None else after)))
+                due = transaction.lightened(due)
+                transaction.widen_guards()
+        self._vanished.append((child, key, vanished))
         self._checks.tables[child.storage] = child.name
         if due and transaction.statement_writes is not None:
             transaction.statement_writes.has_cascades = True
-        for name, action, values in due:  # all are found first, because parents may exchange their values
+        for name, (action, values) in due.items():  # all are found first, because parents may exchange their values
             await turn()
             if action == CASCADE and values is None:
                 transaction.delete(child.name, name)
@@ -271,34 +297,42 @@ class _Checker:
         checks.deferred.setdefault((table.name, constraint, table.record.fields), {}).setdefault(what, detail)
         return True
 
-    async def _unique(self, table: Table, index: Index, changes: Sequence[Any]) -> None:
-        known, columns = table.definitions[index.name], [path[0] for path in index.paths if len(path) == 1]
-        is_plain = len(columns) == len(index.paths)
-        if is_plain and not index.condition:
-            changes = _changed(changes, columns)
-        with self._transaction.looking():  # the commit checks unique indexes again
-            for key, value, _, row in changes:
-                holders = await table.holders(self._transaction, index, key, value, self._turn)
-                if len(holders) > 1 and not self._defers(table, table.constraints.get(index.name), (key, value.text)):
-                    is_shown = self._shows(table, *holders)
-                    values = values_of([row], columns)[0] if is_shown and is_plain else None
-                    error = violations.duplicate(table.name, index.name, columns, values)
-                    if is_shown and not is_plain:
-                        error.hint = f"a pair with {known.shown(value)} already exists"
-                    raise error
+    async def _new_values(self, table: Table, index: Index, written: Changes) -> AsyncIterator[list[tuple[str, Any]]]:
+        """Yield the keys and values of the rows that may have a new term in an index."""
+        own: Mapping[str, Any] = self._transaction.writes.of(table.storage)
+        async for page in pages_of(written.items(), self._turn):
+            keys: Iterable[str] = (key for key, (_, new) in page if new is not None)
+            if _is_plain(index):
+                keys = _changed(page, [path[0] for path in index.paths])
+            yield [(key, own[key].value) for key in keys]
 
-    async def _parents(self, table: Table, key: Constraint, changes: Sequence[Any], seen: set[Values]) -> None:
-        """Check that some rows have their parents. ``seen`` has the values that were checked already."""
-        changes = _changed(changes, key.columns)
-        found = values_of([change[3] for change in changes], key.columns)
+    async def _unique(self, table: Table, index: Index, pairs: AsyncIterator[list[tuple[str, Any]]]) -> None:
+        known, columns = table.definitions[index.name], [path[0] for path in index.paths if len(path) == 1]
+        has_columns = len(columns) == len(index.paths)
+        async for given, holders in self._transaction.duplicates(table.storage, known, pairs, self._turn):
+            key = given if given in holders else holders[0]
+            entry: Any = (await self._transaction.look_up(table.name, [key]))[0]
+            if not self._defers(table, table.constraints.get(index.name), (key, entry.value.text)):
+                is_shown = self._shows(table, *holders)
+                values = values_of(table.rows([entry.value]), columns)[0] if is_shown and has_columns else None
+                error = violations.duplicate(table.name, index.name, columns, values)
+                if is_shown and not has_columns:
+                    error.hint = f"a pair with {known.shown(entry.value)} already exists"
+                raise error
+
+    async def _parents(self, table: Table, key: Constraint, rows: dict[str, Row], seen: set[Values]) -> None:
+        """Check that some rows have their parents. ``seen`` has values that were checked already."""
+        found = values_of(list(rows.values()), key.columns)
         wanted = [values for values in dict.fromkeys(found) if values not in seen]
-        seen.update(wanted)
+        if len(seen) < _SEEN_MAX:
+            seen.update(wanted)
         for values in await self._orphans(key, wanted):
-            is_shown = self._shows(table, changes[found.index(values)][0])
+            is_shown = self._shows(table, list(rows)[found.index(values)])
             if not self._defers(table, key, values, (violations.no_parent, is_shown)):
                 raise violations.no_parent(table.name, key, values if is_shown else None)
 
     async def _orphans(self, key: Constraint, wanted: list[Values]) -> list[Values]:
+        self._transaction.widen_guards()
         whole = [values for values in wanted if None not in values]
         if whole and (parent := await self.table(key.parent)) is not None:
             whole = await parent.lacking(self._transaction, key.parent_columns, whole, self._turn)
@@ -308,11 +342,11 @@ class _Checker:
         self, table: Table, constraint: Constraint, failed: dict[Any, Any], *, may_defer: bool = True
     ) -> None:
         """Check values that may break a constraint, in the form that ``_defers`` gets them."""
-        async for page in _pages(failed, self._turn):
-            if not constraint.parent:
-                pairs = [(key, Json(text)) for key, text in page]
-                await self._unique(table, table.record.index_of(constraint), _as_new(table, pairs))
-                continue
+        if not constraint.parent:
+            pairs = ((key, Json(text)) for key, text in failed)
+            await self._unique(table, table.record.index_of(constraint), pages_of(pairs, self._turn))
+            return
+        async for page in pages_of(failed, self._turn):
             for values in await self._orphans(constraint, page):
                 is_used = await table.referring(self._transaction, constraint, values, self._turn)
                 if is_used and not (may_defer and self._defers(table, constraint, values, failed[values])):
@@ -321,16 +355,22 @@ class _Checker:
 
     async def validate(self, table: Table, name: str) -> None:
         constraint, seen = table.constraints.get(name), set[Values]()
+        if constraint is not None and constraint.kind == records.CHECK:
+            async for page in self._all_values(table):
+                for _, value in page:
+                    check_row(table.name, table.record.fields, constraint, value, self._rules.zone)
+        elif constraint is not None and constraint.parent:
+            async for page in self._all_values(table):
+                keys, values = zip(*page, strict=True)
+                await self._parents(table, constraint, dict(zip(keys, table.rows(values), strict=True)), seen)
+        else:
+            for index in [one for one in table.record.indexes if one.name == name]:
+                await self._unique(table, index, self._all_values(table))
+
+    async def _all_values(self, table: Table) -> AsyncIterator[list[tuple[str, Any]]]:
         async for whole in self._transaction.scan(table.name):
-            async for page in _pages(whole, self._turn):
-                changes = _as_new(table, [(key, entry.value) for key, entry in page])
-                if constraint is not None and constraint.kind == records.CHECK:
-                    for change in changes:
-                        check_row(table.name, table.record.fields, constraint, change[1], self._rules.zone)
-                elif constraint is not None and constraint.parent:
-                    await self._parents(table, constraint, changes, seen)
-                else:
-                    await self._unique(table, next(one for one in table.record.indexes if one.name == name), changes)
+            async for page in pages_of(whole, self._turn):
+                yield [(key, entry.value) for key, entry in page]
 
     async def validate_all(self, named: set[tuple[str, str]]) -> None:
         """Validate these constraints. If one was renamed or changed since, validate the foreign keys of all tables that
@@ -344,11 +384,28 @@ class _Checker:
             await self.validate(table, name)
 
 
-def _changed(changes: Sequence[Any], columns: Sequence[str]) -> list[Any]:
-    """Leave out the rows that had the same values in these columns before."""
-    return [one for one in changes if one[2] is None or any(one[2].get(name) != one[3].get(name) for name in columns)]
+def _is_plain(index: Index) -> bool:
+    """Return whether the terms of an index depend only on its columns."""
+    return not index.condition and all(len(path) == 1 for path in index.paths)
 
 
-def _as_new(table: Table, pairs: Sequence[tuple[str, Any]]) -> list[Change]:
-    rows = table.rows([value for _, value in pairs])
-    return [(key, value, None, row) for (key, value), row in zip(pairs, rows, strict=True)]
+def _first(earlier: Change | None, old: Row | None) -> Row | None:
+    return old if earlier is None or earlier[1] is None else earlier[0]
+
+
+def _misplaced(table: Table, changes: dict[str, Change]) -> dict[str, str]:
+    """Return the right key for each row that has another."""
+    if table.key is None:
+        return {}
+    rows = {key: new for key, (_, new) in changes.items() if new is not None}
+    right = table.keys(list(rows.values()))
+    return {} if right == list(rows) else {key: new for key, new in zip(rows, right, strict=True) if key != new}
+
+
+def _changed(changes: Iterable[tuple[str, Change]], columns: Sequence[str]) -> dict[str, Row]:
+    """Return the rows that exist, and that had other values in these columns before."""
+    return {
+        key: new
+        for key, (old, new) in changes
+        if new is not None and (old is None or [*map(old.get, columns)] != [*map(new.get, columns)])
+    }

@@ -1,0 +1,173 @@
+"""A dict whose older items are in a temporary file. A large transaction uses it for all that grows with its rows."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, ItemsView, Iterator, Mapping, MutableMapping, ValuesView
+from copy import copy
+from itertools import chain, repeat
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from kvql.values import Json
+from kvql_server.engines.base import Delete, Put
+from kvql_server.transaction.batches import Batch, Batches, Page, merged, runs_of
+
+if TYPE_CHECKING:
+    from kvql_server.system.temporary import TemporaryFile
+
+V = TypeVar("V")
+
+BATCH_KEYS = 4096
+_MISSING: Any = object()
+
+
+class SpilledDict(MutableMapping[str, V]):
+    """Iterates in the order of its keys. It differs from a dict in two ways: ``len`` counts a key once for each batch
+    that has it, and ``del`` only takes back an assignment since the last :meth:`flushed`."""
+
+    def __init__(self, stored: Batches, recent: dict[str, V]) -> None:
+        self.stored = stored
+        self.recent = recent
+        self.batches: dict[int, Batch] = {}
+        """The batches of this version by their numbers, the oldest first. Copies share the dict."""
+        self.stored_keys = 0
+        self.stored_bytes = 0
+
+    def copy(self) -> SpilledDict[V]:
+        twin = copy(self)
+        twin.recent = self.recent.copy()
+        return twin
+
+    def flushed(self) -> SpilledDict[V]:
+        """Return a copy that has all items in the file."""
+        twin = copy(self)
+        twin.recent = {}
+        twin.batches = dict(self.batches)
+        keys = sorted(self.recent)
+        for at in range(0, len(keys), BATCH_KEYS):
+            some = keys[at : at + BATCH_KEYS]
+            batch = self.stored.add(some, list(map(self.recent.__getitem__, some)))
+            twin.batches[batch.number] = batch
+            twin.stored_keys += len(some)
+            twin.stored_bytes += batch.offsets[-1] - batch.offsets[0]
+        return twin
+
+    def get(self, key: str, default: Any = None) -> Any:
+        if key in self.recent:
+            return self.recent[key]
+        for number in self.stored.holding(key) if key <= self.stored.highest else ():
+            if number in self.batches and key in (block := self.stored.block_for(self.batches[number], key)):
+                return block[key]
+        return default
+
+    def probably_has(self, key: str) -> bool:
+        """Do the same as ``in`` without reading the file. A missing key with the hash of another is reported too."""
+        return key in self.recent or any(map(self.batches.__contains__, self.stored.holding(key)))
+
+    def is_replaced(self, key: str, number: int) -> bool:
+        """Return whether a key was assigned again after the batch with this number."""
+        later = [self.batches[one] for one in self.stored.holding(key) if one > number and one in self.batches]
+        return key in self.recent or any(key in self.stored.block_for(batch, key) for batch in later)
+
+    def lacks(self, keys: Collection[str]) -> bool:
+        if min(keys, default="") > self.stored.highest:
+            return self.recent.keys().isdisjoint(keys)
+        return not any(map(self.__contains__, keys))
+
+    def pages(self, start: str = "", end: str | None = None, reverse: bool = False) -> Iterator[Page]:
+        """Return the items with keys in [start, end), as they are now."""
+        sources = [self.stored.pages(run, start, end, reverse) for run in runs_of(self.batches.values())]
+        keys = sorted([key for key in self.recent if key >= start and (end is None or key < end)], reverse=reverse)
+        size = max(1, self.stored_keys // max(1, sum(len(batch.firsts) for batch in self.batches.values())))
+        pieces = [keys[at : at + size] for at in range(0, len(keys), size)]
+        recent = iter([(some, list(map(self.recent.__getitem__, some))) for some in pieces])
+        if len(sources) == 1 and (not keys or (not reverse and keys[0] > self.stored.highest)):
+            return chain(sources[0], recent)
+        return merged([*sources, recent], size, reverse)
+
+    def __getitem__(self, key: str) -> V:
+        value: V = self.get(key, _MISSING)
+        if value is _MISSING:
+            raise KeyError(key)
+        return value
+
+    def __contains__(self, key: Any) -> bool:
+        return self.get(key, _MISSING) is not _MISSING
+
+    def __setitem__(self, key: str, value: V) -> None:
+        self.recent[key] = value
+
+    def __delitem__(self, key: str) -> None:
+        del self.recent[key]
+
+    def setdefault(self, key: str, default: Any = None) -> Any:
+        value = self.get(key, _MISSING)
+        if value is _MISSING:
+            value = self.recent[key] = default
+        return value
+
+    def update(self, items: Any = (), /, **named: V) -> None:
+        self.recent.update(items, **named)
+
+    def __len__(self) -> int:
+        return self.stored_keys + len(self.recent)
+
+    def __iter__(self) -> Iterator[str]:
+        return chain.from_iterable(keys for keys, _ in self.pages())
+
+    def items(self) -> ItemsView[str, V]:
+        return _Items(self)
+
+    def values(self) -> ValuesView[V]:
+        return _Values(self)
+
+    def __eq__(self, other: object) -> bool:
+        """Return whether one is a copy of the other, and neither has changed since."""
+        return isinstance(other, SpilledDict) and self.batches is other.batches and self.recent == other.recent
+
+
+class _Items(ItemsView[str, V]):
+    _mapping: SpilledDict[V]
+
+    def __iter__(self) -> Iterator[tuple[str, V]]:
+        return chain.from_iterable(zip(*page, strict=True) for page in self._mapping.pages())
+
+
+class _Values(ValuesView[V]):
+    _mapping: SpilledDict[V]
+
+    def __iter__(self) -> Iterator[V]:
+        return chain.from_iterable(values for _, values in self._mapping.pages())
+
+
+class _WriteBatches(Batches):
+    """The writes to one namespace. They are stored as columns, because ``pickle`` is slow for objects."""
+
+    def __init__(self, file: TemporaryFile, namespace: str) -> None:
+        super().__init__(file)
+        self._namespace = namespace
+
+    def pack(self, values: list[Any]) -> Any:
+        puts = [write for write in values if type(write) is not Delete]
+        contents = [put.value for put in puts]
+        is_json = set(map(type, contents)) == {Json}
+        if is_json:
+            contents = [content.text for content in contents]
+        return list(map(type, values)), is_json, contents, [put.expires_at for put in puts]
+
+    def unpack(self, keys: list[str], packed: Any) -> list[Any]:
+        kinds, is_json, contents, ends = packed
+        values = map(Json, contents) if is_json else contents
+        if kinds.count(Put) == len(keys):
+            return list(map(Put, repeat(self._namespace), keys, values, ends))
+        puts = zip(values, ends, strict=True)
+        return [
+            Delete(self._namespace, key) if kind is Delete else kind(self._namespace, key, *next(puts))
+            for key, kind in zip(keys, kinds, strict=True)
+        ]
+
+
+def spill(items: Mapping[str, V], file: TemporaryFile, namespace: str | None = None) -> SpilledDict[V]:
+    """Return a copy that has all items in the file. Pass a ``namespace`` if the values are writes to it."""
+    if not isinstance(items, SpilledDict):
+        items = SpilledDict(Batches(file) if namespace is None else _WriteBatches(file, namespace), dict(items))
+    return items.flushed()
