@@ -89,7 +89,8 @@ class Connection(AsyncConnection):
         single = None if submit is None else self._client.single_key(statement, parameters)
         if submit is not None and single is not None:
             try:
-                return await submit(single, self.namespace, 0 if timeout is None else deadline_ms(timeout))
+                result = await submit(single, self.namespace, 0 if timeout is None else deadline_ms(timeout))
+                return self._shared.last_commit.note(result)
             except Error as e:
                 raise located(e, statement if isinstance(statement, str) else None) from None
         parsed, source = self._client.read(statement)

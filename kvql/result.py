@@ -70,7 +70,8 @@ class Result(Struct):
     ``columns`` is None for a statement that returns no rows. ``rows`` are tuples of values, and may be an iterator that
     can be read only once. ``row_count`` is the number of changed pairs or of returned rows, or -1 if it is unknown.
     ``revision`` is the number of the newest commit that the statement made or read. ``namespace`` is set by USE.
-    ``changes`` counts the changed pairs in each table, cascades included.
+    ``changes`` counts the changed pairs in each table, cascades included. ``committed`` is the revision of the last
+    commit that the statement made, or 0.
 
     For several statements in one message, ``completed`` and ``failed`` count them, and ``errors`` contains their
     errors. ``revisions`` are the numbers of the commits that they made, in order, if these are known.
@@ -87,3 +88,4 @@ class Result(Struct):
     errors: list[Error] = []
     revisions: Sequence[int] = ()
     changes: Changes = ()
+    committed: int = 0

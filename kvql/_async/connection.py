@@ -99,6 +99,12 @@ class AsyncConnection:
         """The state of the transaction: ``none``, ``open`` or ``failed``. A failed one accepts only a rollback."""
         return self._client.transaction_state
 
+    @property
+    def last_revision(self) -> int | None:
+        """The revision of the last commit that this connection has made, for ``RESTORE REVISION``. It is None before
+        the first one. A statement or transaction that writes nothing leaves it unchanged."""
+        return self._client.last_revision or None
+
     # ── statements ────────────────────────────────────────────────────────────────────────────────────────────────
 
     def cursor(self) -> AsyncCursor:
@@ -405,6 +411,7 @@ _NOT_MANY: Final = (
     ast.Count,
     ast.ShowKeys,
     ast.ShowData,
+    ast.ShowHistory,
     ast.ShowNamespaces,
     ast.Select,
     ast.Watch,

@@ -38,6 +38,7 @@ Session: TypeAlias = (
     | UseRules
     | Skipped
     | Watch
+    | ShowHistory
     | Export
 )
 Management: TypeAlias = (

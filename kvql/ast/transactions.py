@@ -76,6 +76,15 @@ class Restore(Node):
 
 
 @node
+class ShowHistory(Node):
+    """The statement SHOW HISTORY. Without a namespace, it lists the commits of all."""
+
+    namespace: Name | None = None
+    where: Expression | None = None
+    limit: Operand | None = None
+
+
+@node
 class RestoreRevision(Node):
     """The statement RESTORE REVISION, which undoes the commit ``first``, or those from ``first`` to ``last``.
     ``on_conflict`` is ``NOTHING``, ``UPDATE`` or None."""

@@ -97,6 +97,11 @@ class BaseClient:
         return self._lane.transaction
 
     @property
+    def last_revision(self) -> int:
+        """The revision of the newest commit that this connection has made, or 0."""
+        return self._lane.last_commit.revision
+
+    @property
     def server_version(self) -> str:
         return self._transport.server_version
 
@@ -192,7 +197,10 @@ class BaseClient:
         if (values := template.values(parameters)) is None:
             return None
         try:
-            return self._repeat(lane.number, lane.namespace, template, values, self._shield)
+            result = self._repeat(lane.number, lane.namespace, template, values, self._shield)
+            if result is not None and result.committed:
+                lane.last_commit.revision = result.committed
+            return result
         except BaseException as e:
             if lane.transaction == "open":  # a signal handler may have interrupted a write
                 lane.transaction, lane.unsent = "failed", True

@@ -14,6 +14,20 @@ from kvql.v1 import kvql_pb2 as pb
 TransactionState = Literal["none", "open", "failed"]
 
 
+class LastCommit:
+    """The revision of the newest commit of a connection, or 0. All its lanes share this object."""
+
+    __slots__ = ("revision",)
+
+    def __init__(self) -> None:
+        self.revision = 0
+
+    def note(self, result: Result) -> Result:
+        if result.committed > self.revision:
+            self.revision = result.committed
+        return result
+
+
 class Lane:
     """The client's copy of the state of a lane: its namespace and its transaction.
 
@@ -28,6 +42,7 @@ class Lane:
     __slots__ = (
         "dialect",
         "exports",
+        "last_commit",
         "lost",
         "namespace",
         "number",
@@ -37,7 +52,8 @@ class Lane:
         "unsent",
     )
 
-    def __init__(self, number: int, namespace: str = "") -> None:
+    def __init__(self, number: int, namespace: str = "", last_commit: LastCommit | None = None) -> None:
+        self.last_commit = last_commit or LastCommit()
         self.number = number
         self.namespace = namespace
         self.transaction: TransactionState = "none"
@@ -94,6 +110,8 @@ class Lane:
 
     def done(self, statement: ast.Statement, result: Result) -> None:
         """Update the client's copy of the namespace and the transaction state after a statement has succeeded."""
+        if result.committed:
+            self.last_commit.note(result)
         kind = type(statement)
         if kind in _PASSIVE:
             return

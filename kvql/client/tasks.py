@@ -10,7 +10,7 @@ from typing import Any, Final, cast
 from kvql import ast
 from kvql.client.base import BaseClient
 from kvql.client.events import AsyncEvents
-from kvql.client.lane import Lane
+from kvql.client.lane import Lane, LastCommit
 from kvql.client.messages import Tally
 from kvql.client.pipeline import Pipeline
 from kvql.client.rows import AsyncRows, whole_if_small
@@ -38,6 +38,7 @@ class Shared:
         self.declared_types = declared_types
         self.transport = transport
         self.texts = Texts()
+        self.last_commit = LastCommit()
         self.slots = asyncio.Semaphore(STATEMENTS_MAX)
         self._free: list[int] = []
         self._next = 0
@@ -70,7 +71,7 @@ class AsyncClient(BaseClient):
     """A client that uses one lane (requests that run in order) of a connection that several tasks share."""
 
     def __init__(self, shared: Shared, namespace: str) -> None:
-        super().__init__(shared.transport, Lane(shared.take_lane(), namespace), shared.texts)
+        super().__init__(shared.transport, Lane(shared.take_lane(), namespace, shared.last_commit), shared.texts)
         self._shared = shared
         self._has_lane, self.files = True, shared.files
         self.declared_types = shared.declared_types

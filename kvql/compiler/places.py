@@ -171,7 +171,7 @@ def _parts(statement: ast.Statement) -> Iterator[ast.Expression | ast.Select | a
             yield _moment(statement.as_of)
         case ast.Assert(condition=value) | ast.Let(value=value):
             yield value
-        case ast.Watch(where=where) | ast.CreateIndex(where=where):
+        case ast.Watch(where=where) | ast.ShowHistory(where=where) | ast.CreateIndex(where=where):
             yield from filter(None, [where])
         case ast.Insert():
             statement = with_query(statement)

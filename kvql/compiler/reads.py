@@ -175,6 +175,17 @@ def _is_clock(step: pb.Step, expression: pb.Expression) -> bool:
     return step.arity == 1 and expression.names[step.argument].lower() in CLOCKS
 
 
+def history(statement: ast.ShowHistory, bound: Parameters) -> pb.Request:
+    out = pb.ShowHistoryCommand()
+    if statement.namespace is not None:
+        out.namespace = name_of(statement.namespace)
+    if statement.where is not None:
+        compile_expression(statement.where, bound, out.where)
+    if statement.limit is not None:
+        out.limit = number_of(statement.limit, bound, "LIMIT")
+    return pb.Request(show_history=out, language=3)
+
+
 def watch(statement: ast.Watch, bound: Parameters) -> pb.Request:
     out = pb.WatchCommand(initial=statement.with_initial)
     if statement.namespace is not None:

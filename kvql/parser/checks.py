@@ -65,6 +65,7 @@ _INSTEAD: Final[dict[type, str]] = {
 _PLACES: Final[dict[type, str]] = {
     ast.UpdateKey: "UPDATE k v",
     ast.AsOf: "AS OF",
+    ast.ShowHistory: "SHOW HISTORY",
     ast.CreateIndex: "the condition of an index",
     ast.Option: "a setting",
     ast.FieldDef: "DEFAULT",

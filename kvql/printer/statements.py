@@ -225,6 +225,13 @@ def _session(node: ast.Session | ast.Import) -> str:
             return f"LET {name(made.text)} {'DEFAULT' if is_default else '='} {expression(value)}"
         case ast.SourceFile(path=path):
             return f"SOURCE {operand(path)}"
+        case ast.ShowHistory():
+            return (
+                "SHOW HISTORY"
+                + _clause("OF", node.namespace)
+                + _clause("WHERE", node.where)
+                + _clause("LIMIT", node.limit)
+            )
         case ast.Watch(namespace=target, where=where, from_revision=revision):
             text = "WATCH" + ("" if target is None else f" {namespace(target)}") + _clause("WHERE", where)
             return text + (" WITH INITIAL" if node.with_initial else "") + _clause("FROM REVISION", revision)

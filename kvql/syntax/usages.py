@@ -72,6 +72,8 @@ def _read(node: Node, in_use: str) -> Iterator[str]:
         yield in_use
     elif isinstance(node, _READ_NAMED) or (isinstance(node, ast.Export) and node.query is None):
         yield _named(node.namespace, in_use)
+    elif isinstance(node, ast.ShowHistory) and node.namespace is not None:
+        yield node.namespace.text
     elif isinstance(node, ast.Constraint) and node.parent is not None:
         yield node.parent.text
     elif isinstance(node, ast.FieldDef) and node.like is not None:

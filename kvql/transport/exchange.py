@@ -223,6 +223,7 @@ def finish(result: Result, done: pb.Done) -> None:
     """Add to a result what the server only knows at its end, such as the number of rows and the notices."""
     result.row_count = done.row_count
     result.revision = done.revision
+    result.committed = done.committed
     result.namespace = done.namespace or None
     result.completed, result.failed = done.completed, done.failed
     if done.changes:

@@ -93,7 +93,7 @@ class SharedCommand(Outgoing):
             return (Result(_KEY_VALUE, [row], 1, revision=done.revision) for row in self._rows)
         revisions = done.revisions or repeat(done.revision, len(self._statements) - len(done.errors))
         changes = _share(decode_changes(done), len(self._statements) - len(done.errors))
-        return (Result(row_count=1, revision=revision, completed=1, changes=changes) for revision in revisions)
+        return (Result(row_count=1, revision=one, completed=1, changes=changes, committed=one) for one in revisions)
 
     def fail(self, error: Error) -> None:
         """Fail all statements with ``error``."""

@@ -27,6 +27,7 @@ EXAMPLES: Final = {
     "Expire": "EXPIRE b1 1h",
     "Persist": "PERSIST b1",
     "Count": "COUNT",
+    "ShowHistory": "SHOW HISTORY OF shop",
     "ShowKeys": "SHOW KEYS",
     "ShowData": "SHOW DATA",
     "ShowNamespaces": "SHOW NAMESPACES",

@@ -64,6 +64,7 @@ async def carry_out(executor: Executor, call: Call, statement: Statement, comman
 async def _commits(
     executor: Executor, call: Call, statement: Statement, batches: Batches, key: Key | None, index: int
 ) -> Result:
+    committed = 0
     while True:
         call.work.renew(call.settings.statement_timeout_s)
         step = None if key is None else BatchStep(key, index, batches)
@@ -74,6 +75,7 @@ async def _commits(
                 continue
             raise
         batches.committed(result)
+        result.committed = committed = result.committed or committed  # the last batch may be empty
         if batches.ended:
             return result
         index += 1

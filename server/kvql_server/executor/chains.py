@@ -18,6 +18,7 @@ from kvql_server.engines import base
 from kvql_server.engines.base import Absent, Delete, Entry, Put, Unchanged
 from kvql_server.model.key_ranges import denied
 from kvql_server.request.context import Call
+from kvql_server.sql.history import texts
 from kvql_server.statements.write import committing, runs
 from kvql_server.statements.write.runs import DEFAULT_TTL
 from kvql_server.transaction import Transaction
@@ -81,11 +82,12 @@ class Chain:
         self._writes += [Delete(self._storage, key) for key in found]
         return len(found)
 
-    def end_command(self) -> None:
+    def end_command(self, name: str) -> None:
         """Make the writes of the running command one commit, and show them to the following commands."""
         if writes := self._writes:
             self._writes = []
-            self._commits.append(base.Transaction((), writes, self._transaction.user))
+            line = texts.plain(self._name, name)
+            self._commits.append(base.Transaction((), writes, self._transaction.user, statements=line))
             for write in writes:
                 self._entries[write.key] = write if type(write) is Put else None
 

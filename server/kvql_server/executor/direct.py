@@ -75,15 +75,15 @@ class Newest:
             io.epoch = object()
 
 
-def commit(engine: base.Engine, io: Reader, result: Result) -> bool:
+def commit(engine: base.Engine, io: Reader, statement: Statement, result: Result) -> bool:
     """Commit the writes that a function has just made, and put the revision into its result. Return False, and commit
     nothing, if a unique index forbids a write."""
-    transaction = base.Transaction((), io.writes, io.user, "", b"", io.direct.time)
+    transaction = base.Transaction((), io.writes, io.user, "", b"", io.direct.time, statement.line)
     io.writes = ()
     (outcome,) = step(engine.commit_many((transaction,)))
     if type(outcome) is not int:
         return False
-    result.revision = outcome
+    result.revision = result.committed = outcome
     return True
 
 
@@ -202,7 +202,7 @@ class InProcess(Newest):
         work.check()
         if io.writes:
             try:
-                if not commit(self._executor.engine, io, result):
+                if not commit(self._executor.engine, io, statement, result):
                     return None
             except base.StoreFull:
                 return None
@@ -233,6 +233,8 @@ class InProcess(Newest):
         if reads is None:
             return result
         if result is not None and self._apply(transaction, io, template, statement, result, shield or NO_SHIELD):
+            if transaction.writes.statements is not statement.line:
+                transaction.writes.record(statement.line)
             self._lane.taken |= io.taken
             return result
         transaction.forget_reads(reads)

@@ -22,6 +22,7 @@ from kvql_server.catalog.records import Catalog
 from kvql_server.engines import base, peers
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict
 from kvql_server.engines.management import ManagedEngine, file_reading
+from kvql_server.executor import recording
 from kvql_server.executor.counting import changes_of
 from kvql_server.executor.meter import Meter
 from kvql_server.executor.space import Space
@@ -62,6 +63,7 @@ STATEMENTS: Final[dict[str | None, tuple[str, str]]] = {
     "writing_select": ("read.select", "select"),
     "restore": ("write.restore", "restore"),
     "restore_revision": ("undoing.statement", "restore_revision"),
+    "show_history": ("timeline.statement", "show"),
     "assertion": ("read.assertions", "check"),
     "watch": ("read.watch", "watch"),
     "use": ("admin.namespaces", "use"),
@@ -102,7 +104,8 @@ def _plain(command: str | None) -> Statement:
 
 
 def function_of(command: str | None) -> Statement:
-    return partial(_with_effects, _plain(command), command or "") if command in _COMPUTING else _plain(command)
+    function = partial(_with_effects, _plain(command), command or "") if command in _COMPUTING else _plain(command)
+    return partial(recording.run, function) if COMMANDS[command or ""].writes else function
 
 
 def _with_effects(statement: Statement, command: str, transaction: Transaction, call: Call, **more: Any) -> Any:
@@ -496,6 +499,7 @@ class Executor:
                 if transaction.statement_writes:  # with BATCHES, the result has the changes of the earlier commits
                     result.changes = summed(result.changes, await changes_of(transaction, call))
                 transaction.statement_writes = None
+                has_writes = bool(transaction.writes or transaction.bulk)
                 if key is not None:
                     key.remember(transaction, result)
                 call.work.check()
@@ -517,6 +521,8 @@ class Executor:
 
                     await dropped.finish_purge(call)
                 result.revision = outcome
+                if has_writes:
+                    result.committed = outcome
                 return result
             tried += 1
             self.sessions.figures.conflicts += 1

@@ -132,7 +132,9 @@ class _Group:
     def _committed(self, shift: int) -> list[Result | Error]:
         newest = 0
         for result in self._results:
-            revision, *revisions = final((result.revision, *result.revisions), shift)
+            revision, result.committed, *revisions = final(
+                (result.revision, result.committed, *result.revisions), shift
+            )
             result.revision = newest = max(newest, revision)  # a write that changes nothing has seen those before it
             result.revisions = tuple(revisions)
         return [*self._results]

@@ -101,6 +101,7 @@ async def _call(
             return result
         call.work.check_reply(list(result.rows))
         if io.apply(result, _NO_SHIELD, last.unchecked(io), is_table=last.is_table):
+            transaction.writes.record(statement.line)
             call.lane.taken |= io.taken
             return result
     transaction.forget_reads(reads)

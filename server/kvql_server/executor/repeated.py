@@ -93,7 +93,7 @@ class Repeated:
         if reads_files or statement.last.table or any(reach is not None for _, _, reach in statement.last.opened):
             self._is_plain_update = False
             return None
-        if not commit(executor.engine, io, result):
+        if not commit(executor.engine, io, statement, result):
             return None
         executor.meter.repeated("update_rows", begun_s)
         return result

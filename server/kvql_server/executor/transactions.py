@@ -117,6 +117,7 @@ async def _commit(call: Call) -> Result:
     # remove expired pairs in small steps now; otherwise, the commit would remove all of them at once
     if transaction.reads_ranges:
         await time_slices.expiry(call)
+    has_writes = bool(transaction.writes)
     catalog = list(transaction.writes.of(SYSTEM_NAMESPACE).values())
     try:
         if transaction.has_checks and (transaction.checks.deferred or transaction.checks.unvalidated):
@@ -150,7 +151,7 @@ async def _commit(call: Call) -> Result:
         from kvql_server.statements.admin import dropped
 
         await dropped.finish_purge(call)
-    return Result(revision=outcome)
+    return Result(revision=outcome, committed=outcome if has_writes else 0)
 
 
 def _is_of(guard: Guard, key: Key) -> bool:

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from itertools import islice
+from typing import Final
 
 from kvql.changes import of_table, summed
 from kvql.errors import Error
 from kvql.result import Result
+from kvql_server.executor import recording
 from kvql_server.request import idempotency
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.idempotency import Key, Overtaken, Progress, Remembered, Step, progress
@@ -17,13 +20,14 @@ from kvql_server.transaction import Transaction
 
 Autocommit = Callable[[Call, Statement, Remembered | None], Awaitable[Result]]
 """A function that carries out a statement in a transaction of its own, and commits it."""
+_WRITE: Final = partial(recording.run, writes.write)
 
 
 async def write(call: Call, autocommit: Autocommit, statement_of: Callable[[str], Statement]) -> Result:
     request = call.request
     key = Key.of(call) if request.idempotency_key or request.repeat_key else None
     if not runs.is_run(request.write):
-        statement = statement_of("write") if request.write.values.expressions else writes.write
+        statement = statement_of("write") if request.write.values.expressions else _WRITE
         result = await autocommit(call, statement, key)
         result.revisions = (result.revision,) if request.write.tell_revisions else ()
         return result
@@ -82,7 +86,8 @@ async def _one_of_run(
         await call.work.turn()
         step = None if key is None else Step(key, index, total)
         # each attempt needs a run of its own, which gets the options of the namespace
-        result = await autocommit(call, lambda tx, _: writes.carry_out(tx, call, run.only(*bounds)), step)
+        statement = partial(recording.run, lambda tx, _: writes.carry_out(tx, call, run.only(*bounds)))
+        result = await autocommit(call, statement, step)
     except Error as e:
         e.statement = index
         if run.stop or run.count == 1:
@@ -95,6 +100,7 @@ async def _one_of_run(
     total.completed += 1
     total.changes = summed(total.changes, result.changes)
     total.revision = result.revision
+    total.committed = result.committed
     return result.revision
 
 

@@ -218,7 +218,7 @@ class Key:
     def _reply(self, result: Result) -> bytes:
         """Encode the rows, notices and errors of a result. If the rows are too large, only the names of their columns
         are kept."""
-        if result.columns is None and not (result.notices or result.failed or result.revisions):
+        if result.columns is None and not (result.notices or result.failed or result.revisions or result.committed):
             return b""
         reply = pb.Response()
         if result.columns is not None:
@@ -228,6 +228,7 @@ class Key:
             if rows.ByteSize() <= self._bytes_max:
                 reply.rows.CopyFrom(rows)
         encode_notices(result.notices, reply.done.notices)
+        reply.done.committed = result.committed
         reply.done.failed = result.failed
         reply.done.revisions.extend(result.revisions)
         for error in result.errors:
@@ -333,6 +334,8 @@ def fence(key: Key, transaction: Transaction) -> None:
 def _result(state: _State, revision: int) -> Result:
     _, _, _, row_count, completed, reply = state
     result = Result(row_count=row_count, completed=completed, revision=revision)
+    if row_count:
+        result.committed = revision
     if not reply:
         return result
     response = pb.Response.FromString(reply)
@@ -350,6 +353,8 @@ def _result(state: _State, revision: int) -> Result:
     result.failed = response.done.failed
     result.changes = decode_changes(response.done)
     result.revisions = final(response.done.revisions, revision - 1 - max(response.done.revisions, default=0))
+    if earlier := response.done.committed:  # a run stores its result in a commit of its own
+        result.committed = min(earlier, revision - 1)
     result.errors = [decode_error(e) for e in response.done.errors]
     return result
 

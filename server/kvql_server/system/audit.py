@@ -2,8 +2,8 @@
 client cannot add false lines to the log.
 
 Security events, such as logins and denied requests, go to the logger ``kvql.audit``. They have the fields actor, peer
-(the client's address), what, result, detail and transaction. They never contain values of pairs, passwords or tokens.
-Long fields are shortened, because clients choose some of them.
+(the client's address), what, result, detail, transaction and revision. They never contain values of pairs, passwords or
+tokens. Long fields are shortened, because clients choose some of them.
 """
 
 from __future__ import annotations
@@ -29,15 +29,19 @@ def event(
     what: str = "",
     detail: str = "",
     transaction: str = "",
+    revision: int = 0,
 ) -> None:
     """Log a security event: the user ``actor``, whose client has the address ``peer``, did ``action`` to the object
     ``what``. ``result`` is ``ok``, ``denied``, ``throttled`` or ``failed …``. ``detail`` says how, and ``transaction``
-    is the id of the transaction whose COMMIT decides whether the change takes effect."""
+    is the id of the transaction whose COMMIT decides whether the change takes effect. ``revision`` is the commit."""
     fields = {
         "actor": actor, "peer": peer, "what": what, "result": result, "detail": detail, "transaction": transaction,
     }  # fmt: skip
     level = logging.INFO if result == "ok" else logging.WARNING
-    _AUDIT.log(level, action, extra={"fields": {name: _short(value) for name, value in fields.items() if value}})
+    shown: dict[str, str | int] = {name: _short(value) for name, value in fields.items() if value}
+    if revision:
+        shown["revision"] = revision
+    _AUDIT.log(level, action, extra={"fields": shown})
 
 
 class _Lines(logging.Formatter):

@@ -803,6 +803,7 @@ class Transaction(IndexUse):
             self.writes.comment,
             self.idempotency_key,
             self.time if at_once else 0,
+            self.writes.statements,
         )
         self.close()  # close the snapshot before the commit: while it is open, the engine must keep all replaced values
         return (await self._engine.commit_many([transaction]))[0]
@@ -819,7 +820,9 @@ class Transaction(IndexUse):
         for page in self._guards():
             guards += page
             await work.turn()
-        transaction = base.Transaction(guards, (), self.user, self.writes.comment, self.idempotency_key)
+        transaction = base.Transaction(
+            guards, (), self.user, self.writes.comment, self.idempotency_key, 0, self.writes.statements
+        )
         self.close()
 
         async def pages() -> AsyncIterator[list[base.Write]]:

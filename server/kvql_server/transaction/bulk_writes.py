@@ -30,7 +30,7 @@ class BulkWrites:
         storage, writes = transaction.storage(namespace), transaction.writes
         if transaction.reach(namespace) is not None or writes.cleared or writes.of(storage):
             return None
-        about = base.Transaction((), (), transaction.user, writes.comment, b"", transaction.time)
+        about = base.Transaction((), (), transaction.user, writes.comment, b"", transaction.time, writes.statements)
         commit = cast(BulkEngine, engine).begin_bulk(about, transaction.revision, storage, temporary)
         transaction.bulk = None if commit is None else cls(commit, storage)
         return transaction.bulk

@@ -20,6 +20,7 @@ from kvql import errors
 from kvql.values import encoded_size
 from kvql_server.engines import garbage
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Clear, Delete, Put, Write
+from kvql_server.model import statement_lines
 from kvql_server.system.accounts import Held
 
 if TYPE_CHECKING:
@@ -71,12 +72,13 @@ def _plain(writes: Iterable[Put | Delete]) -> list[Write]:
 
 class Mark(NamedTuple):
     """A moment in a transaction, to which later writes can be undone. It consists of a position in the log of replaced
-    writes, and of the counts and the comment at that moment."""
+    writes, and of the counts, the comment and the statements at that moment."""
 
     position: int
     write_count: int
     write_bytes: int
     comment: str
+    statements: str
     modes: dict[str, bool]
 
 
@@ -147,13 +149,14 @@ class WriteSet:
     __slots__ = (
         "_count", "_followed", "_log", "_marks", "_moved", "_removed_bytes", "_savepoints", "_taken", "bytes",
         "bytes_max", "cleared", "comment", "file", "held", "is_full", "limits_spilled", "modes", "new_file",
-        "savepoints_max", "seen", "writes", "writes_max",
+        "savepoints_max", "seen", "statements", "writes", "writes_max",
     )  # fmt: skip
 
     def __init__(self) -> None:
         self.writes: dict[str, Own] = {}
         self.cleared: set[str] = set()
         self.comment = ""
+        self.statements = ""
         self.modes: dict[str, bool] = {}
         """Whether SET CONSTRAINTS has deferred a constraint; the empty name stands for all. Marks share the dict."""
         self._count = 0
@@ -191,6 +194,10 @@ class WriteSet:
     def write(self, namespace: str, key: str) -> Put | Delete | None:
         """Return the last write to a key, or None."""
         return self.writes.get(namespace, {}).get(key)
+
+    def record(self, line: str) -> None:
+        """Add a statement to those that the history shows for the commit."""
+        self.statements = statement_lines.added(self.statements, line)
 
     def follow(self, namespace: str) -> list[str]:
         """Return a list of the written keys in memory, to which a key is appended whenever its write is replaced or
@@ -382,7 +389,7 @@ class WriteSet:
     def mark(self) -> Mark:
         """Return a mark of this moment in the transaction. Later writes can be undone back to it. Call ``forget`` when
         the mark is no longer needed."""
-        self._marks.append(Mark(len(self._log), self._count, self.bytes, self.comment, self.modes))
+        self._marks.append(Mark(len(self._log), self._count, self.bytes, self.comment, self.statements, self.modes))
         return self._marks[-1]
 
     def back_to(self, mark: Mark) -> Iterator[None]:
@@ -392,7 +399,7 @@ class WriteSet:
             for _ in range(min(PAGE_WRITES, len(self._log) - mark.position)):
                 self._undo(self._log.pop())
             yield
-        _, self._count, self.bytes, self.comment, self.modes = mark
+        _, self._count, self.bytes, self.comment, self.statements, self.modes = mark
 
     def _undo(self, last: _Replaced | _Added | _Swept | _Spilled) -> None:
         if isinstance(last, _Spilled):

@@ -80,6 +80,8 @@ def harmless(statement: ast.Statement, nodes: list[Node]) -> ast.Statement | Non
             return ast.DryRun(statement)
         case ast.Watch() | ast.Restore():
             return ast.Explain(_filter(statement.namespace, statement.where))
+        case ast.ShowHistory():
+            return statement
         case ast.Count() | ast.ShowKeys() | ast.ShowData() | ast.Describe() | ast.ShowCreate() | ast.Assert():
             return statement
     return None

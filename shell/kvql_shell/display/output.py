@@ -23,7 +23,7 @@ from kvql_shell.render.messages import changes, footer, message
 if TYPE_CHECKING:
     from kvql_shell.display.results import Results
 
-_QUERIES: Final = (ast.Select, ast.ShowKeys, ast.ShowData)
+_QUERIES: Final = (ast.Select, ast.ShowKeys, ast.ShowData, ast.ShowHistory)
 """Statements that change nothing and can have a very long result."""
 
 

@@ -341,12 +341,12 @@ class Session(OpenSession):
                     async for number, one, last in statements:
                         asked = one.request
                         result = await text.carry_out(self._executor, one, state.lane, self.principal, work)
-                        self._service.note(self.principal.name, self.peer, asked, None, state.lane)
+                        self._service.note(self.principal.name, self.peer, asked, result, state.lane)
                         await self._answer(state, request, work, result, number, last)
                         number += 1  # an error before the next statement belongs to that one
             else:
                 result = outcome or await self._executor.execute(request, state.lane, self.principal, work)
-                self._service.note(self.principal.name, self.peer, request, None, state.lane)
+                self._service.note(self.principal.name, self.peer, request, result, state.lane)
                 await self._answer(state, request, work, result, 0, True)
         except Exception as e:  # noqa: BLE001 - the exception is logged, and the client gets the id of the log entry
             error = e if isinstance(e, Error) else unforeseen("a request")

@@ -88,8 +88,8 @@ class OwnCall(OpenSession):
         self._work.cancel()  # stop the request, because a thread may still work on it after the client has disconnected
         self._work.free()
 
-    def _note(self, request: pb.Request, error: Error | None) -> None:
-        self._service.note(self.claims.user, self._context.peer(), request, error, self._lane)
+    def _note(self, request: pb.Request, outcome: Result | Error) -> None:
+        self._service.note(self.claims.user, self._context.peer(), request, outcome, self._lane)
 
 
 class SingleCall(OwnCall):
@@ -111,7 +111,7 @@ class SingleCall(OwnCall):
                     work.reply_bytes_max = left - SPARE_BYTES
                     result = await self._carry_out(one)
                     left -= await self._add(reply, result, number, left)
-                    self._note(asked, None)
+                    self._note(asked, result)
                     if lane.transaction is None:
                         self.complete = number + 1
         except Error as e:

@@ -20,11 +20,13 @@ from kvql_server.frontends.postgres.session import Session
 from kvql_server.sql.reading import explain
 from kvql_server.sql.session_settings import SETTINGS
 from kvql_server.statements import keys, lists
+from kvql_server.statements.read import history_columns
 from kvql_server.statements.watching import events
 
 _COLUMNS: Final[dict[type, tuple[ResultColumn, ...]]] = {
     ast.Get: keys.KEY_VALUE, ast.Has: keys.KEY_EXISTS, ast.Count: lists.COUNT, ast.ShowKeys: lists.KEY,
     ast.ShowData: keys.KEY_VALUE, ast.DryRun: modes.CHANGES, ast.Watch: events.COLUMNS, ast.DeleteKeys: keys.KEY_VALUE,
+    ast.ShowHistory: history_columns.COLUMNS,
 }  # fmt: skip
 
 

@@ -44,7 +44,7 @@ async def carry_out(
             chain.undo_command()
         except Error:  # the command is then carried out alone, which also logs a denied write
             break
-        chain.end_command()
+        chain.end_command(command.name)
         replies.append(reply)
         if type(reply) is bytes:
             size += len(reply)

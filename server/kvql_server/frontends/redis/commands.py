@@ -38,6 +38,7 @@ class Command(NamedTuple):
     by_key: bool = True
     """Whether a command that reads or writes needs only the pairs that it names, in the current namespace. Only such
     commands are carried out together with others."""
+    name: str = ""
 
     def accepts(self, count: int) -> bool:
         """Return whether a request can have ``count`` arguments, with the name of the command."""
@@ -45,7 +46,7 @@ class Command(NamedTuple):
 
 
 _AT_TIME: Final = "UPDATE main SET key.expires_at = now() + 1h WHERE key = 'k'"
-COMMANDS: Final = {
+_UNNAMED: Final = {
     # strings
     b"GET": Command(strings.get, 2, "read", "GET k"),
     b"MGET": Command(strings.mget, -2, "read", "SELECT key, value WHERE key IN ('a', 'b')", long=True),
@@ -144,6 +145,7 @@ COMMANDS: Final = {
     b"CONFIG": Command(client.config, -2, "client", "DESCRIBE main"),
     b"COMMAND": Command(client.command, -1, "client"),
 }
+COMMANDS: Final = {name: command._replace(name=name.decode()) for name, command in _UNNAMED.items()}
 WITHOUT_LOGIN: Final = frozenset({b"AUTH", b"HELLO", b"QUIT", b"RESET"})
 """The commands that a client can send before it has logged in."""
 SUBSCRIBED: Final = frozenset(

@@ -149,7 +149,7 @@ async def exec_(connection: Connection) -> Any:
                     replies.append(await command.function(connection, *arguments))
                     pairs.use(session.namespace)
                 else:
-                    replies.append(await command.function(pairs, *arguments))
+                    replies.append(await pairs.run(command, arguments))
                     if type(replies[-1]) is bytes:
                         call.work.take(len(replies[-1]))
             except (Error, Refusal) as e:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -18,6 +18,7 @@ from kvql_server.frontends.redis.values import key_of
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import Reach, denied
 from kvql_server.request.context import Call
+from kvql_server.sql.history import texts
 from kvql_server.statements.key_rule import padded
 from kvql_server.statements.keys import AT_ONCE_MAX
 from kvql_server.statements.write import writes
@@ -25,6 +26,7 @@ from kvql_server.statements.write.runs import Run
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
+    from kvql_server.frontends.redis.commands import Command
     from kvql_server.frontends.redis.connection import Connection
     from kvql_server.frontends.redis.session import Session
 
@@ -114,12 +116,19 @@ class Pairs:
         self._now = self._now or self.call.clock.now()
         return self._now
 
-    async def attempt(self, function: Callable[..., Awaitable[Any]], arguments: Sequence[bytes]) -> Any:
+    def run(self, command: Command, arguments: Sequence[bytes]) -> Awaitable[Any]:
+        """Carry out a command. If it writes, record its name for the history."""
+        if command.kind == "write":
+            self.transaction.writes.record(texts.plain(self.namespace, command.name))
+        reply: Awaitable[Any] = command.function(self, *arguments)
+        return reply
+
+    async def attempt(self, command: Command, arguments: Sequence[bytes]) -> Any:
         """Carry out a command. If it fails, undo its writes, so that the transaction can go on."""
         writes, cleared = self.transaction.writes, len(self.cleared)
         mark = writes.mark()
         try:
-            return await function(self, *arguments)
+            return await self.run(command, arguments)
         except (Error, Refusal):
             for _ in writes.back_to(mark):
                 await self.call.work.pause()

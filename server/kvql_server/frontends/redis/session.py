@@ -284,7 +284,7 @@ class Session(LaneSession):
 
         async def function(transaction: Transaction, call: Call) -> Result:
             pairs = self.pairs(transaction, call)
-            replies[:] = [await steps[0][0].function(pairs, *steps[0][1])] if writes else await _replies(pairs, steps)
+            replies[:] = [await pairs.run(*steps[0])] if writes else await _replies(pairs, steps)
             return Result(completed=len(replies))
 
         try:
@@ -341,16 +341,18 @@ class Session(LaneSession):
         """Carry out a function that stands for ``count`` commands as one transaction, and deliver the messages that it
         has published. It is called again after a conflict with another commit."""
         request, outcome = pb.Request(namespace=self.namespace), "failed"
+        revision = 0
         try:
             result = await self._execute(request, Steps(function, count, writes), long=long, has_scripts=has_scripts)
             outcome = "ok"
+            revision = result.committed
         except Error as e:
             outcome = f"failed {e.sqlstate}"
             raise
         finally:
             pairs, self._pairs = self._pairs, None
             for namespace in () if pairs is None else pairs.cleared:
-                audited.record("flushdb", outcome, self.user, self.peer, self.lane, namespace)
+                audited.record("flushdb", outcome, self.user, self.peer, self.lane, namespace, revision=revision)
         if pairs is not None and pairs.messages:
             delivery = begin(self.connection.server.hub.deliver(pairs.messages, self.revision))
             if delivery is not None:
@@ -367,7 +369,7 @@ class Session(LaneSession):
                 async for _, one, _ in statements:
                     asked = one.request
                     result = await text.carry_out(self.executor, one, self.lane, self.principal, work)
-                    self.note(asked, None)
+                    self.note(asked, result)
                     self.namespace = result.namespace or self.namespace
                     reply = await shown(result, work, maps=maps)
         except Error as e:

@@ -90,6 +90,8 @@ def fill_done(response: pb.Response, result: Result, row_count: int, transaction
     done = response.done
     done.row_count = row_count
     done.revision = result.revision
+    if result.committed:
+        done.committed = result.committed
     if transaction_state:
         done.transaction = transaction_state  # type: ignore[assignment]  # at run time, an enum is an int
     if result.notices:

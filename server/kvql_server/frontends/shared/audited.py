@@ -13,6 +13,7 @@ from kvql import errors
 from kvql.codec import decode_values
 from kvql.commands import COMMANDS
 from kvql.errors import Error
+from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import display
 from kvql_server.executor import Lane
@@ -25,38 +26,46 @@ _WRITE_NOTHING: Final = (pb.MODE_EXPLAIN, pb.MODE_DRY_RUN)
 _NAMES: Final = ("owner", "user", "role", "grantee", "session")
 
 
-def note(user: str, peer: str, request: pb.Request, error: Error | None, lane: Lane) -> None:
+def note(user: str, peer: str, request: pb.Request, outcome: Result | Error | None, lane: Lane) -> None:
     """Log a request if it is audited or was denied. Call this after each request of the lane, because the end of a
     transaction with audited requests is logged too."""
+    error = outcome if isinstance(outcome, Error) else None
+    revision = outcome.committed if isinstance(outcome, Result) else 0
     name = request.WhichOneof("command")
     for query in request.queries[:SUBQUERIES_MAX] if request.language > 2 and not request.mode else ():
         if (inner := query.write.WhichOneof("command")) and _is_audited(query.write, inner):
             what = _what(inner, getattr(query.write, inner), request.namespace or lane.namespace)
-            record(inner, _result(error), user, peer, lane, what, "all pairs")
+            record(inner, _result(error), user, peer, lane, what, "all pairs", revision)
     if name is not None and _is_audited(request, name):
         command = getattr(request, name)
         what = _what(name, command, request.namespace or lane.namespace)
         action = "revoke" if name == "grant" and command.revoke else name
-        record(action, _result(error), user, peer, lane, what, _detail(name, command, is_done=error is None))
+        record(action, _result(error), user, peer, lane, what, _detail(name, command, is_done=error is None), revision)
     elif error is not None and error.sqlstate == errors.PERMISSION_DENIED:
         named = "" if name is None else getattr(getattr(request, name), "namespace", "")
         what = named or request.namespace or lane.namespace
         audit.event(name or "request", "denied", actor=user, peer=peer, what=what)
     if lane.audited:
-        _note_transaction(user, peer, request.transaction, error, lane)
+        _note_transaction(user, peer, request.transaction, error, lane, revision)
 
 
-def record(action: str, result: str, user: str, peer: str, lane: Lane, what: str, detail: str = "") -> None:
+def record(
+    action: str, result: str, user: str, peer: str, lane: Lane, what: str, detail: str = "", revision: int = 0
+) -> None:
     """Log a change. Inside a transaction, add an id that the entry for its COMMIT will have too."""
     if lane.transaction is not None and not lane.audited:
         lane.audited = secrets.token_hex(4)
-    audit.event(action, result, actor=user, peer=peer, what=what, detail=detail, transaction=lane.audited)
+    audit.event(
+        action, result, actor=user, peer=peer, what=what, detail=detail, transaction=lane.audited, revision=revision
+    )
 
 
-def _note_transaction(user: str, peer: str, command: pb.TransactionCommand, error: Error | None, lane: Lane) -> None:
+def _note_transaction(
+    user: str, peer: str, command: pb.TransactionCommand, error: Error | None, lane: Lane, revision: int
+) -> None:
     if lane.transaction is None:
         if command.action == command.COMMIT:
-            record("commit", _result(error), user, peer, lane, "")
+            record("commit", _result(error), user, peer, lane, "", revision=revision)
         else:
             record("rollback", "ok", user, peer, lane, "")
         lane.audited = ""

@@ -13,6 +13,7 @@ from typing import Final
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.passwords import Verifier
 from kvql_server.catalog.records import User
@@ -152,12 +153,12 @@ class Backend:
         if not self.failed.done():
             self.failed.set_result(why)
 
-    def note(self, user: str, peer: str, request: pb.Request, error: Error | None, lane: Lane) -> None:
+    def note(self, user: str, peer: str, request: pb.Request, outcome: Result | Error | None, lane: Lane) -> None:
         """Log a request that is audited or was denied. If the error shows that the storage engine has failed, shut the
         server down."""
-        audited.note(user, peer, request, error, lane)
-        if error is not None and error.sqlstate == errors.OUTCOME_UNKNOWN and self.executor.peers is None:
-            self.fail(str(error.__cause__ or error.message))
+        audited.note(user, peer, request, outcome, lane)
+        if isinstance(outcome, Error) and outcome.sqlstate == errors.OUTCOME_UNKNOWN and self.executor.peers is None:
+            self.fail(str(outcome.__cause__ or outcome.message))
 
 
 def wrong_login() -> Error:

@@ -49,17 +49,18 @@ class LaneSession(OpenSession):
             self.lane.transaction.abandon(STOPPED)
         self._is_stopped = False
 
-    def note(self, request: pb.Request, error: Error | None) -> None:
+    def note(self, request: pb.Request, outcome: Result | Error) -> None:
         """Log a request if it is audited or was denied."""
-        self.backend.note(self.user, self.peer, request, error, self.lane)
+        self.backend.note(self.user, self.peer, request, outcome, self.lane)
 
     async def carry_out(self, one: text.TextStatement, work: Work, lane: Lane, steps: Steps | None = None) -> Result:
         """Carry out a statement, and log it if it is audited or denied."""
-        error = None
+        outcome: Result | Error | None = None
         try:
-            return await text.carry_out(self.executor, one, lane, self.principal, work, steps)
+            outcome = await text.carry_out(self.executor, one, lane, self.principal, work, steps)
+            return outcome
         except Error as e:
-            error = e
+            outcome = e
             raise
         finally:
-            self.backend.note(self.user, self.peer, one.request, error, lane)
+            self.backend.note(self.user, self.peer, one.request, outcome, lane)

@@ -3,7 +3,7 @@ as a list of operators and operands, not as text."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from kvql import errors
@@ -53,9 +53,10 @@ def text(
     *,
     with_values: bool = True,
     most: int = TEXT_MAX,
+    nested: Callable[[int], str] = lambda index: f"subquery {index + 1}",
 ) -> str:
     """Return an expression as KVQL text, and cut it if it is long. ``subqueries`` are the subqueries that it
-    contains. Without ``with_values``, each constant is a question mark."""
+    contains; without them, ``nested`` prints one. Without ``with_values``, each constant is a question mark."""
     if isinstance(expression, pb.Expression):
         if not count_steps(expression):
             return ""
@@ -67,7 +68,7 @@ def text(
             return "?", _ATOM
         if step.op not in _QUERIES:
             return _cut(_step(node, children), most)
-        query = _select(subqueries[step.argument]) if subqueries else f"subquery {step.argument + 1}"
+        query = _select(subqueries[step.argument]) if subqueries else nested(step.argument)
         return _cut((f"{_QUERIES[step.op]}({query})", _ATOM))
 
     try:
@@ -185,7 +186,7 @@ def _further(node: Node, parts: list[_Part], negated: str) -> _Part:
         return f"{word}[{', '.join(p for p, _ in parts)}]", _ATOM
     if op == pb.OP_JSON_ARRAY:
         return f"[{', '.join(values)}]", _ATOM
-    names = [Json.dump([p[1:-1].replace("''", "'")]).text[1:-1] for p, _ in parts[::2]]
+    names = [p if p == "?" else Json.dump([p[1:-1].replace("''", "'")]).text[1:-1] for p, _ in parts[::2]]
     return "{" + ", ".join([f"{n}: {v}" for n, v in zip(names, values[1::2], strict=True)]) + "}", _ATOM
 
 

@@ -11,6 +11,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from kvql import holes
+from kvql.commands import COMMANDS
 from kvql.dialects import KVQL, dialect_of
 from kvql.errors import Error
 from kvql.result import Result
@@ -23,6 +24,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.errors import Unusual
 from kvql_server.model.key_ranges import Reach
 from kvql_server.request.context import Call, Lane, Work
+from kvql_server.sql.history import texts
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Reader, Relied, TooMany, state_of
 
@@ -82,12 +84,14 @@ class Prepared:
 class Statement:
     """The functions of one statement, and when to prepare another."""
 
-    __slots__ = ("_credit", "_pause", "_wait", "counts", "last", "may_have_intervals", "variants")
+    __slots__ = ("_credit", "_pause", "_wait", "counts", "last", "line", "may_have_intervals", "variants")
 
     def __init__(self) -> None:
         self.variants: list[Prepared] = []
         self.last: Prepared | None = None
         """The function that has returned the last result."""
+        self.line = ""
+        """The text that commits record for the statement, once it has a function."""
         self._wait = self._pause = AFTER
         self._credit = 0
         self.counts = False
@@ -155,6 +159,8 @@ class Statement:
                 return False
             except Error:
                 continue
+            if COMMANDS[call.request.WhichOneof("command") or ""].writes:
+                self.line = texts.recorded(call)
             self.may_have_intervals |= made.may_have_intervals
             self.variants = [made, *self.variants[: _VARIANTS_MAX - 1]]
             return True

@@ -33,7 +33,7 @@ from kvql_server.sql.planning.names import Names, Pairs
 from kvql_server.sql.planning.opening import STATEMENT
 from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import Plan
-from kvql_server.statements.read import planned
+from kvql_server.statements.read import history_columns, planned
 from kvql_server.transaction import Transaction
 
 _OPERANDS: Final[dict[str, tuple[SqlType, Any]]] = {
@@ -97,6 +97,8 @@ def _compiled(statement: ast.Statement, parameters: Parameters) -> tuple[Any, pb
     plain = _without_operands(inner, parameters) if count else inner
     if isinstance(plain, ast.Watch | ast.Restore) and plain.namespace is not None and count:
         inner, plain = None, ast.Delete(plain.namespace, plain.where)
+    if isinstance(plain, ast.ShowHistory) and count:
+        inner, plain = None, history_columns.as_select(plain)
     if not isinstance(plain, ast.Select) and not hasattr(plain, "returning"):
         inner, plain = None, getattr(plain, "select", None) if count else None
     marks = compiler.Parameters(range(MARK, MARK + count))

@@ -17,6 +17,7 @@ from kvql_server.engines.management import file_reading
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.request.idempotency import Key
+from kvql_server.sql.history import texts
 from kvql_server.statements.write.runs import PUT, Run
 
 _NAMESPACES, _ROLES, _USERS = [(prefix, prefix_end(prefix)) for prefix in (NAMESPACE, ROLE, USER)]
@@ -39,6 +40,7 @@ def built(call: Call, run: Run, storage: str, indexes: Sequence[int]) -> list[ba
     """Return a transaction for each of the PUT or UPSERT statements with these indexes."""
     user, comment, expires_at = call.principal.name, call.request.comment, call.expires_at(run.ttl_ms)
     keys, values, is_put = run.keys, run.values, run.mode == PUT
+    line = texts.recorded(call)
     bounds = list(run.bounds())
     return [
         base.Transaction(
@@ -46,6 +48,7 @@ def built(call: Call, run: Run, storage: str, indexes: Sequence[int]) -> list[ba
             tuple(map(Put, repeat(storage), keys[first:last], values[first:last], repeat(expires_at))),
             user,
             comment,
+            statements=line,
         )
         for first, last in map(bounds.__getitem__, indexes)
     ]

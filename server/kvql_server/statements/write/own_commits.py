@@ -22,7 +22,7 @@ from kvql_server.model.key_ranges import Reach
 from kvql_server.request.context import Call
 from kvql_server.request.errors import engine_error
 from kvql_server.request.idempotency import Key
-from kvql_server.sql.history import retention
+from kvql_server.sql.history import retention, texts
 from kvql_server.statements.keys import ERRORS_MAX, UPDATE_HINT, exists, missing
 from kvql_server.statements.write import committing
 from kvql_server.statements.write.runs import PUT, UPDATE, Run, check, granted, invalid_everywhere
@@ -84,6 +84,8 @@ class Batch:
         self.failures: dict[int, Error] = {}
         self.completed = 0
         self.pairs = 0
+        self.line = texts.recorded(call)
+        self.committed = 0
         self.revisions: dict[int, int] | None = {} if call.request.write.tell_revisions else None
         """The revision of each committed statement, by the index of the statement. It is None if the client does not
         ask for revisions."""
@@ -148,7 +150,7 @@ class Batch:
             retention.follow(self.call, sent[0].writes)
         last = next((outcome for outcome in reversed(outcomes) if type(outcome) is int), None)
         if last is not None:
-            self.checked_at = last
+            self.checked_at = self.committed = last
             self.call.work.saw(last)
         done = {index: outcome for index, outcome in zip(indexes, outcomes, strict=True) if type(outcome) is int}
         self.completed += len(done)
@@ -195,6 +197,7 @@ class Batch:
             failed=len(self.failures),
             errors=shown,
             revision=self.call.work.revision,
+            committed=self.committed,
             revisions=[revision for _, revision in sorted((self.revisions or {}).items())],
         )
 
@@ -229,13 +232,14 @@ async def _plain_puts(batch: Batch) -> bool:
         return False
     call = batch.call
     call.work.check()
-    puts = base.PutRun(batch.storage, run.keys, run.values, call.principal.name, call.request.comment)
+    puts = base.PutRun(batch.storage, run.keys, run.values, call.principal.name, call.request.comment, batch.line)
     if call.space is not None and not await call.space.admits_run(puts):
         return False
     first = await call.engine.commit_puts(puts, batch.relied)
     if first is None:
         return False
-    call.work.saw(first + end - 1)
+    batch.committed = first + end - 1
+    call.work.saw(batch.committed)
     batch.completed += end
     batch.pairs += end
     if batch.revisions is not None:
@@ -320,7 +324,8 @@ async def _next_wave(batch: Batch, waiting: list[tuple[int, tuple[int, int]]]) -
             pairs = list(zip(keys, run.values[first:last], entries, strict=True))
             guards = tuple([Unchanged(storage, key, entry.revision) for key, _, entry in pairs if entry is not None])
             writes = tuple([Put(storage, k, value, entry.expires_at) for k, value, entry in pairs if entry is not None])
-            wave.append((index, base.Transaction(guards, writes, batch.call.principal.name, request.comment)))
+            commit = base.Transaction(guards, writes, batch.call.principal.name, request.comment, statements=batch.line)
+            wave.append((index, commit))
             if expires:
                 break
     return wave

@@ -94,7 +94,9 @@ async def _write_shared(call: Call, key: Key | None, run: Run, done: Progress) -
     finally:
         work.revision = seen
     result = newest.result
-    result.revision, *result.revisions = final((result.revision, *result.revisions), shift)
+    result.revision, result.committed, *result.revisions = final(
+        (result.revision, result.committed, *result.revisions), shift
+    )
     work.saw(result.revision)
     return newest, error
 
@@ -137,6 +139,7 @@ def _add(total: Result, part: Result, start: int) -> None:
     total.completed += part.completed
     total.failed += part.failed
     total.revision = max(total.revision, part.revision)
+    total.committed = part.committed or total.committed
     total.revisions = (*total.revisions, *part.revisions)
     for error in part.errors[: ERRORS_MAX - len(total.errors)]:
         error.statement = start + (error.statement or 0)

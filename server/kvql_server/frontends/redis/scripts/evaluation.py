@@ -210,7 +210,7 @@ async def _called(pairs: Pairs, words: list[bytes], *, writes: bool) -> Any:
             return OK
         if command.kind == "client":
             return await command.function(pairs.connection, *words[1:])
-        return await pairs.attempt(command.function, words[1:])
+        return await pairs.attempt(command, words[1:])
     except Error as e:
         pairs.session.note(pairs.call.request, e)
         return e

@@ -1,0 +1,53 @@
+"""Print a request that writes as the statement that its commit records, without keys, values or comments.
+
+The text comes from the request that runs, so a client cannot choose it. This happens before the request is checked: the
+printers must accept any message, and do little work for a large one. They name each field that they print, so that a
+new field of the protocol cannot bring a value into the text.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from typing import Final
+
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import NAMESPACE_LENGTH_MAX
+from kvql_server.model.statement_lines import line_of
+from kvql_server.request.context import Call
+
+_VERBS: Final[dict[int, str]] = {
+    pb.WRITE_MODE_PUT: "PUT", pb.WRITE_MODE_UPDATE: "UPDATE", pb.WRITE_MODE_UPSERT: "UPSERT",
+}  # fmt: skip
+
+
+def recorded(call: Call) -> str:
+    """Return the line for a request. It is empty for statements about users and rights, which have no history."""
+    request = call.request
+    namespace = (request.namespace or call.lane.namespace)[:NAMESPACE_LENGTH_MAX]
+    match request.WhichOneof("command"):
+        case "write":
+            write = request.write
+            is_one = len(write.keys) == 1 or write.each
+            return _of_pairs(namespace, write.mode, is_one, write.ttl_ms > 0)
+        case "delete":
+            return plain(namespace, "DELETE ?" if len(request.delete.keys) == 1 else "DELETE ?, …")
+        case "rename":
+            return plain(namespace, "RENAME KEY ? TO ?")
+        case "expire":
+            return plain(namespace, "EXPIRE ? ?" if request.expire.ttl_ms else "PERSIST ?")
+    from kvql_server.sql.history.texts import writes
+
+    return writes.line(request, namespace)
+
+
+@lru_cache(maxsize=256)
+def plain(namespace: str, text: str) -> str:
+    """Return the line of a statement that uses only one namespace."""
+    return line_of((namespace,), text)
+
+
+@lru_cache(maxsize=256)
+def _of_pairs(namespace: str, mode: int, is_one: bool, has_ttl: bool) -> str:
+    pairs = "? ?" if is_one else "? ?, …"
+    ttl = " TTL ?" if has_ttl else ""
+    return line_of((namespace,), f"{_VERBS.get(mode)} {pairs}{ttl}")

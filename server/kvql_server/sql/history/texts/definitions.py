@@ -1,0 +1,153 @@
+"""Print the statements that create, alter and drop tables, views, indexes and sequences."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Final
+
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.model.statement_lines import CUT, UNNAMED
+from kvql_server.sql.history.texts.printer import Printer, clause, flag, name, words
+
+_ACTIONS: Final[dict[int, str]] = {
+    pb.Alteration.ADD_COLUMN: "ADD COLUMN {field} {constraints}",
+    pb.Alteration.DROP_COLUMN: "DROP COLUMN {name}",
+    pb.Alteration.RENAME_COLUMN: "RENAME COLUMN {name} TO {new}",
+    pb.Alteration.SET_TYPE: "ALTER COLUMN {name} TYPE {type}",
+    pb.Alteration.SET_DEFAULT: "ALTER COLUMN {name} SET DEFAULT {default}",
+    pb.Alteration.DROP_DEFAULT: "ALTER COLUMN {name} DROP DEFAULT",
+    pb.Alteration.SET_NOT_NULL: "ALTER COLUMN {name} SET NOT NULL",
+    pb.Alteration.DROP_NOT_NULL: "ALTER COLUMN {name} DROP NOT NULL",
+    pb.Alteration.ADD_IDENTITY: "ALTER COLUMN {name} ADD GENERATED … AS IDENTITY",
+    pb.Alteration.SET_IDENTITY: "ALTER COLUMN {name} SET …",
+    pb.Alteration.DROP_IDENTITY: "ALTER COLUMN {name} DROP IDENTITY",
+    pb.Alteration.ADD_CONSTRAINT: "ADD {constraints}",
+    pb.Alteration.DROP_CONSTRAINT: "DROP CONSTRAINT {name}",
+    pb.Alteration.RENAME_CONSTRAINT: "RENAME CONSTRAINT {name} TO {new}",
+    pb.Alteration.VALIDATE_CONSTRAINT: "VALIDATE CONSTRAINT {name}",
+    pb.Alteration.ALTER_CONSTRAINT: "ALTER CONSTRAINT {name} …",
+    pb.Alteration.RENAME: "RENAME TO {new}",
+    pb.Alteration.OWNER: "OWNER TO {new}",
+}
+
+
+def statement(out: Printer, request: pb.Request) -> str:
+    """Return the text of a statement that changes a definition, and an empty text for any other."""
+    kind = request.WhichOneof("command")
+    match None if kind is None else getattr(request, kind):
+        case pb.CreateNamespaceCommand() as create:
+            return _create(out, create)
+        case pb.AlterNamespaceCommand() as change:
+            return _alter_namespace(out, change)
+        case pb.DropNamespaceCommand(namespace=namespace, table=is_table):
+            return words("DROP TABLE" if is_table else "DROP NAMESPACE", out.table(namespace))
+        case pb.RestoreNamespaceCommand(namespace=namespace, name=new):
+            return words("RESTORE NAMESPACE", flag(f"{name(namespace)} AS", new), out.table(new or namespace))
+        case pb.CreateIndexCommand() as index:
+            return _create_index(out, index)
+        case pb.DropIndexCommand() as index_drop:
+            return words("DROP INDEX", _object(out, "INDEX", index_drop.name))
+        case pb.CreateViewCommand() as view:
+            verb = "CREATE OR REPLACE VIEW" if view.or_replace else "CREATE VIEW"
+            return words(verb, out.table(view.name), out.columns(view.columns), "AS", out.select(view.select))
+        case pb.CreateSequenceCommand() as sequence:
+            return words("CREATE SEQUENCE", _object(out, "SEQUENCE", sequence.name))
+        case pb.AlterCommand() as alter:
+            actions = out.each(partial(_action, out), alter.actions)
+            return words("ALTER", name(alter.kind), _object(out, alter.kind, alter.name), actions)
+        case pb.DropCommand() as drop:
+            names = out.each(partial(_object, out, drop.kind), drop.names)
+            return words("DROP", name(drop.kind), names, flag("CASCADE", drop.cascade))
+        case pb.CommentCommand() as comment:
+            what = _object(out, comment.kind, comment.name) + flag(f".{name(comment.part)}", comment.part)
+            return words("COMMENT ON", name(comment.kind), what, "IS ?")
+    return ""
+
+
+def _object(out: Printer, kind: str, given: str) -> str:
+    if kind not in ("INDEX", "SEQUENCE"):
+        return out.table(given)
+    out.names[UNNAMED] = None
+    return name(given)
+
+
+def _create(out: Printer, create: pb.CreateNamespaceCommand) -> str:
+    table = out.table(create.namespace)
+    parts = out.each(partial(_field, out), create.fields)
+    parts += clause(",", out.each(partial(_constraint, out), create.constraints))
+    return words(
+        "CREATE TABLE" if create.table else "CREATE NAMESPACE",
+        table,
+        flag(f"({parts})", parts),
+        clause("WITH", _options(out, create)),
+        f"AS {out.select(create.select)}" if create.HasField("select") else "",
+    )
+
+
+def _alter_namespace(out: Printer, alter: pb.AlterNamespaceCommand) -> str:
+    return words(
+        "ALTER TABLE" if alter.added else "ALTER NAMESPACE",
+        out.table(alter.namespace),
+        out.each(lambda field: f"ADD COLUMN {_field(out, field)}", alter.added),
+        clause("SET", _options(out, alter)),
+        clause("OWNER TO", name(alter.owner)),
+    )
+
+
+def _options(out: Printer, command: pb.CreateNamespaceCommand | pb.AlterNamespaceCommand) -> str:
+    options = out.each(lambda option: f"{name(option)} = ?", command.option_names)
+    return flag(f"({options})", options)
+
+
+def _create_index(out: Printer, index: pb.CreateIndexCommand) -> str:
+    def column(one: pb.IndexedColumn) -> str:
+        return words(out.expression(one.expression) or out.each(name, one.path, "."), flag("DESC", one.descending))
+
+    return words(
+        "CREATE UNIQUE INDEX" if index.unique else "CREATE INDEX",
+        name(index.name),
+        f"ON {out.table(index.namespace)} ({out.each(column, index.columns)})",
+        clause("WHERE", out.expression(index.where)),
+    )
+
+
+def _action(out: Printer, action: pb.Alteration) -> str:
+    text = _ACTIONS.get(action.action, CUT).format(
+        name=name(action.name),
+        new=name(action.new_name),
+        field=_field(out, action.field),
+        type=_type(out, action.field),
+        default=out.expression(action.field.default_value),
+        constraints=out.each(partial(_constraint, out), action.constraints, " "),
+    )
+    return words(text.rstrip(), clause("USING", out.expression(action.using)), flag("CASCADE", action.cascade))
+
+
+def _field(out: Printer, field: pb.FieldDefinition) -> str:
+    if field.like:
+        return f"LIKE {out.table(field.like)}"
+    return words(
+        name(field.name),
+        _type(out, field),
+        flag("NOT NULL", field.not_null),
+        clause("DEFAULT", out.expression(field.default_value)),
+        flag(f"GENERATED {field.identity} AS IDENTITY", field.identity in ("ALWAYS", "BY DEFAULT")),
+        flag(f"GENERATED ALWAYS AS ({out.expression(field.generated)}) STORED", field.HasField("generated")),
+    )
+
+
+def _type(out: Printer, field: pb.FieldDefinition) -> str:
+    return field.type + flag(f"({out.each(str, field.type_arguments)})", field.type_arguments)
+
+
+def _constraint(out: Printer, one: pb.ConstraintDefinition) -> str:
+    return words(
+        clause("CONSTRAINT", name(one.name)),
+        one.kind,
+        f"({out.expression(one.check)})" if one.HasField("check") else out.columns(one.columns),
+        f"REFERENCES {out.table(one.parent)}" if one.parent else "",
+        out.columns(one.parent_columns),
+        clause("ON DELETE", one.on_delete),
+        clause("ON UPDATE", one.on_update),
+        flag("NOT VALID", one.not_valid),
+    )

@@ -1,0 +1,28 @@
+"""The columns of SHOW HISTORY."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from kvql import ast
+from kvql.result import ResultColumn
+from kvql.values import Type
+from kvql_server.catalog.records import Field
+
+COLUMNS: Final = (
+    ResultColumn("revision", Type.INTEGER), ResultColumn("time", Type.TIMESTAMP), ResultColumn("user", Type.TEXT),
+    ResultColumn("changes", Type.JSON), ResultColumn("comment", Type.TEXT), ResultColumn("statements", Type.TEXT),
+)  # fmt: skip
+TOTALS: Final = ("inserted", "updated", "deleted", "expired")
+FIELDS: Final = (
+    Field("revision", "bigint"), Field("time", "timestamptz"), Field("user", "text"), Field("changes", "jsonb"),
+    Field("comment", "text"), Field("statements", "text"), *[Field(name, "bigint") for name in TOTALS],
+)  # fmt: skip
+"""The names that WHERE can use: the columns, and the sums of the counts of all tables."""
+
+
+def as_select(statement: ast.ShowHistory) -> ast.Select:
+    """Return a query with the same condition, whose plan shows the types of the parameters."""
+    items = [ast.Item(ast.Cast(ast.Literal(None), ast.TypeName(one.type)), ast.Name(one.name)) for one in FIELDS]
+    source = ast.Derived(ast.Select(tuple(items)), alias=ast.Name("history"))
+    return ast.Select((ast.Item(ast.Literal(1)),), source=source, where=statement.where)

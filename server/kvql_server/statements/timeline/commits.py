@@ -1,0 +1,162 @@
+"""Describe one commit, as far as the user may see it."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from kvql_server.catalog.auth import is_of_catalog
+from kvql_server.catalog.records import DROPPED, NAMESPACE, SEQUENCES, Dropped, Namespace, Sequence, decode
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Change, Summary
+from kvql_server.engines.entries import Meta
+from kvql_server.model import statement_lines
+from kvql_server.statements.timeline.sight import Sight, Table
+
+
+class Commit(NamedTuple):
+    """``changes`` has, for each table, its counts that are not 0, and what happened to its ``definition``."""
+
+    revision: int
+    meta: Meta
+    changes: dict[str, dict[str, Any]]
+    statements: str
+
+
+async def described(sight: Sight, parts: Mapping[str, Summary], of: str) -> Commit | None:
+    """Return the commit that has these parts in its storages. Return None if the user sees nothing of it, or nothing
+    in the namespace ``of``."""
+    first = next(iter(parts.values()))
+    changes: dict[str, dict[str, Any]] = {}
+    for storage, summary in parts.items():
+        if storage != SYSTEM_NAMESPACE:
+            table = sight.tables[storage]
+            for kind, count in (await _counts(sight, table, summary)).items():
+                if count:
+                    own = changes.setdefault(table.name, {})
+                    own[kind] = own.get(kind, 0) + count
+    definitions = _Definitions(sight, first.revision)
+    if SYSTEM_NAMESPACE in parts:
+        await definitions.read()
+    for name, event in definitions.events.items():
+        changes.setdefault(name, {})["definition"] = event
+    if not changes or (of and of not in changes):
+        return None
+    return Commit(first.revision, first.meta, changes, await _statements(sight, first, definitions))
+
+
+async def _counts(sight: Sight, table: Table, summary: Summary) -> Mapping[str, int]:
+    removed = "expired" if summary.expired else "deleted"
+    if table.reach is None:
+        return {"inserted": summary.inserted, "updated": summary.updated, removed: summary.deleted}
+    counts = Counter[str]()
+    async for page in sight.snapshot.changes(table.storage, summary.revision - 1, summary.revision):
+        await sight.call.work.turn()
+        for change in page:
+            if not table.reach.hides(change.key):
+                counts[removed if change.entry is None else "inserted" if change.previous is None else "updated"] += 1
+    return counts
+
+
+async def _statements(sight: Sight, summary: Summary, definitions: _Definitions) -> str:
+    """Return the statements of which the user may read all names."""
+
+    async def may_read(name: str) -> bool:
+        if name == statement_lines.UNNAMED:
+            return bool(definitions.events) and not definitions.has_hidden
+        tables = await sight.named(name, summary.revision)
+        if not tables and is_of_catalog(name):
+            return True
+        return all(sight.shows_text(one, summary.meta.time) for one in tables or [definitions.created.get(name)])
+
+    lines = statement_lines.parsed(summary.meta.statements)
+    texts = [line.text for line in lines if all([await may_read(name) for name in line.names])]
+    if len(texts) < len(lines) and statement_lines.CUT in texts:  # it would show how long the hidden ones are
+        texts.remove(statement_lines.CUT)
+    return "; ".join(texts)
+
+
+class _Named(NamedTuple):
+    name: str
+    record: Namespace
+
+
+class _Definitions:
+    """The changes of one commit in the catalog."""
+
+    def __init__(self, sight: Sight, revision: int) -> None:
+        self._sight = sight
+        self._revision = revision
+        self.events: dict[str, str] = {}
+        """A word such as ``created`` for each table, view or sequence."""
+        self.created: dict[str, Table] = {}
+        """The new tables by their first names. The commit may have renamed them."""
+        self.has_hidden = False
+
+    async def read(self) -> None:
+        before: dict[str, _Named] = {}
+        after: dict[str, _Named] = {}
+        restored: set[str] = set()
+        sequences: list[Change] = []
+        async for page in self._sight.snapshot.changes(SYSTEM_NAMESPACE, self._revision - 1, self._revision):
+            for change in page:
+                await self._sight.call.work.turn()
+                if change.key.startswith(NAMESPACE):
+                    before |= _by_storage(change.key, change.previous)
+                    after |= _by_storage(change.key, change.entry)
+                elif change.key.startswith(DROPPED) and change.previous is not None:
+                    restored.add(decode(change.previous.value, Dropped).namespace.storage)
+                elif change.key.startswith(SEQUENCES):
+                    sequences.append(change)
+        for storage, last in (before | after).items():
+            event = "restored" if storage in restored else _event(before.get(storage), after.get(storage))
+            if event:
+                self._add_table(self._sight.table_of(*last, self._revision), event)
+        for change in sequences:
+            await self._add_sequence(change)
+
+    def _add_table(self, table: Table | None, event: str) -> None:
+        if table is None:
+            self.has_hidden = True
+            return
+        self.events[table.name] = "replaced" if table.name in self.events else event
+        if event == "created":
+            self.created[table.storage.partition(".")[0]] = table
+
+    async def _add_sequence(self, change: Change) -> None:
+        sequence = decode((change.entry or change.previous).value, Sequence)
+        subject = self._sight.subject
+        if sequence.table:
+            for table in await self._sight.named(sequence.table, self._revision) or [None]:
+                if table is None or table.name not in self.events:
+                    self._add_table(table, "altered")
+        elif subject.is_admin or (sequence.owner, sequence.owner_id) in subject.names:
+            event = "dropped" if change.entry is None else "created" if change.previous is None else "altered"
+            self.events[change.key.removeprefix(SEQUENCES)] = event
+        else:
+            self.has_hidden = True
+
+
+def _by_storage(key: str, entry: Any) -> dict[str, _Named]:
+    if entry is None:
+        return {}
+    name = key.removeprefix(NAMESPACE)
+    record = decode(entry.value, Namespace)
+    return {record.storage_of(name): _Named(name, record)}
+
+
+def _event(old: _Named | None, new: _Named | None) -> str:
+    if old is None:
+        return "created"
+    if new is None:
+        return "dropped"
+    if old.name != new.name:
+        return "renamed"
+    return "" if _own_parts(old.record) == _own_parts(new.record) else "altered"
+
+
+def _own_parts(record: Namespace) -> Namespace:
+    """Return a record without grants, and without the references from other namespaces, which may be hidden."""
+    return replace(record, grants=(), children=(), readers=(), constrained=False)

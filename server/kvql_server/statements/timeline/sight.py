@@ -1,0 +1,87 @@
+"""Decide which parts of the history a user may see. Today's rights count, also for old commits."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from typing import NamedTuple, Self
+
+from kvql_server.catalog.auth import Subject, rights_on
+from kvql_server.catalog.records import NAMESPACE, Namespace, decode
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Removed
+from kvql_server.model.key_ranges import Reach
+from kvql_server.request.context import Call
+from kvql_server.sql.history import retention
+from kvql_server.transaction import Transaction
+
+
+class Table(NamedTuple):
+    """A namespace that the user may read, under its last name. ``reach`` is None if no key is hidden, and the user sees
+    the commits after the revision ``since``."""
+
+    name: str
+    record: Namespace
+    since: int
+    reach: Reach | None = None
+
+    @property
+    def storage(self) -> str:
+        return self.record.storage_of(self.name)
+
+
+class Sight:
+    """The existing and dropped namespaces that a user may read."""
+
+    def __init__(self, transaction: Transaction, call: Call, subject: Subject) -> None:
+        self.snapshot = transaction.snapshot
+        self.subject = subject
+        self.call = call
+        self.tables: dict[str, Table] = {}
+        """The namespaces by their storages."""
+        self.existing: list[tuple[str, Namespace]] = []
+        self._records: dict[str, list[Entry]] = {}
+        """The states of the catalog's record for a name, oldest first."""
+
+    @classmethod
+    async def read(cls, transaction: Transaction, call: Call) -> Self:
+        sight = cls(transaction, call, await call.access.subject(transaction, call.principal))
+        async for key, dropped in call.access.dropped(transaction, call.principal):
+            await call.work.turn()
+            table = Table(key.partition("/")[2].rpartition("/")[0], dropped.namespace, dropped.namespace.since)
+            sight.tables[table.storage] = table
+        for name, record in await call.access.catalog.namespaces(transaction):
+            await call.work.turn()
+            rights = rights_on(sight.subject, record)
+            if rights.right:
+                hides_keys = rights.reach is not None and rights.reach.reads is not None
+                table = Table(name, record, max(record.since, rights.published), rights.reach if hides_keys else None)
+                sight.tables[table.storage] = table
+                sight.existing.append((name, record))
+                transaction.open(name, table.storage, rights.reach)
+        return sight
+
+    def table_of(self, name: str, record: Namespace, revision: int) -> Table | None:
+        """Return the namespace that had this record at a revision, if the user may see that commit."""
+        table = self.tables.get(record.storage_of(name))
+        if table is not None and table.record.since == record.since:
+            return table if revision > table.since else None
+        if record.view is not None and (self.subject.is_admin or self.subject.owns(record)):
+            return Table(name, record, record.since)  # a dropped view leaves no record
+        return None
+
+    async def named(self, name: str, revision: int) -> list[Table | None]:
+        """Return the namespaces that had a name before and after a commit. None stands for a hidden one."""
+        if name not in self._records:
+            key = NAMESPACE + name
+            pages = self.snapshot.history(SYSTEM_NAMESPACE, key, key + "\0")
+            self._records[name] = [entry async for page in pages for entry in page.entries]
+        states = self._records[name]
+        ends = {bisect_right(states, at, key=lambda entry: entry.revision) for at in (revision - 1, revision)}
+        found = [states[end - 1] for end in sorted(ends) if end and not isinstance(states[end - 1], Removed)]
+        return [self.table_of(name, decode(entry.value, Namespace), revision) for entry in found]
+
+    def shows_text(self, table: Table | None, time: int) -> bool:
+        """Return whether the user may read a text from this time that names the namespace."""
+        if table is None or table.reach is not None:
+            return False
+        keep_us, bytes_max = retention.of(table.record)
+        return bytes_max > 0 and time > self.snapshot.time - keep_us

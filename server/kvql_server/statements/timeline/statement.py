@@ -1,0 +1,102 @@
+"""Carry out ``SHOW HISTORY [OF ns] [WHERE e] [LIMIT n]``."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import AsyncIterator
+from contextlib import ExitStack, suppress
+from functools import partial
+from typing import Any, Final
+
+from kvql.result import Result
+from kvql.values import Json, from_micros
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted
+from kvql_server.request import time_slices
+from kvql_server.request.context import Call, Pages
+from kvql_server.sql.costing import count_steps
+from kvql_server.sql.expressions.execution import placed
+from kvql_server.statements.read.history_columns import COLUMNS
+from kvql_server.statements.timeline.commits import Commit, described
+from kvql_server.statements.timeline.condition import EVER, Condition
+from kvql_server.statements.timeline.merging import Merged
+from kvql_server.statements.timeline.sight import Sight
+from kvql_server.transaction import Transaction
+
+_PAGE: Final = 32
+
+
+async def show(transaction: Transaction, call: Call) -> Result:
+    """List the newest commits, even in an older transaction. Reading them causes no conflict."""
+    command = call.request.show_history
+    with ExitStack() as closing:
+        newest = transaction.newest()
+        closing.callback(newest.close)
+        call.work.saw(newest.revision)
+        sight = await Sight.read(newest, call)
+        if command.namespace and all(table.name != command.namespace for table in sight.tables.values()):
+            await call.access.existing(newest, call.principal, command.namespace)
+        condition = None
+        if command.HasField("where"):
+            make = partial(Condition, call, command.where, transaction.time)
+            condition = await time_slices.aside(call.work, count_steps(command.where), make)
+        limit = command.limit if command.HasField("limit") else sys.maxsize
+        rows = Pages(_rows(_Reader(sight, command.namespace, condition), limit), closing.pop_all().close)
+    rows.check = call.access.check_while_reading(newest, call.principal, sight.existing)
+    rows.on_error = lambda error: placed(error, call.places)
+    return Result(COLUMNS, rows)
+
+
+async def _rows(reader: _Reader, limit: int) -> AsyncIterator[list[tuple[Any, ...]]]:
+    while limit and not reader.has_ended:
+        if commits := await reader.read(min(limit, _PAGE)):
+            limit -= len(commits)
+            yield list(map(_row, commits))
+
+
+def _row(commit: Commit) -> tuple[Any, ...]:
+    meta = commit.meta
+    changes = Json.dump(dict(sorted(commit.changes.items())))
+    time = from_micros(meta.time)
+    return commit.revision, time, meta.user or None, changes, meta.comment or None, commit.statements or None
+
+
+class _Reader:
+    """Goes back through the commits. With ``of``, other namespaces are read only for the commits of that one."""
+
+    def __init__(self, sight: Sight, of: str, condition: Condition | None) -> None:
+        self._sight = sight
+        self._of = of
+        self._condition = condition
+        self._times = EVER if condition is None else condition.times
+        revisions = EVER if condition is None else condition.revisions
+        self._until = min(sight.snapshot.revision, revisions.stop - 1)
+        self.has_ended = False
+        after = max(0, revisions.start - 1)
+        chosen = {SYSTEM_NAMESPACE: after}
+        others: dict[str, int] = {}
+        for storage, table in sight.tables.items():
+            (chosen if of in ("", table.name) else others)[storage] = max(after, table.since)
+        self._chosen = Merged(sight.snapshot, chosen, sight.call.work.turn)
+        self._others = Merged(sight.snapshot, others, sight.call.work.turn)
+
+    async def read(self, count: int) -> list[Commit]:
+        """Return those of the next ``count`` visible commits that satisfy the condition."""
+        commits: list[Commit] = []
+        while len(commits) < count and not self.has_ended:
+            await self._sight.call.work.turn()
+            if (commit := await self._next()) is not None:
+                commits.append(commit)
+        return commits if self._condition is None else await self._condition.chosen(commits)
+
+    async def _next(self) -> Commit | None:
+        revision = await self._chosen.newest(self._until)
+        self._until = revision - 1
+        parts = await self._chosen.at(revision)
+        time = next((one.meta.time for one in parts.values()), None)
+        if time is None or time < self._times.start:
+            self.has_ended = True
+        elif time in self._times:
+            parts |= await self._others.at(revision)
+            with suppress(Compacted):  # the commit has just left the history
+                return await described(self._sight, parts, self._of)
+        return None
