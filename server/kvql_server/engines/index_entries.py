@@ -29,6 +29,7 @@ RECENT_MAX: Final = 16_384
 transaction cannot use the index, and if it has used it, it cannot commit."""
 ENTRY_BYTES: Final = 60
 """The approximate memory of an entry in bytes, without its characters."""
+_MANY: Final = 16
 _SURROGATES: Final = "[\ud7ff-\udfff]"
 
 
@@ -51,6 +52,14 @@ class Definition(NamedTuple):
     it. Without it they do not store them."""
     conversion: Conversion | None = None
     """Gives stored rows the layout that ``term`` reads, if an indexed column has changed since some were written."""
+    members: tuple[str, ...] = ()
+    """The members of a JSON object on which alone its term depends, if this is known."""
+    many_terms: Callable[[Sequence[Any]], list[Any] | None] | None = None
+    """Return the terms of many values faster than ``term``, or None if they are unusual."""
+
+    def terms(self, keys: Sequence[str], values: Sequence[Any]) -> list[str | None]:
+        found = self.many_terms(values) if self.many_terms is not None and len(values) >= _MANY else None
+        return found or list(map(self.term, keys, values))
 
 
 def entries_of(term: str) -> tuple[str, str]:

@@ -249,7 +249,7 @@ class Indexes:
         for index in self.of(run.namespace).values():
             if index.enforced:
                 self.load(index)
-                terms = self._checked[index] = list(map(index.term, run.keys, run.values))
+                terms = self._checked[index] = index.definition.terms(run.keys, run.values)
                 unique = [term for term in terms if term is not None and not is_null(term)]
                 are_near = unique and index.entries.page(min(unique), max(unique) + AFTER, 1)
                 if len(set(unique)) < len(unique) or (are_near and any(map(index.has, unique))):
@@ -265,7 +265,7 @@ class Indexes:
         for index in self._of[namespace].values():
             # while a transaction changes the columns, the others still write the old layout
             rows = values if index.conversion is None else [index.conversion.value(one, revision) for one in values]
-            terms = checked.get(index) or list(map(index.term, keys, rows))
+            terms = checked.get(index) or index.definition.terms(keys, rows)
             self.pairs.add_bytes(namespace, index.add_new(terms, keys, revision))
 
     def _are_new(self, writes: Sequence[Any]) -> bool:

@@ -45,11 +45,20 @@ class Check:
                 earlier = self._write(namespace, claimed[term])
                 if not isinstance(earlier, Put) or index.term(earlier.key, earlier.value) != term:
                     claimed[term] = other = key  # the transaction has changed that pair again
-            if other == key:
+            if other == key and not self._keeps_term(index, key, term):
                 other = self._holder(namespace, index, term)
-            if other is not None and self._write(SYSTEM_NAMESPACE, dropping(namespace, index.definition)) is None:
+            if other is None or other == key:
+                continue
+            if self._write(SYSTEM_NAMESPACE, dropping(namespace, index.definition)) is None:
                 return Duplicate(namespace, index.definition, key, write.value, other)
         return None
+
+    def _keeps_term(self, index: Index, key: str, term: str) -> bool:
+        """Return whether a pair has this term already, so that no other has it. This saves a search in files."""
+        if not index.is_stored or index.namespace in self._cleared:
+            return False
+        old = self._indexes.pairs.live(index.namespace, key)
+        return old is not None and old.expires_at is None and index.term_at(key, old) == term
 
     def _holder(self, namespace: str, index: Index, term: str) -> str | None:
         """Return the key of a pair that has this term already, and that the transaction does not write."""

@@ -26,6 +26,7 @@ from kvql.values.sql_types import named
 from kvql.values.texts import shorten
 from kvql_server.catalog.records import Field, Index, formula_in
 from kvql_server.engines.index_entries import NULL, PART, Definition
+from kvql_server.engines.member_columns import member_columns
 from kvql_server.engines.row_layouts import Conversion, Step
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.sql.expressions import text as sql
@@ -92,7 +93,29 @@ def definition(index: Index, fields: tuple[Field, ...], conversion: Conversion |
     rules = [] if dialect is KVQL else [dialect.name]
     form = _hash(json.dumps([version, index.paths, index.condition, used, *rules, *steps]))
     show = partial(_shown, index.paths, functions)
-    return Definition(index, index.unique, term, index.name, show, index.id, form, conversion if steps else None)
+    made = Definition(index, index.unique, term, index.name, show, index.id, form, conversion if steps else None)
+    if index.condition or {*map(len, paths)} != {1}:
+        return made
+    members = tuple([path[0] for path in paths])
+    return made._replace(members=members, many_terms=partial(_many_terms, members, conversions))
+
+
+def _many_terms(
+    members: tuple[str, ...], conversions: Sequence[tuple[int, Callable[[Any], Any]]], values: Sequence[Any]
+) -> list[str] | None:
+    columns = member_columns(members, values)
+    if columns is None:
+        return None
+    for at, convert in conversions:
+        columns[at] = list(map(convert, columns[at]))
+    parts = list(map(_parts, columns))
+    return parts[0] if len(parts) == 1 else list(map(PART.join, zip(*parts, strict=True)))
+
+
+def _parts(column: list[Any]) -> list[str]:
+    if set(map(type, column)) == {int} and min(column) > 0 and max(column) < 2**63:
+        return [_BEFORE_DIGITS[len(digits)] + digits.rstrip("0") for digits in map(str, column)]
+    return list(map(part, column))
 
 
 def _names_in(index: Index) -> set[str]:

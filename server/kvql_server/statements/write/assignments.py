@@ -12,7 +12,7 @@ from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import VALUE_BYTES_MAX, Json, to_interval_micros, to_micros, type_of
 from kvql.values.json_text import STORED_NULL
-from kvql_server.catalog.records import ALWAYS, Field
+from kvql_server.catalog.records import ALWAYS, Field, Namespace
 from kvql_server.engines.base import Entry
 from kvql_server.model import rules
 from kvql_server.request.context import Call
@@ -101,6 +101,12 @@ class Assignments:
         """The number of expression steps (operators, constants and names) in the statement up to the end of its SET
         clause. Errors in later clauses need it to say which step is wrong."""
 
+    def keeps_keys(self, record: Namespace) -> bool:
+        """Return whether the assignments cannot break a primary, unique or foreign key."""
+        from kvql_server.statements.constraints.pages import keeps_keys
+
+        return self._sets_declared and keeps_keys(record, self._kept)
+
     def with_paths(self, values: Sequence[Any]) -> list[Any]:
         """Return what ``row`` would give for values that were computed elsewhere. All subscripts must be constants."""
         return [(new, *target.rest) if target.rest else new for target, new in zip(self.targets, values, strict=True)]
@@ -135,7 +141,7 @@ class Assignments:
         targets, fields = self.targets, self._admission.fields
         if len(entries) < _MANY or not self.new_fields.has_compared or (fields and not self._sets_declared):
             return []
-        if self._admission.complete or any(one.column or one.rest or int in map(type, one.path) for one in targets):
+        if any(one.column or one.rest or int in map(type, one.path) for one in targets):
             return []
         try:
             columns = [
@@ -150,8 +156,14 @@ class Assignments:
         from kvql_server.statements.write.members import with_members
 
         paths = [one.path for one in targets]
-        values, had = with_members([entry.value for entry in entries], paths, columns) or ([], [0])
-        if not values or (fields and min(had) < len(values)) or not rules.values_are_valid(values, False):
+        order = [field.name for field in fields]
+        values, had = with_members([entry.value for entry in entries], paths, columns, order) or ([], [])
+        try:
+            if (complete := self._admission.complete) is not None:
+                values = [complete(value, self._kept) for value in values]
+        except Error:
+            return []
+        if not values or not rules.values_are_valid(values, False):
             return []
         self.new_fields.found(list(compress(paths, had)))
         return list(zip(values, [entry.expires_at for entry in entries], strict=True))

@@ -38,12 +38,14 @@ from kvql_server.transaction import Transaction
 from kvql_server.transaction.conflicts import conflict_error
 from kvql_server.transaction.records import change
 from kvql_server.transaction.statement_writes import INSERTED, UPDATED
+from kvql_server.transaction.write_set import has_none
 
 if TYPE_CHECKING:
     from kvql_server.transaction.bulk_writes import BulkWrites
 
 _REPLACE: Final = "to replace the values of keys that exist, add ON CONFLICT DO UPDATE SET value = EXCLUDED.value"
 GENERATED_DIGITS: Final = 12
+_MANY: Final = 32
 
 
 class Conflicts:
@@ -62,8 +64,8 @@ class Conflicts:
     ) -> None:
         command = call.request.insert
         self.base = base
-        self.seen: set[str] = set()
-        """The keys of the rows that were written or skipped so far."""
+        self.seen: Any = {}
+        """The keys of the rows that were written or skipped so far, in a dict for ``Transaction.lightened``."""
         has_clause = command.HasField("on_conflict")
         if command.resolution not in ("", "IGNORE", "REPLACE") or (has_clause and command.resolution):
             raise errors.error(errors.NOT_SUPPORTED, "INSERT takes only one of OR IGNORE, OR REPLACE and ON CONFLICT")
@@ -248,23 +250,41 @@ async def write_rows(
     """Write some rows of an INSERT. Return the keys of the changed pairs, each with its old version or None."""
     keys = await _keys(transaction, call, namespace, [row[0] for row in proposed])
     changes: list[tuple[str, Entry | None]] = []
-    seen, size = conflicts.seen, PIECE_ROWS if call.work.yields else 4096
+    size = PIECE_ROWS if call.work.yields else 4096
     for at in range(0, len(keys), size):
         await call.work.turn()
         some, rows = keys[at : at + size], proposed[at : at + size]
-        values, timed = [row[1] for row in rows], [row[3] for row in rows]
-        is_plain = len(some) > 1 and not conflicts.indexes and not any(timed) and seen.isdisjoint(some)
-        if is_plain and transaction.put_new(namespace, some, values, default):
-            seen.update(some)
+        seen = conflicts.seen = transaction.lightened(conflicts.seen)
+        distinct = dict.fromkeys(some)
+        is_plain = len(some) == len(distinct) > 1 and not conflicts.indexes and has_none(seen, some)
+        is_plain = is_plain and not any(row[3] for row in rows)
+        before = [] if is_plain and transaction.lacks(namespace, some) else await transaction.get_many(namespace, some)
+        if is_plain and not any(before):
+            values = [row[1] for row in rows]
+            is_checked = default is None and await _pass(transaction, call, namespace, values)
+            transaction.put_many(namespace, some, values, [default] * len(some), is_checked, INSERTED)
+            seen.update(distinct)
             changes += zip(some, repeat(None))
             continue
-        before = await transaction.get_many(namespace, some)
         for number, (key, entry) in enumerate(zip(some, before, strict=True), at + 1):
             await call.work.turn()
             _, value, expires_at, is_timed = proposed[number - 1]
             row = Put(namespace, key, value, expires_at if is_timed else default)
             changes += await _write_row(transaction, call, conflicts, row, entry, number)
     return changes
+
+
+async def _pass(transaction: Transaction, call: Call, namespace: str, values: list[Any]) -> bool:
+    """Return whether many new rows clearly satisfy the constraints of their table."""
+    if (
+        len(values) < _MANY
+        or call.written is not None
+        or not transaction.is_constrained(transaction.storage(namespace))
+    ):
+        return False
+    from kvql_server.statements.constraints.pages import new_rows_pass
+
+    return await new_rows_pass(transaction, namespace, values, call.work.turn)
 
 
 async def _write_row(
@@ -298,14 +318,14 @@ async def _write_row(
         excluded = WholeEntry(value, 0, 1, transaction.time, transaction.time, transaction.user, "", ends)
         updated = await conflicts.update(key, entry, excluded)
         if updated is not None or not conflicts.record.constraints:
-            seen.add(key)
+            seen[key] = None
         if updated is None:
             return []
         transaction.put(namespace, key, *updated)
         return [(key, entry)]
     elif is_taken:
         raise conflicts.exists(key, value, number)
-    seen.add(key)
+    seen[key] = None
     if ends is not None and ends <= transaction.time and not rivals:
         return []  # do not insert a pair whose expiry time has passed
     transaction.put(namespace, key, value, ends, effect=INSERTED if entry is None else UPDATED)
@@ -363,7 +383,8 @@ async def _keys(transaction: Transaction, call: Call, namespace: str, keys: list
 
     numbers = await more(len(keys) - len(given))
     if not given and 1 < len(keys) <= 4096:
-        if transaction.lacks(namespace, fresh := [str(number).zfill(GENERATED_DIGITS) for number in numbers]):
+        fresh = [str(number).zfill(GENERATED_DIGITS) for number in numbers]
+        if transaction.lacks(namespace, fresh) or not any(await transaction.get_many(namespace, fresh)):
             return fresh
         numbers = map(int, fresh)
     out: list[str] = []

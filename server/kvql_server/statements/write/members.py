@@ -27,10 +27,10 @@ _encode: Final = msgspec.json.Encoder(decimal_format="number").encode
 
 
 def with_members(
-    values: Sequence[Any], paths: Sequence[Path], columns: Sequence[Sequence[Any]]
+    values: Sequence[Any], paths: Sequence[Path], columns: Sequence[Sequence[Any]], order: Sequence[str] = ()
 ) -> tuple[list[Json], list[int]] | None:
     """Return the objects with the values of each column at its path, and for each path how many had it before. Return
-    None if anything is unusual, such as a value that is no object."""
+    None if anything is unusual, such as a value that is no object. Rows with new members get this ``order``."""
     if set(map(type, values)) != {Json}:
         return None
     text = "\n".join([value.text for value in values]).encode(errors="surrogatepass")
@@ -39,6 +39,8 @@ def with_members(
     try:
         objects = _decode(text)
         counts = [_set(objects, path, _pieces(one, len(path))) for path, one in zip(paths, columns, strict=True)]
+        if order and min(counts) < len(objects):
+            objects = [{name: one[name] for name in order if name in one} for one in objects]
         between = [_BETWEEN] * (2 * len(objects) - 1)
         between[::2] = objects
         texts = msgspec.json.format(_encode(between), indent=0)[1:-1].decode().split(_SHOWN_BETWEEN)

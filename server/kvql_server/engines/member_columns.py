@@ -1,0 +1,32 @@
+"""Read some members of many JSON objects at once, as columns."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from decimal import Decimal
+from functools import lru_cache
+from operator import attrgetter
+from typing import Any
+
+import msgspec
+
+from kvql.values import Json
+
+
+@lru_cache(maxsize=256)
+def _decoder(names: tuple[str, ...], raw: bool) -> Callable[[str], list[Any]]:
+    kind: Any = msgspec.Raw if raw else Any
+    fields = [(f"m{at}", kind, msgspec.field(default=None, name=name)) for at, name in enumerate(names)]
+    return msgspec.json.Decoder(msgspec.defstruct("Members", fields, gc=False), float_hook=Decimal).decode_lines
+
+
+def member_columns(names: tuple[str, ...], values: Sequence[Any], *, raw: bool = False) -> list[list[Any]] | None:
+    """Return a column for each name, with None for a missing member. With ``raw``, the members stay texts that can only
+    be compared. Return None if anything is unusual, such as a value that is not an object."""
+    if set(map(type, values)) != {Json}:
+        return None
+    try:
+        rows = _decoder(names, raw)("\n".join([value.text for value in values]))
+    except (msgspec.MsgspecError, ValueError, ArithmeticError, RecursionError):
+        return None
+    return [list(map(attrgetter(f"m{at}"), rows)) for at in range(len(names))]

@@ -1,0 +1,41 @@
+"""Recognize whole pages of writes for which ``checking`` would find nothing to do. ``screen`` does so for few rows."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Sequence
+from typing import Any
+
+from kvql_server.catalog.records import Namespace
+from kvql_server.engines.member_columns import member_columns
+from kvql_server.statements.constraints.rows import Turn, table_of
+from kvql_server.transaction import Transaction
+
+
+def keeps_keys(record: Namespace, kept: Container[str]) -> bool:
+    """Return whether rows keep their primary, unique and foreign keys if they keep these columns."""
+    uniques = [index for index in record.indexes if index.unique]
+    paths = [path for index in uniques for path in index.paths]
+    if any(index.condition for index in uniques) or any(len(path) != 1 for path in paths):
+        return False
+    columns = {path[0] for path in paths}.union(*[key.columns for key in record.foreign_keys])
+    generated = {field.name for field in record.fields if field.generated}
+    return all(column in kept and column not in generated for column in columns)
+
+
+async def new_rows_pass(transaction: Transaction, name: str, values: Sequence[Any], turn: Turn) -> bool:
+    """Return whether new rows need no further check. They must have the right keys, and must not expire."""
+    with transaction.unrestricted():
+        table = await table_of(transaction, name)
+        if table is None or table.uniques:
+            return False
+        for key in table.foreign_keys:
+            parent, columns = await table_of(transaction, key.parent), member_columns(key.columns, values)
+            if parent is None or columns is None or key.match_full or key.parent == name:
+                return False
+            if not all({int, str, type(None)}.issuperset(map(type, column)) for column in columns):
+                return False
+            transaction.open(parent.name, parent.storage)
+            wanted = [one for one in dict.fromkeys(zip(*columns, strict=True)) if None not in one]
+            if await parent.lacking(transaction, key.parent_columns, wanted, turn):
+                return False
+    return True
