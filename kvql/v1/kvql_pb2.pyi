@@ -2480,20 +2480,26 @@ class DescribeCommand(_message.Message):
 
     NAMESPACE_FIELD_NUMBER: _builtins.int
     AS_DECLARED_FIELD_NUMBER: _builtins.int
+    HISTORY_ROOM_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     as_declared: _builtins.bool
     """For a copy: add rows whose `kind` names a dialect (kvql, postgres), each with the exact text of one part in the
     dialect of its declaration. Older servers add none, and newer ones at least one row without a name.
+    """
+    history_room: _builtins.bool
+    """Return only the row (history, room, n): the history can keep a change of about n pairs, and none if n is 0. There is no
+    row if its size has no limit.
     """
     def __init__(
         self,
         *,
         namespace: _builtins.str = ...,
         as_declared: _builtins.bool = ...,
+        history_room: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_declared", b"as_declared", "namespace", b"namespace"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["as_declared", b"as_declared", "history_room", b"history_room", "namespace", b"namespace"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

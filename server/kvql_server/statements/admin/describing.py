@@ -20,7 +20,7 @@ from kvql_server.catalog.records import ON_NULL, Field, Index, Namespace, Sequen
 from kvql_server.request.context import Call
 from kvql_server.sql.definitions.creation import Creation, sequence_options
 from kvql_server.sql.definitions.printing import Printer, dialect_of_view, spelt_type
-from kvql_server.sql.history import retention
+from kvql_server.sql.history import retention, room
 from kvql_server.statements.admin import sample
 from kvql_server.statements.admin.tables import constraints, sequences
 from kvql_server.statements.admin.tables.schema import Schema
@@ -65,6 +65,9 @@ async def describe(transaction: Transaction, call: Call) -> Result:
     command = call.request.describe
     name = call.namespace(command.namespace)
     record = await call.access.existing(transaction, call.principal, name)
+    if command.history_room:
+        most = room.pairs(transaction, call.engine, name, record)
+        return Result(DESCRIPTION, [], 0) if most is None else Result(DESCRIPTION, [("history", "room", str(most))], 1)
     printer = Printer(name, record, KVQL if command.as_declared else call.dialect)
     tables = await _tables(transaction, call, record)
     rows: list[Row] = [("owner", None, record.owner)]
