@@ -263,7 +263,7 @@ class Access:
             raise lacking(name, record, principal.name, right)
         if record.view is not None and right == WRITE:
             raise of_view(name)
-        transaction.open(name, record.storage_of(name), rights.reach)
+        transaction.open(name, record.storage_of(name), rights.reach, record.conversion)
         if record.constrained and right > READ:
             transaction.constrain(name)
         return record
@@ -436,7 +436,7 @@ class Access:
             if rights.right >= right:
                 if record.view is not None and right == WRITE:
                     raise of_view(name)
-                transaction.open(name, record.storage_of(name), rights.reach)
+                transaction.open(name, record.storage_of(name), rights.reach, record.conversion)
                 if record.constrained and right > READ:
                     transaction.constrain(name)
                 return record, False

@@ -11,7 +11,8 @@ from itertools import count
 
 from msgspec.structs import replace
 
-from kvql.values import Json
+from kvql.values import Json, Type
+from kvql.values.sql_types import named
 from kvql_server.catalog.records import ADDED_COLUMNS, ColumnChange, Field, Namespace
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.row_layouts import UNCOMMITTED, Conversion
@@ -36,10 +37,37 @@ class Layouts:
     def record_at(self, revision: int) -> Namespace:
         """Return the record with which AS OF reads a revision. Columns that were merely added since are NULL."""
         first = next((change for change in self.since(revision) if change.before), None)
+        record = replace(self._record, keyed=self._is_keyed_since(revision))
         if first is None:
-            return self._record
+            return record
         fields = self.fields_at(first.step.revision - 1)
-        return replace(self._record, fields=fields, indexes=(), constraints=(), keyed=False)
+        keys = []
+        if record.keyed and (key := record.primary_key):
+            numbers = {field.name: field.number for field in record.fields}
+            names = {field.number: field.name for field in fields}
+            keys.append(replace(key, columns=tuple([names[numbers[column]] for column in key.columns])))
+        return replace(record, fields=fields, indexes=(), constraints=tuple(keys))
+
+    def record_since(self, oldest: int) -> Namespace:
+        """Return the record with which HISTORY OF reads all states since a revision."""
+        fields = {field.number: field for field in self._record.fields}
+        for change in self.since(oldest):
+            if change.is_retyped and change.before and (field := fields.get(change.before.number)):
+                fields[field.number] = _also_for(field, change.before)
+        return replace(self._record, fields=tuple(fields.values()), keyed=self._is_keyed_since(oldest))
+
+    def _is_keyed_since(self, revision: int) -> bool:
+        """Return whether the keys have followed from today's primary key ever since a revision."""
+        record = self._record
+        if not record.keyed or record.primary_key is None or 0 < record.keyed_after >= revision:
+            return False
+        numbers = {field.number for field in record.fields if field.name in record.primary_key.columns}
+        return all(change.is_rename for change in self.since(revision) if change.step.number in numbers)
+
+    def conversion_of_history(self) -> Conversion:
+        """Return the conversion for HISTORY OF. If ADD COLUMN has written a row, the state before has no default."""
+        steps = [change.step if change.keeps_rows else change.step._replace(fill="") for change in self.changes]
+        return Conversion(steps, revives=True)
 
     def conversion(self, revision: int = UNCOMMITTED) -> Conversion:
         """Return the conversion of the engine's entries to the names of the columns at a revision, by default today's.
@@ -76,6 +104,15 @@ def differences(before: Sequence[Field], after: Sequence[Field], retyped: Contai
     return changes
 
 
+def _also_for(field: Field, earlier: Field) -> Field:
+    """Return a column that also shows the values of its earlier type. Fractions are not rounded."""
+    now, then = named(field.type), named(earlier.type)
+    if now.name == then.name:
+        return replace(field, arguments=(), not_null=False)
+    has_fractions = now.stored is Type.INTEGER and then.stored in (Type.DECIMAL, Type.FLOAT)
+    return Field(field.name, "numeric" if has_fractions else field.type, number=field.number, is_mixed=True)
+
+
 def _bare(field: Field) -> Field:
     return Field(field.name, field.type, field.arguments, number=field.number)
 
@@ -106,10 +143,11 @@ def _matched(earlier: Sequence[Field], later: Sequence[Field], unused: Iterator[
 
 
 async def computed_columns(transaction: Transaction, table: str, record: Namespace) -> dict[str, int]:
-    """Return for each column whose values ADD COLUMN has computed the last revision whose rows are older than it.
+    """Return for each column that was added with a default the last revision whose rows are older than it.
     RESTORE gives such rows the default, and keeps the NULL of newer ones."""
     entry = await transaction.get(SYSTEM_NAMESPACE, ADDED_COLUMNS + transaction.storage(table))
     by_name = entry.value.load() if entry is not None and isinstance(entry.value, Json) else {}
     by_number = {field.number: by_name.get(field.name, 0) for field in _undone(record.fields, record.changes)}
-    by_number |= {change.step.number: change.step.revision - 1 for change in record.changes if change.is_computed}
+    added = [change.step for change in record.changes if change.is_computed or change.fill]
+    by_number |= {step.number: step.revision - 1 for step in added}
     return {field.name: by_number.get(field.number, 0) for field in record.fields}

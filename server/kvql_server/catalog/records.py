@@ -17,7 +17,7 @@ import os
 from collections.abc import AsyncIterator, Callable, Iterable
 from functools import cached_property
 from itertools import dropwhile
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar, cast
 
 import msgspec
 from msgspec.structs import replace
@@ -97,6 +97,8 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True):
     comment: str = ""
     number: int = 0
     """Identifies a column of a table, also after it was renamed. No other column of this table ever gets the number."""
+    is_mixed: bool = False
+    """Whether members can have an earlier type of the column. Only HISTORY OF sets this; it is never stored."""
 
 
 FORMULA: Final = "\0"
@@ -176,6 +178,7 @@ class ColumnChange(msgspec.Struct, frozen=True, omit_defaults=True):
     """The revision of the change. Its own commit stores 0, and ``decode_entry`` takes that of the record."""
     time: int = 0
     """The time of that commit, which is stored in the same way."""
+    user: str = ""
     position: int = 0
     """The place that a dropped column had."""
     fill: str = ""
@@ -185,6 +188,10 @@ class ColumnChange(msgspec.Struct, frozen=True, omit_defaults=True):
     is_retyped: bool = False
     keeps_rows: bool = False
     """Whether the stored rows were left as they were, so that readers must convert them."""
+
+    @property
+    def is_rename(self) -> bool:
+        return bool(self.before and self.after) and not self.is_retyped
 
     @property
     def step(self) -> Step:
@@ -264,6 +271,8 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
     """The changes of columns, oldest first, as far as the history or a stored row needs them."""
     last_number: int = 0
     """The highest number that a column ever had."""
+    keyed_after: int = 0
+    """If the table got its primary key later: the last revision at which rows can have had other keys."""
 
     @cached_property
     def conversion(self) -> Conversion | None:
@@ -313,6 +322,10 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
         name."""
         return self.storage or name
 
+    def identity(self, name: str) -> tuple[str, int]:
+        """Return what tells this namespace from all others, whichever name it has later."""
+        return self.storage_of(name), self.since
+
 
 class Quota(NamedTuple):
     """The limits of a namespace for its pairs and their bytes. None means no limit."""
@@ -330,6 +343,8 @@ class Dropped(msgspec.Struct, frozen=True, omit_defaults=True):
     until: int
     sequences: dict[str, Sequence] = {}
     """The sequences that its columns owned."""
+    parents: dict[str, tuple[str, int]] = {}
+    """The ``identity`` of each table that its foreign keys named."""
 
 
 class Role(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -391,12 +406,12 @@ def encode(record: Namespace | Dropped | Sequence | User | Role) -> Json:
 def decode(value: Any, kind: type[_Record], revision: int = 0, time: int = 0) -> _Record:
     """Return the user, role or namespace that a JSON value describes. If it was committed, use ``decode_entry``."""
     assert isinstance(value, Json)
-    record: _Record = _DECODERS[kind](value.text)
-    if isinstance(record, Namespace):
-        return _completed(record, revision, time)
-    if isinstance(record, Dropped):
-        return replace(record, namespace=_completed(record.namespace, revision, time))
-    return record
+    record = _DECODERS[kind](value.text)
+    if kind is Namespace:
+        record = _completed(record, revision, time)
+    elif kind is Dropped:
+        record = replace(record, namespace=_completed(record.namespace, revision, time))
+    return cast("_Record", record)
 
 
 def decode_entry(entry: Entry, kind: type[_Record]) -> _Record:

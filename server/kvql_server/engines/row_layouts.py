@@ -96,7 +96,7 @@ class Mapping:
                 return old
         return "" if column in self.names or self.fills.get(column) else column
 
-    def convert(self, row: Json) -> Json:
+    def convert(self, row: Any) -> Json:
         if self.names:
             labels = self._labels
             pieces = [label + piece for name, piece in _members(row.text).items() if (label := labels[name])]
@@ -111,17 +111,18 @@ class Conversion:
     """Converts rows of any revision to the layout after some steps, which are in the order of their revisions."""
 
     def __init__(self, steps: Sequence[Step], *, revives: bool = False) -> None:
-        self.steps = tuple(steps)
+        self.changes = tuple(steps)
         self.revisions = [step.revision for step in steps]
         self._newest = max(self.revisions, default=0)
         self._revives = revives
         self._mappings: dict[int, Mapping] = {}
+        self._earlier: dict[int, Conversion] = {}
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, Conversion) and (self.steps, self._revives) == (other.steps, other._revives)
+        return isinstance(other, Conversion) and (self.changes, self._revives) == (other.changes, other._revives)
 
     def __hash__(self) -> int:
-        return hash(self.steps[-1:])
+        return hash(self.changes[-1:])
 
     @property
     def is_committed(self) -> bool:
@@ -129,25 +130,29 @@ class Conversion:
 
     def committed(self, revision: int) -> Conversion:
         """Return the conversion after the running transaction has got its revision."""
-        return Conversion([step._replace(revision=min(step.revision, revision)) for step in self.steps])
+        return Conversion([step._replace(revision=min(step.revision, revision)) for step in self.changes])
 
     def until(self, revision: int) -> Conversion | None:
         """Return the conversion to the layout of an earlier revision, or None if it has no steps."""
         count = bisect_right(self.revisions, revision)
-        if count == len(self.steps):
+        if count == len(self.changes):
             return self
-        return Conversion(self.steps[:count], revives=self._revives) if count else None
+        if count and count not in self._earlier:
+            self._earlier[count] = Conversion(self.changes[:count], revives=self._revives)
+        return self._earlier.get(count)
 
     def mapping(self, revision: int) -> Mapping:
         """Return the mapping for rows that were written at a revision."""
         first = bisect_right(self.revisions, revision or UNCOMMITTED)
         if first not in self._mappings:
-            self._mappings[first] = Mapping.of(self.steps[first:], revives=self._revives)
+            self._mappings[first] = Mapping.of(self.changes[first:], revives=self._revives)
         return self._mappings[first]
 
     def affecting(self, columns: Collection[str]) -> list[Step]:
         """Return the steps because of which a row must be converted before one of these columns is read."""
-        return [step for step in self.steps if step.old in columns or (step.new in columns and (step.old or step.fill))]
+        return [
+            step for step in self.changes if step.old in columns or (step.new in columns and (step.old or step.fill))
+        ]
 
     def stripped(self, value: Any, revision: int) -> Any:
         """Remove the dropped members from a value that was written at a revision, and keep its layout otherwise."""

@@ -16,11 +16,10 @@ from kvql_server.engines.errors import Unusual
 from kvql_server.executor import prepared
 from kvql_server.executor.direct import Newest, commit
 from kvql_server.executor.executor import Executor, Steps
-from kvql_server.model.key_ranges import Reach
 from kvql_server.request.context import Call, Lane
 from kvql_server.statements.prepared.kept import SLOW_S, Statement, shape_of
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.direct import CHARACTERS, Reader, Relied
+from kvql_server.transaction.direct import CHARACTERS, Opened, Reader, Relied
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.direct import Direct
@@ -33,8 +32,8 @@ class ServerReader(Reader):
         super().__init__(direct, user, clock)
         self.get = self.look_up = self._get
 
-    def enter(self, relied: Relied, opened: Sequence[tuple[str, str, Reach | None]]) -> bool:
-        if any(reach is not None and reach.reads is not None for _, _, reach in opened):
+    def enter(self, relied: Relied, opened: Opened) -> bool:
+        if any(reach is not None and reach.reads is not None for _, _, reach, _ in opened):
             raise Unusual
         self.left = 1 << 60
         return super().enter(relied, opened)
@@ -90,7 +89,7 @@ class Repeated:
             return None
         indexes = executor.engine.indexes.of(io.writes[0].namespace).values()
         reads_files = any(index.is_stored or not index.complete for index in indexes)
-        if reads_files or statement.last.table or any(reach is not None for _, _, reach in statement.last.opened):
+        if reads_files or statement.last.table or any(reach is not None for _, _, reach, _ in statement.last.opened):
             self._is_plain_update = False
             return None
         if not commit(executor.engine, io, statement, result):

@@ -116,7 +116,7 @@ async def _namespaces(transaction: Transaction, call: Call) -> Result:
         await call.work.turn()
         rights = await call.access.rights(transaction, call.principal, subject, name, record)
         if rights.right and record.view is None:
-            transaction.open(name, record.storage_of(name), rights.reach)
+            transaction.open(name, record.storage_of(name), rights.reach, record.conversion)
             try:
                 rows.append((name, record.owner, await transaction.count(name, call.work.turn)))
             except DamagedLayer as e:

@@ -13,9 +13,12 @@ import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, closing
 from datetime import timedelta
+from itertools import starmap
 from typing import Any
 
-from kvql_server.catalog.records import Catalog
+from msgspec.structs import replace
+
+from kvql_server.catalog.records import DROPPED, NAMESPACE, Catalog, Dropped, Namespace, decode, encode
 from kvql_server.engines import base, mongodb, opening
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.os_files import OsFiles, OsReader
@@ -117,10 +120,22 @@ class _Pages:
         for storage in self.storages:
             record = known.get(storage)
             indexes = [] if record is None else [definition(index, record.fields) for index in record.indexes]
-            async for page in transaction.scan(storage):
+            transaction.open(storage, storage, None, None if record is None else record.conversion)
+            async for stored in transaction.scan(storage):
+                page = base.Page.of(starmap(_without_changes, stored)) if storage == base.SYSTEM_NAMESPACE else stored
                 self.count += 0 if storage == base.SYSTEM_NAMESPACE else len(page)
                 self._show(f"{self.count:,} pairs")
                 yield storage, indexes, page
+
+
+def _without_changes(key: str, entry: Any) -> tuple[str, Any]:
+    """Remove the changes of columns from a pair of the catalog, because all copied rows have the newest layout."""
+    if key.startswith(NAMESPACE) and (record := decode(entry.value, Namespace)).conversion:
+        return key, replace(entry, value=encode(replace(record, changes=(), layouts=())))
+    if key.startswith(DROPPED) and (kept := decode(entry.value, Dropped)).namespace.conversion:
+        record = replace(kept.namespace, changes=(), layouts=())
+        return key, replace(entry, value=encode(replace(kept, namespace=record)))
+    return key, entry
 
 
 async def _write_folder(folder: str, transaction: Transaction, pages: _Pages) -> None:

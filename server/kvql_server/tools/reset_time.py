@@ -153,7 +153,7 @@ class _Writer(Writer):
             dropped = catalog.decode(value, catalog.Dropped)
             time = int(key.rpartition("/")[2])
             until = dropped.until and dropped.until - time + self.moved(time)
-            return catalog.encode(catalog.Dropped(self._namespace(dropped.namespace), until))
+            return catalog.encode(replace(dropped, namespace=self._namespace(dropped.namespace), until=until))
         if key.startswith(catalog.NAMESPACE):
             return catalog.encode(self._namespace(catalog.decode(value, catalog.Namespace)))
         return value

@@ -45,7 +45,9 @@ from kvql_server.engines.base import (
 )
 from kvql_server.engines.foreign import ForeignEntry
 from kvql_server.engines.management import Figures, file_reading
+from kvql_server.engines.row_layouts import Conversion
 from kvql_server.model.key_ranges import Range, Reach, denied
+from kvql_server.transaction.converted import conversions_of, converted
 from kvql_server.transaction.index_use import IndexUse
 from kvql_server.transaction.interfaces import Decided, SharedSnapshot, Space, Work, merge
 from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED, StatementWrites
@@ -123,10 +125,14 @@ class Transaction(IndexUse):
 
     # ── where pairs are ───────────────────────────────────────────────────────────────────────────────────────
 
-    def open(self, namespace: str, storage: str, reach: Reach | None = None) -> None:
+    def open(
+        self, namespace: str, storage: str, reach: Reach | None = None, conversion: Conversion | None = None
+    ) -> None:
         """Record that the engine keeps the pairs of ``namespace`` under the name ``storage``, and which of them the
-        user may read and write. ``reach`` is None if the user may write all keys."""
+        user may read and write. ``reach`` is None if the user may write all keys. ``conversion`` is that of the
+        namespace's record; all reads then return rows with the columns of this record."""
         self.opened[namespace] = reach
+        self._snapshot = converted(self._snapshot, storage, conversion)
         if storage != namespace:
             self._storages[namespace] = storage
         elif self._storages:
@@ -139,6 +145,12 @@ class Transaction(IndexUse):
     def storage(self, namespace: str) -> str:
         """Return the name under which the engine keeps the pairs of a namespace."""
         return self._storages.get(namespace, namespace)
+
+    def conversion(self, namespace: str) -> Conversion | None:
+        return conversions_of(self._snapshot).get(self.storage(namespace))
+
+    def _snapshot_for(self, storage: str, decided: Decided | None) -> base.Snapshot:
+        return self._snapshot if decided is None else converted(self._snapshot, storage, decided.conversion)
 
     def name(self, storage: str) -> str:
         """Return the namespace whose pairs the engine keeps under the name ``storage``."""
@@ -242,7 +254,8 @@ class Transaction(IndexUse):
             found, entry = await self._own(namespace, key, decided)
             if found:
                 return entry
-        read = await self._snapshot.get(namespace, key)
+        snapshot = self._snapshot if decided is None else self._snapshot_for(namespace, decided)
+        read = await snapshot.get(namespace, key)
         if self._tracked:
             self._reads[namespace, key] = 0 if read is None else read.revision
         return read
@@ -286,7 +299,7 @@ class Transaction(IndexUse):
         if self._hides(namespace, key):
             return None
         with closing(self._engine.snapshot()) as newest:
-            read = await newest.get(namespace, key)
+            read = await converted(newest, namespace, conversions_of(self._snapshot).get(namespace)).get(namespace, key)
         if self._tracked:
             self._reads[namespace, key] = 0 if read is None else read.revision
         return read
@@ -296,10 +309,11 @@ class Transaction(IndexUse):
         if len(keys) == 1:
             return [await self.get(namespace, keys[0], decided)]
         storage = self._storages.get(namespace, namespace)
-        if self._reaches or (self.writes and not self.writes.is_spilled):
+        is_altered = self._snapshot_for(storage, decided) is not self._snapshot
+        if self._reaches or is_altered or (self.writes and not self.writes.is_spilled):
             await self.expect(namespace, keys)
             return [await self.get(namespace, key, decided) for key in keys]
-        own, cleared = decided or (self.writes.of(storage), storage in self.writes.cleared)
+        own, cleared = decided[:2] if decided else (self.writes.of(storage), storage in self.writes.cleared)
         out: list[Entry | None] = [None] * len(keys) if cleared else await self._stored(storage, keys)
         for at, key in enumerate(keys) if own or self._tracked else ():
             entry = out[at]
@@ -317,7 +331,7 @@ class Transaction(IndexUse):
     async def _own(self, namespace: str, key: str, decided: Decided | None) -> tuple[bool, Entry | None]:
         """Return two things: whether this transaction has written or deleted the key, and the value and metadata that
         it has written. The second is None if the pair does not exist after the write."""
-        own, cleared = decided or (self.writes.of(namespace), namespace in self.writes.cleared)
+        own, cleared = decided[:2] if decided else (self.writes.of(namespace), namespace in self.writes.cleared)
         if (write := own.get(key)) is None:
             return cleared, None
         return True, await self._pending(write, cleared) if self._lives(write) else None
@@ -411,14 +425,13 @@ class Transaction(IndexUse):
         self, namespace: str, start: str, end: str | None, order: Order, decided: Decided | None
     ) -> AsyncIterator[Page]:
         namespace = self.storage(namespace)
+        snapshot = self._snapshot_for(namespace, decided)
         decided = decided or Decided(self.writes.of(namespace), namespace in self.writes.cleared)
         if not isinstance(decided.writes, dict):
             from kvql_server.transaction.spilled_reading import overlaid
 
             reverse = order == "reverse"
-            stored = (
-                None if decided.cleared else self._snapshot.scan(namespace, start, end, order if reverse else "key")
-            )
+            stored = None if decided.cleared else snapshot.scan(namespace, start, end, order if reverse else "key")
             async for page in overlaid(stored, decided.writes.pages(start, end, reverse), self._over, reverse):
                 yield page
             return
@@ -437,7 +450,7 @@ class Transaction(IndexUse):
             return
         if own and order == "entries":
             order = "any"
-        pages = self._snapshot.scan(namespace, start, end, order)
+        pages = snapshot.scan(namespace, start, end, order)
         if not own:
             async for page in pages:
                 yield page
@@ -455,7 +468,7 @@ class Transaction(IndexUse):
             own[key] = await self._pending(write, False) if self._lives(write) else None
             if not number % PAGE_WRITES:
                 await pause()
-        return await self._snapshot.view(frame, own, pause)
+        return await self._snapshot_for(frame.table.name, decided).view(frame, own, pause)
 
     @property
     def is_tracked(self) -> bool:
@@ -505,7 +518,8 @@ class Transaction(IndexUse):
         """Return a copy of the writes that the transaction has made to a namespace so far. A query reads this copy, so
         that it does not see later writes."""
         namespace = self.storage(namespace)
-        return Decided(self.writes.of(namespace).copy(), namespace in self.writes.cleared)
+        conversion = conversions_of(self._snapshot).get(namespace)
+        return Decided(self.writes.of(namespace).copy(), namespace in self.writes.cleared, conversion)
 
     def share(self) -> SharedSnapshot:
         """Return the snapshot (the pairs at one moment) for a result that is read after the transaction has ended. The
@@ -816,6 +830,10 @@ class Transaction(IndexUse):
             return await self._commit_pages(work)
 
     async def _commit_pages(self, work: Work) -> base.CommitOutcome:
+        # Other commits can come between the checks of this one, and a new index would misread their layout.
+        altered = {name for name, one in conversions_of(self._snapshot).items() if not one.is_committed}
+        indexed = {guard.namespace for guard in self.uses.guards if type(guard) is base.NoDuplicates} if altered else ()
+        self._ranges |= {(storage, "", None) for storage in altered.intersection(indexed)}
         guards: list[Guard] = []
         for page in self._guards():
             guards += page

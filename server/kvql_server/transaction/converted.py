@@ -66,7 +66,7 @@ def conversions_of(snapshot: object) -> Mapping[str, Conversion]:
 def converted(snapshot: Snapshot, storage: str, conversion: Conversion | None) -> Snapshot:
     """Return the same snapshot with another conversion for one storage. Close only one of the two."""
     known = conversions_of(snapshot)
-    if known.get(storage) is conversion:
+    if known.get(storage) == conversion:
         return snapshot
     stored = cast(_Converted, snapshot).stored if known else snapshot
     conversions = {name: one for name, one in {**known, storage: conversion}.items() if one is not None}

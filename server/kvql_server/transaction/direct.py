@@ -30,6 +30,7 @@ from kvql_server.engines.base import (
 )
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import Definition, Found, Search, key_of
+from kvql_server.engines.row_layouts import Conversion
 from kvql_server.model.key_ranges import Reach
 from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED, UPSERTED
 
@@ -46,6 +47,8 @@ CHARACTERS: Final = 100
 Pairs = Iterable[tuple[str, Entry]]
 Relied = Mapping[str, tuple[int, Any] | None]
 """For keys of the catalog: the revision and value of the pair, or None if it does not exist."""
+Opened = Sequence[tuple[str, str, Reach | None, Conversion | None]]
+"""The arguments of ``Transaction.open`` for each namespace of a statement."""
 
 
 class TooMany(Unusual):
@@ -54,6 +57,13 @@ class TooMany(Unusual):
 
 def state_of(entry: Entry | None) -> tuple[int, Any] | None:
     return None if entry is None else (entry.revision, entry.value)
+
+
+def _converting(
+    get: Callable[[str, str], Entry | None], conversions: Mapping[str, Conversion | None], storage: str, key: str
+) -> Entry | None:
+    conversion = conversions.get(storage)
+    return get(storage, key) if conversion is None else conversion.entry(get(storage, key))
 
 
 class Reader:
@@ -75,10 +85,19 @@ class Reader:
         """The numbers that the last statement took from sequences."""
         self.counters: list[tuple[Unchanged, Put]] = []
         """Its changes of counters inside BEGIN … COMMIT. Each needs a commit of its own."""
+        self._conversions: dict[str, Conversion | None] = {}
 
-    def enter(self, relied: Relied, opened: Sequence[tuple[str, str, Reach | None]]) -> bool:
-        """Return whether the catalog is as it was when a statement was prepared."""
-        return self.sees(relied, self.get)
+    def enter(self, relied: Relied, opened: Opened) -> bool:
+        """Return whether the catalog is as it was when a statement was prepared. If so, get ready for its tables."""
+        if not self.sees(relied, self.get):
+            return False
+        for _, storage, _, conversion in opened:
+            if conversion is not None and not self._conversions:  # most readers never pay for this call
+                self.get = partial(_converting, self.get, self._conversions)
+                self.look_up = partial(_converting, self.look_up, self._conversions)
+            if conversion is not None or storage in self._conversions:
+                self._conversions[storage] = conversion
+        return True
 
     def sees(self, relied: Relied, get: Callable[[str, str], Entry | None]) -> bool:
         left, self.left = self.left, 1 << 60  # the catalog does not count as pairs
@@ -112,6 +131,8 @@ class Reader:
         """Return the pairs of a range. ``first`` is the number of pairs that is probably enough."""
         keys, entries, following = self.direct.page(storage, start, end, order, min(first, self.left + 1))
         self._charge(entries)
+        if (conversion := self._conversions.get(storage)) is not None:
+            entries = list(map(conversion.entry, entries))
         if following is None:
             return zip(keys, entries, strict=False)
         rest = (start, following) if order == "reverse" else (following, end)
@@ -166,7 +187,7 @@ class TransactionReader(Reader):
             weighed = partial(TransactionReader._weighed, proxy(self))  # no cycle may keep the transaction
             self.get, self.look_up = partial(weighed, self.get), partial(weighed, self.look_up)
 
-    def enter(self, relied: Relied, opened: Sequence[tuple[str, str, Reach | None]]) -> bool:
+    def enter(self, relied: Relied, opened: Opened) -> bool:
         is_same = super().enter(relied, opened)
         for namespace in opened if is_same else ():
             self._transaction.open(*namespace)

@@ -328,7 +328,8 @@ class IndexUse:
                 if self.writes.write(storage, key_of(entry)) is None:
                     index.add(term_of(entry), key_of(entry))
             self.uses.guards[NoDuplicates(storage, definition.name, is_known=True)] = None
-        elif definition.unique or not self._engine.abilities.is_only_server:  # there, the guard completes the index
+        elif definition.unique or definition.conversion or not self._engine.abilities.is_only_server:
+            # with several servers, the guard completes the index
             self.uses.guards[NoDuplicates(storage, definition.name)] = None
         return index
 

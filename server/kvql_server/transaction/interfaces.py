@@ -8,6 +8,7 @@ from typing import NamedTuple, Protocol
 
 from kvql_server.engines import base
 from kvql_server.engines.base import Delete, Entry, Order, Page, Put, Snapshot
+from kvql_server.engines.row_layouts import Conversion
 from kvql_server.transaction.write_set import Own
 
 
@@ -79,6 +80,8 @@ class Decided(NamedTuple):
 
     writes: Own
     cleared: bool
+    conversion: Conversion | None = None
+    """That of the table at this moment. A later statement may change its columns."""
 
 
 async def merge(

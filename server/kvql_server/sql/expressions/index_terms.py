@@ -133,7 +133,7 @@ def _steps_for(index: Index, fields: tuple[Field, ...], conversion: Conversion) 
     """Return the changes of columns on which the terms depend, in a form that their commit does not change."""
     names = {*map(exact, _names_in(index)), *[path[0].casefold() for path in index.paths if path]}
     columns = {field.name for field in fields if field.name.casefold() in names}
-    steps = conversion.steps if reads_whole_row(index, fields) else conversion.affecting(columns)
+    steps = conversion.changes if reads_whole_row(index, fields) else conversion.affecting(columns)
     return [step._replace(revision=0) for step in steps]
 
 

@@ -8,6 +8,7 @@ from datetime import datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.sql_types import named
@@ -27,7 +28,7 @@ from kvql_server.sql.expressions.items import (
 )
 from kvql_server.sql.expressions.library import arrays, casts, operators
 from kvql_server.sql.expressions.library.glue import glue
-from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, MEMBER_TYPE, Origin, exactly
+from kvql_server.sql.expressions.library.operand_types import FIELD_TYPE, MEMBER_TYPE, VALUE_TYPE, Origin, exactly
 from kvql_server.sql.expressions.library.readings import NUMBERS, time_in
 from kvql_server.sql.expressions.library.types import of as record_of
 from kvql_server.sql.expressions.scope import type_of_field
@@ -170,6 +171,8 @@ def declared(builder: Builder, item: Item, field: Field) -> Item:
     JSON stores times and bytes as text, and some decimals as integers."""
     target = named(field.type).stored
     own = type_of_field(field)
+    if field.is_mixed and not own.is_json and target is not Type.NULL:
+        return _of_any_type(builder, item, field)
     if own.is_json:
         read = builder.bind(record_of(named(field.type), builder.rules).from_item)
         if builder.rules.dialect.has_json_scalars:
@@ -181,6 +184,22 @@ def declared(builder: Builder, item: Item, field: Field) -> Item:
     convert = builder.bind(casts.reader(target) if target is Type.FLOAT else casts.caster(field.type, ()))
     path = None if item.location is None or item.location[0] != "e.value" else item.location[1]
     return Item(f"{convert}({item.code})", item.depth + 1, own, raw=item.raw, declared=path)
+
+
+def _of_any_type(builder: Builder, item: Item, field: Field) -> Item:
+    """Read a member that may have an earlier type of its column. If it cannot be cast, it stays as it is, or is NULL
+    where each column has one type."""
+    cast = casts.caster(field.type, ())
+    is_strict = builder.rules.dialect.unifies_columns
+
+    def convert(value: Any) -> Any:
+        try:
+            return cast(value)
+        except Error:
+            return None if is_strict else value
+
+    own = type_of_field(field) if is_strict else VALUE_TYPE
+    return Item(f"{builder.bind(convert)}({item.code})", item.depth + 1, own)
 
 
 # ── CASE ──────────────────────────────────────────────────────────────────────────────────────────────────────────

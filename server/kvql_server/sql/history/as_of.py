@@ -18,9 +18,11 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import display, from_micros, parse_past, timestamp_text, to_micros, type_of
+from kvql_server.catalog import layouts
 from kvql_server.catalog.records import NAMESPACE, Namespace, decode
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted, Entry, Order, Page, Removed, Snapshot
+from kvql_server.engines.row_layouts import Conversion
 from kvql_server.engines.sizes import pair_bytes
 from kvql_server.model.key_ranges import Reach
 from kvql_server.request import time_slices
@@ -32,6 +34,7 @@ from kvql_server.sql.history import retention
 from kvql_server.sql.reading import pairs
 from kvql_server.sql.reading.pairs import Visible
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.converted import as_it_was, converted, converted_pages
 from kvql_server.transaction.interfaces import SharedSnapshot
 
 if TYPE_CHECKING:
@@ -140,7 +143,8 @@ class History(_Earlier):
     """Reads the history of a namespace: all former and current values of its pairs. The same key appears several times,
     once for each change of its pair."""
 
-    def __init__(self, transaction: Transaction, since: int, work: Work) -> None:
+    def __init__(self, transaction: Transaction, since: int, work: Work, conversion: Conversion | None = None) -> None:
+        self._conversion = conversion
         self._transaction, self._work = transaction, work
         self._counted = 0
         self._shared = transaction.share()
@@ -171,6 +175,8 @@ class History(_Earlier):
     async def _scan(self, storage: str, start: str, end: str | None) -> AsyncIterator[Page]:
         since = self._since
         pages = self._shared.snapshot.history(storage, start, end)
+        if self._conversion is not None:
+            pages = converted_pages(pages, self._conversion.entry)
         if not since:
             async for page in pages:
                 yield page
@@ -228,7 +234,8 @@ async def of_select(
                 errors.INVALID, "FROM HISTORY OF cannot be combined with AS OF", hint="use a condition on key.revision"
             )
         return await as_of(transaction, call, namespace, record, command.as_of, base)
-    return History(transaction, record.since, call.work)
+    known = await layouts.of(transaction, record)
+    return History(transaction, record.since, call.work, known.conversion_of_history() if known.changes else None)
 
 
 def suffix(reader: Reader) -> str:
@@ -249,11 +256,13 @@ async def as_of(
     clause: pb.AsOf,
     base: int,
     moment: Sequence[int] = (),
+    conversion: Conversion | None = None,
 ) -> AsOf:
     """Return a reader for the pairs at the revision or time that the AS OF clause names. Raise 22023 if it is invalid
     or in the future, and 72000 if the history of that time is deleted already. ``base`` is the number of expression
     steps (operators, constants and names) in the statement before AS OF. Errors need it to say which step is wrong.
-    ``moment`` is the revision and time that this clause had before, because it may depend on ``now()``."""
+    ``moment`` is the revision and time that this clause had before, because it may depend on ``now()``. Rows have the
+    columns of that time, unless a ``conversion`` gives them others."""
     kind = clause.WhichOneof("point")
     if kind is None:
         raise errors.error(errors.INVALID, "AS OF needs a revision or a time")
@@ -278,7 +287,12 @@ async def as_of(
             # ``record.since`` is the later revision at which the namespace became public
             since = 0 if entry.revision <= revision else decode(entry.value, Namespace).since
     snapshot = call.engine.snapshot(revision, time, call.work.turn)
-    return AsOf(snapshot, record.storage_of(namespace), since, record, transaction.reach(namespace))
+    storage = record.storage_of(namespace)
+    if conversion is None:
+        snapshot = as_it_was(snapshot, storage, record.conversion)
+    else:
+        snapshot = converted(snapshot, storage, conversion)
+    return AsOf(snapshot, storage, since, record, transaction.reach(namespace))
 
 
 def _value(transaction: Transaction, call: Call, program: pb.Expression, base: int) -> Any:

@@ -57,7 +57,9 @@ def follow(call: Call, writes: Iterable[Write]) -> bool:
     running watches. Return True if a namespace was dropped with PURGE: the caller should then remove its pairs
     immediately."""
     if call.engine.abilities.is_only_server:
-        return _take_effect(call.engine, call.access.catalog, call.watches, writes)
+        return _take_effect(
+            call.engine, call.access.catalog, call.watches, writes, call.work.revision, call.clock.now()
+        )
     # the engine has reported these changes already, and perhaps later ones
     return any(isinstance(write, Put) and write.key.startswith(DROPPED) for write in writes)
 
@@ -78,7 +80,10 @@ async def follow_peers(engine: PeerEngine, catalog: Catalog, watches: Watches) -
     note(writes)
 
 
-def _take_effect(engine: ManagedEngine, catalog: Catalog, watches: Watches, writes: Iterable[Write]) -> bool:
+def _take_effect(
+    engine: ManagedEngine, catalog: Catalog, watches: Watches, writes: Iterable[Write], revision: int = 0, time: int = 0
+) -> bool:
+    """``revision`` and ``time`` are those of the commit. Only a folder needs them, for its changes of columns."""
     purged = False
     for write in writes:
         if write.namespace != SYSTEM_NAMESPACE or isinstance(write, base.Clear):
@@ -87,7 +92,7 @@ def _take_effect(engine: ManagedEngine, catalog: Catalog, watches: Watches, writ
         if key.startswith(NAMESPACE):
             name = key[len(NAMESPACE) :]
             if isinstance(write, Put):
-                record = decode(write.value, Namespace)
+                record = decode(write.value, Namespace, revision, time)
                 storage = record.storage_of(name)
                 engine.keep_history(storage, *of(record))
                 catalog.owners[storage] = record.owner
@@ -164,4 +169,4 @@ def _indexes(record: Namespace) -> list[Definition]:
         return []
     from kvql_server.sql.expressions.index_terms import definition
 
-    return [definition(index, record.fields) for index in record.indexes]
+    return [definition(index, record.fields, record.conversion) for index in record.indexes]

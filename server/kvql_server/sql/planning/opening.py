@@ -283,8 +283,11 @@ async def _table(
         is_history = source.kind == pb.Source.HISTORY
         reader = await as_of.of_select(transaction, call, namespace, record, command, before, history=is_history)
         closing.callback(reader.close)
-        if (record.changes or record.layouts) and isinstance(reader, as_of.AsOf):
+        if record.fields and isinstance(reader, as_of.AsOf):
             record = (await layouts.of(transaction, record)).record_at(reader.revision)
+        elif record.changes or record.layouts or record.keyed_after:
+            oldest, _ = await call.engine.find_oldest(transaction.storage(namespace))
+            record = (await layouts.of(transaction, record)).record_since(oldest)
     # the plan must not show how many pairs a user may not read
     is_hidden = (reach := transaction.reach(namespace)) is not None and reach.reads is not None
     if is_hidden:

@@ -20,6 +20,7 @@ from kvql.values import Json
 from kvql_server.engines.columns.frame import Frame, as_array
 from kvql_server.engines.columns.growing import Array, Growing
 from kvql_server.engines.columns.pieces import NO_PIECE, inside, items_in
+from kvql_server.engines.row_layouts import Conversion
 from kvql_server.request.context import PIECE_ROWS, Work
 from kvql_server.sql.expressions import runtime
 from kvql_server.sql.expressions.execution import execute
@@ -222,14 +223,17 @@ def column_reader(name: str) -> Callable[[list[Any]], list[Any]]:
 class Objects(Source):
     """The items of a list: entries of pairs, or values."""
 
-    def __init__(self, objects: list[Any], keys: list[Any] | None = None, null_row: int = 0) -> None:
+    def __init__(
+        self, objects: list[Any], keys: list[Any] | None = None, null_row: int = 0, conversion: Conversion | None = None
+    ) -> None:
         super().__init__()
+        self._conversion = conversion
         self._objects, self._keys, self.null_row = objects, keys or [], null_row
 
     @classmethod
-    def of_frame(cls, frame: Frame) -> Objects:
-        if not isinstance(frame.columns, Objects):
-            frame.columns = Objects(frame.entries, frame.keys)
+    def of_frame(cls, frame: Frame, conversion: Conversion | None) -> Objects:
+        if not isinstance(frame.columns, Objects) or frame.columns._conversion != conversion:
+            frame.columns = Objects(frame.entries, frame.keys, conversion=conversion)
         frame.columns.longest, frame.columns.room = frame.table.longest, frame.table.bytes
         return frame.columns
 
@@ -242,9 +246,23 @@ class Objects(Source):
 
     def objects(self, head: str, rows: range | Array) -> list[Any]:
         found = _picked(self._keys if head == "key" else self._objects, rows)
+        if self._conversion is not None and head != "key":
+            found = list(map(self._conversion.entry, found))
         if head in ("", "key"):
             return found
         return column_reader(head)([None if type(one) is bool else one for one in found] if self.null_row else found)
+
+    def decoded(
+        self, paths: Sequence[Path], rows: range | Array, dictionaries: Sequence[Dictionary], step: int
+    ) -> list[tuple[Plain, Array]]:
+        if self._conversion is None or any(is_converted(path, self._conversion) for path in paths):
+            return super().decoded(paths, rows, dictionaries, step)
+        return Objects(self._objects, self._keys).decoded(paths, rows, dictionaries, step)
+
+
+def is_converted(path: Path, conversion: Conversion) -> bool:
+    """Return whether a path can have other values in the stored rows of a table than in the converted ones."""
+    return path[0] != "key" and (len(path) == 1 or bool(conversion.affecting(path[1:2])))
 
 
 def _item_of(piece: Any) -> Any:

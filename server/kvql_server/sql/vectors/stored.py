@@ -15,18 +15,20 @@ from typing import Any, Final
 
 import numpy as np
 
+from kvql.values import Json
 from kvql_server.engines.columns.frame import as_array
 from kvql_server.engines.columns.growing import Array, Growing
 from kvql_server.engines.columns.packed import Packed, texts_of
 from kvql_server.engines.columns.pieces import NO_PIECE, NUMBER, Lines, inside, mixed
 from kvql_server.engines.columns.segments import Segment
 from kvql_server.engines.columns.stored_frame import StoredFrame
+from kvql_server.engines.row_layouts import Conversion
 from kvql_server.request.context import Work
 from kvql_server.sql.vectors import decoding
 from kvql_server.sql.vectors.base import Constant, Vector
 from kvql_server.sql.vectors.concatenation import GrowingVector, leader, recoded
 from kvql_server.sql.vectors.dictionary import Dictionary
-from kvql_server.sql.vectors.documents import Documents, Objects, Path, Source, column_reader, of_objects
+from kvql_server.sql.vectors.documents import Documents, Objects, Path, Source, column_reader, is_converted, of_objects
 from kvql_server.sql.vectors.kinds import Coded, Plain, numbers, spread, with_odd
 
 STEP = 4096
@@ -48,9 +50,11 @@ class Stored(Source):
 
     reads_documents = False
 
-    def __init__(self, frame: StoredFrame) -> None:
+    def __init__(self, frame: StoredFrame, conversion: Conversion | None) -> None:
         super().__init__()
-        self._frame, self._listed = frame, Objects(frame.listed_entries, frame.listed_keys)
+        self._frame = frame
+        self._conversion = conversion
+        self._listed = Objects(frame.listed_entries, frame.listed_keys, conversion=conversion)
         self._passing: dict[Path, tuple[Dictionary, int]] = {}
         """For the paths without a column: the present dictionary, and the number of rows that have used it."""
         self._passed: Counter[Path] = Counter()
@@ -58,10 +62,10 @@ class Stored(Source):
         """The fields that the last statement is likely to read."""
 
     @classmethod
-    def of_frame(cls, frame: StoredFrame) -> Stored:
+    def of_frame(cls, frame: StoredFrame, conversion: Conversion | None) -> Stored:
         """Return the source for a new scan."""
-        if not isinstance(frame.columns, Stored):
-            frame.columns = Stored(frame)
+        if not isinstance(frame.columns, Stored) or frame.columns._conversion != conversion:
+            frame.columns = Stored(frame, conversion)
         frame.scans += 1
         frame.cache.room = frame.room // 2
         frame.cache.forget_dropped()
@@ -98,8 +102,10 @@ class Stored(Source):
                 for path in paths:
                     if path == ("key",):
                         segment.keys()
-                    elif self._column(segment, path, own) is None:
-                        segment.fetch(own)
+                        continue
+                    for stored, some in self._origins(segment, path, own)[0]:
+                        if not isinstance(stored, str) and self._column(segment, stored, some) is None:
+                            segment.fetch(some)
 
         await work.turn()
         self._wishes = [one[1:] for one in wishes if one[0] == "value"]
@@ -120,7 +126,8 @@ class Stored(Source):
 
         if len(rows) > _FIRST_ROWS or not keeps:
             return read()[0]
-        return list(self._frame.cache.get((what, *as_array(rows).tolist()), read))  # each repeat asks for these again
+        key = what, self._conversion, *as_array(rows).tolist()
+        return list(self._frame.cache.get(key, read))  # each repeat asks for these again
 
     def _objects(self, segment: Segment | None, head: str, rows: Array) -> list[Any]:
         if segment is None:
@@ -128,7 +135,30 @@ class Stored(Source):
         if head == "key":
             return b"\0".join(segment.keys()[rows].tolist()).decode().split("\0")
         self._frame.in_layers.read += len(rows) // 2
-        return column_reader(head)(segment.entries(rows)) if head else segment.entries(rows)
+        entries = segment.entries(rows)
+        if self._conversion is not None:
+            entries = list(map(self._conversion.entry, entries))
+        return column_reader(head)(entries) if head else entries
+
+    def _is_converted(self, path: Path) -> bool:
+        return self._conversion is not None and is_converted(path, self._conversion)
+
+    def _origins(
+        self, segment: Segment, path: Path, rows: Array
+    ) -> tuple[list[tuple[Path | str, Array]], Array | None]:
+        """Group rows by their layouts. Each group has its values at a stored path, or all its rows have them in one
+        JSON text. If there are several groups, also return the new position of each row."""
+        if self._conversion is None or len(path) == 1 or not self._is_converted(path):
+            return [(path, rows)], None
+        revisions = segment.numbers("revision")[rows]
+        layouts = np.searchsorted(self._conversion.revisions, revisions, "right")
+        groups: list[tuple[Path | str, Array]] = []
+        for layout in np.flatnonzero(np.bincount(layouts)):
+            has_layout = layouts == layout
+            mapping = self._conversion.mapping(int(revisions[has_layout.argmax()]))
+            name = mapping.stored_name(path[1])
+            groups.append(((path[0], name, *path[2:]) if name else mapping.convert(Json("{}")).text, rows[has_layout]))
+        return groups, layouts.argsort(kind="stable").argsort() if len(groups) > 1 else None
 
     def pieces(self, path: Path, rows: range | Array) -> Sequence[Any]:
         return self._read(self._pieces, path, rows, keeps=True)
@@ -137,7 +167,8 @@ class Stored(Source):
         return self.pieces(path, rows[: max(1, _STEP_CHARACTERS * step // max(self.longest, 1))])
 
     def _pieces(self, segment: Segment | None, path: Path, rows: Array) -> Sequence[Any]:
-        column = segment.column(path[1:]) if segment is not None and len(path) > 1 and path[0] == "value" else None
+        has_column = len(path) > 1 and path[0] == "value" and not self._is_converted(path)
+        column = segment.column(path[1:]) if segment is not None and has_column else None
         if column is None or column.numbers is not None or not column.is_whole:
             return inside(texts_of(self._objects(segment, path[0], rows)), [path[1:]])[0]
         codes = rows if column.codes is None else column.codes[rows]
@@ -153,16 +184,28 @@ class Stored(Source):
         out: list[tuple[Plain, Array]] = []
         for path, dictionary in zip(paths, dictionaries, strict=True):
             found = [self._decoded(segment, path, own, dictionary) for segment, own in parts]
-            joined = GrowingVector(len(rows), leader([vector for vector, _ in found]), dictionary)
-            for vector, _ in found:
-                joined.add(vector)
-            values, states = joined.vector(), np.concatenate([states for _, states in found])
-            out.append((values, states) if back is None else (values.take(back), states[back]))
+            out.append(_joined(found, back, dictionary))
         return out
 
     def _decoded(self, segment: Segment | None, path: Path, rows: Array, dictionary: Dictionary) -> tuple[Plain, Array]:
-        if segment is not None and (column := self._column(segment, path, rows)) is not None:
-            return _unpacked(column, rows, dictionary)
+        if segment is None:
+            return self._from_pairs(segment, path, rows, dictionary)
+        groups, back = self._origins(segment, path, rows)
+        found = []
+        for stored, some in groups:
+            if isinstance(stored, str):
+                [(value, state)] = self.parsed([stored], [path], [dictionary])
+                first = np.zeros(len(some), np.intp)
+                found.append((value.take(first), state.take(first)))
+            elif (column := self._column(segment, stored, some)) is not None:
+                found.append(_unpacked(column, some, dictionary))
+            else:
+                found.append(self._from_pairs(segment, path, some, dictionary))
+        return found[0] if len(found) == 1 else _joined(found, back, dictionary)
+
+    def _from_pairs(
+        self, segment: Segment | None, path: Path, rows: Array, dictionary: Dictionary
+    ) -> tuple[Plain, Array]:
         if len(path) == 1:
             return of_objects(self._objects(segment, path[0], rows), dictionary)
         return decoding.parsed(self._pieces(segment, path, rows), dictionary, decoding.field_of)
@@ -182,6 +225,15 @@ class Stored(Source):
         if self.nbytes > bytes_max:
             self._passing = {}
         yield from super().shrink(bytes_max)
+
+
+def _joined(parts: Sequence[tuple[Plain, Array]], back: Array | None, dictionary: Dictionary) -> tuple[Plain, Array]:
+    """Return the values and states of several parts, at the positions ``back``."""
+    states = np.concatenate([states for _, states in parts])
+    joined = GrowingVector(len(states), leader([vector for vector, _ in parts]), dictionary)
+    for vector, _ in parts:
+        joined.add(vector)
+    return (joined.vector(), states) if back is None else (joined.vector().take(back), states[back])
 
 
 class _Listed(Vector):

@@ -91,7 +91,13 @@ async def put_away(
         # another namespace of this name was dropped in the same microsecond, so count this DROP a microsecond later
         number += 1
     transaction.delete(SYSTEM_NAMESPACE, key)
-    transaction.put(SYSTEM_NAMESPACE, kept, encode(Dropped(record, now + keep_us if keep_us else 0, sequences)), None)
+    parents = {
+        one.parent: parent.identity(one.parent)
+        for one in record.foreign_keys
+        if (parent := await call.access.catalog.namespace(transaction, one.parent)) is not None
+    }
+    dropped = Dropped(record, now + keep_us if keep_us else 0, sequences, parents)
+    transaction.put(SYSTEM_NAMESPACE, kept, encode(dropped), None)
     transaction.put(SYSTEM_NAMESPACE, STORAGE + storage, Json.dump({}), None)
     if not keep_us or not call.dialect.suggests_undo:
         return []
@@ -157,7 +163,7 @@ async def restore(transaction: Transaction, call: Call) -> Result:
     if record.constrained or dropped.sequences:
         from kvql_server.statements.admin.tables import dropping, schema
 
-        await dropping.restored(changes := schema.Schema(transaction, call), name, new, dropped.sequences)
+        await dropping.restored(changes := schema.Schema(transaction, call), name, new, dropped)
         notices += changes.notices
     return Result(notices=notices)
 

@@ -88,7 +88,8 @@ async def create(transaction: Transaction, call: Call) -> Result:
 async def build(transaction: Transaction, call: Call, namespace: str, index: Index, fields: tuple[Field, ...]) -> None:
     """Let the engine build an index of the committed pairs. Raise 23505 for duplicates in a unique one."""
     await time_slices.expiry(call)  # expired pairs do not count as duplicates
-    built = await transaction.build_index(namespace, definition(index, fields), call.work.turn)
+    wanted = definition(index, fields, transaction.conversion(namespace))
+    built = await transaction.build_index(namespace, wanted, call.work.turn)
     if built.duplicates:
         raise await _duplicated(transaction, namespace, built)
 
@@ -169,7 +170,7 @@ def _word(path: tuple[str, ...]) -> str:
 async def _duplicated(transaction: Transaction, namespace: str, built: BuiltIndex) -> Error:
     """Return the error 23505 for a unique index that cannot be created, because two pairs have the same values."""
     with closing(transaction.newest()) as newest:
-        newest.open(namespace, transaction.storage(namespace))
+        newest.open(namespace, transaction.storage(namespace), None, transaction.conversion(namespace))
         entries = await newest.get_many(namespace, built.keys(built.twice)[:1])
     title, shown = built.definition.title, built.definition.shown
     return errors.error(

@@ -101,7 +101,7 @@ class _Checker:
         if name not in self._tables:
             table = self._tables[name] = await table_of(self._transaction, name)
             if table is not None:
-                self._transaction.open(name, table.storage)
+                self._transaction.open(name, table.storage, None, table.record.conversion)
         return self._tables[name]
 
     def _shows(self, table: Table, *keys: str) -> bool:

@@ -22,11 +22,10 @@ from kvql_server.catalog.auth import Principal
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.errors import Unusual
-from kvql_server.model.key_ranges import Reach
 from kvql_server.request.context import Call, Lane, Work
 from kvql_server.sql.history import texts
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.direct import Reader, Relied, TooMany, state_of
+from kvql_server.transaction.direct import Opened, Reader, Relied, TooMany, state_of
 
 AFTER = 3
 """The execution at which a statement is prepared. This takes about as long as to plan it three times."""
@@ -56,7 +55,7 @@ class Prepared:
     function: Callable[..., Result | None]
     source: str
     relied: Relied
-    opened: Sequence[tuple[str, str, Reach | None]]
+    opened: Opened
     pairs_max: int
     columns: frozenset[str]
     may_have_intervals: bool
@@ -219,7 +218,10 @@ def _prepared(given: Call, changing: Sequence[int], ties: bool, is_shared: bool,
             function,
             source,
             relied,
-            [(name, transaction.storage(name), reach) for name, reach in transaction.opened.items()],
+            [
+                (name, transaction.storage(name), reach, transaction.conversion(name))
+                for name, reach in transaction.opened.items()
+            ],
             _WORK_MAX // cost if is_shared else PAIRS_MAX,
             frozenset[str]().union(*[builder.columns for builder in builders]),
             bool(builders) and any(column.type in (None, Type.INTERVAL) for column in code.columns or ()),

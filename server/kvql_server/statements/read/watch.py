@@ -17,10 +17,6 @@ from kvql_server.statements.watching import events, positions
 from kvql_server.statements.watching.watcher import Position, Watcher, Watching, compacted, dropped
 from kvql_server.transaction import Transaction
 
-_EVER: Final = -(2**63)
-"""When a WATCH reads the existing pairs, it compares expiry times with this time instead of the current time. It is so
-early that no pair counts as expired: a pair exists until the commit that deletes it."""
-
 WATCH_BYTES: Final = 16_384
 """The estimated memory of a running WATCH, in bytes."""
 
@@ -58,7 +54,7 @@ async def watch(transaction: Transaction, call: Call) -> Result:
     call.work.saw(position.revision)
     reach = transaction.reach(namespace)
     condition.limit(reach)
-    watcher = Watcher(call, namespace, record.storage_of(namespace), since, condition, position, snapshot, reach)
+    watcher = Watcher(call, namespace, record, since, condition, position, snapshot, reach)
     call.watches.enter(watcher)
     columns = events.WHOLE if command.whole else events.EXPIRING if condition.expiring else events.COLUMNS
     return Result(columns, Watching(watcher), -1)
@@ -90,9 +86,9 @@ def _snapshot(call: Call, since: int) -> Snapshot:
     had the same name."""
     command = call.request.watch
     if not command.HasField("from_revision"):
-        return call.engine.snapshot(None, _EVER)
+        return call.engine.snapshot(None, events.EVER)
     try:
-        return call.engine.snapshot(max(command.from_revision, since - 1), _EVER)
+        return call.engine.snapshot(max(command.from_revision, since - 1), events.EVER)
     except base.Compacted as e:
         raise compacted(str(e), begun=False) from e
 

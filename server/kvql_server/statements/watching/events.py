@@ -48,6 +48,9 @@ _NULL: Any = None
 _NO_PAIR: Final = WholeEntry(*[_NULL] * 8)
 SORTED: Final = 512
 """The number of changes that are sorted at a time. This takes about half a millisecond."""
+EVER: Final = -(2**63)
+"""When a WATCH reads the existing pairs, it compares expiry times with this time instead of the current time. It is so
+early that no pair counts as expired: a pair exists until the commit that deletes it."""
 INITIAL: Final = "INITIAL"
 LIVE: Final = "LIVE"
 """The name of the event that a client gets after the pairs that existed when the watch began. New changes follow."""

@@ -18,11 +18,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+from bisect import bisect_left
 from collections.abc import AsyncIterator
+from functools import partial
 from typing import Final, NamedTuple
 
 from kvql import errors
 from kvql.errors import Error
+from kvql_server.catalog.records import ColumnChange, Namespace
 from kvql_server.engines import base, peers
 from kvql_server.engines.base import Page, Snapshot
 from kvql_server.model.key_ranges import Reach
@@ -31,10 +34,11 @@ from kvql_server.request.errors import engine_error
 from kvql_server.sql.expressions.execution import placed
 from kvql_server.sql.history.commits import Commits
 from kvql_server.sql.reading import pairs
-from kvql_server.statements.watching import events
+from kvql_server.statements.watching import altered_rows, events
 from kvql_server.statements.watching.positions import Progress
 from kvql_server.statements.watching.running_watches import Batch, may_rest
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.converted import as_it_was
 
 CHECK_S: Final = 1.0
 """The time between two checks of the user's rights while a watch has no events to send, in seconds."""
@@ -70,7 +74,7 @@ class Watcher:
         self,
         call: Call,
         namespace: str,
-        storage: str,
+        record: Namespace,
         since: int,
         where: events.Condition,
         position: Position,
@@ -81,9 +85,13 @@ class Watcher:
         ``snapshot``."""
         self._call = call
         self.namespace = namespace
-        self._storage = storage
+        self._record = record
+        self._storage = record.storage_of(namespace)
         self._since = since
-        self._altered: int | None = None
+        self._altered: altered_rows.AlteredRows | None = None
+        """The rest of a commit that has changed columns, if ``_batch`` has only a part of it."""
+        self._altered_until = position.revision - bool(position.after_key and snapshot is None)
+        """The revision up to which changes of columns need no further events."""
         self._where = where
         self._reach = reach
         self._position = position
@@ -182,7 +190,9 @@ class Watcher:
         assert self._snapshot is not None
         revision, work = self._position.revision, self._call.work
         if self._pairs is None:
-            self._pairs = self._read(self._snapshot)
+            await self._check()  # the snapshot may be newer than the record
+            snapshot = as_it_was(self._snapshot, self._storage, self._record.conversion)
+            self._pairs = self._read(self._position.after_key, snapshot, self._reach)
         async for page in self._pairs:
             await work.turn()
             found = await events.matching(page, self._where, work)
@@ -201,28 +211,29 @@ class Watcher:
         until = 0 if self._batch.changes else now
         return Shown([events.live(revision, self._where)], self._progress(revision, until=until))
 
-    def _read(self, snapshot: Snapshot) -> AsyncIterator[Page]:
-        path, after = self._where.path, self._position.after_key
+    def _read(self, after: str, snapshot: Snapshot, reach: Reach | None) -> AsyncIterator[Page]:
+        path = self._where.path
         if after and path.keys is not None:
             path = path._replace(keys=frozenset(key for key in path.keys if key > after))
         elif after:
             path = path._replace(start=max(path.start, after + "\0"))
-        return pairs.read(pairs.Visible(snapshot, self._reach), self._storage, path)
+        return pairs.read(pairs.Visible(snapshot, reach), self._storage, path)
 
     async def _changes(self) -> Shown | None:
-        commits = self._commits
-        assert commits is not None
         while True:
             due = self._due_s <= 0
             if self._at == len(self._batch.changes):
                 if time.monotonic() < self._rests_until:
                     return None
-                self._batch, self._at = await self._gather(commits), 0
+                if self._altered is None:
+                    await self._accept(await self._gather())
+                else:
+                    await self._take_altered(self._altered)
             changes = self._batch.changes
             if not changes:
                 break
             rows = await self._next_rows()
-            whole = self._at == len(changes) or changes[self._at][0].revision > self._seen
+            whole = self._altered is None and (self._at == len(changes) or changes[self._at][0].revision > self._seen)
             if self._at == len(changes) < EVENTS and self._may_rest:
                 self._rests_until = self._call.watches.rest_until(self.namespace, sent=bool(rows))
             if rows or (due and whole):
@@ -233,6 +244,8 @@ class Watcher:
         if not due:
             return None
         now = self._known_until
+        commits = self._commits
+        assert commits is not None
         await self._take(await commits.settle())
         if self._batch.changes:
             return await self._changes()
@@ -242,8 +255,10 @@ class Watcher:
         self._seen = commits.revision
         return Shown([], self._progress(self._seen, until=now))
 
-    async def _gather(self, commits: Commits) -> Batch:
+    async def _gather(self) -> Batch:
         """Return the next changes of the namespace. If another watch has just read the same changes, use its list."""
+        commits = self._commits
+        assert commits is not None
         watches, position = self._call.watches, (self._storage, commits.revision, commits.keys)
         shared: Batch | None = watches.batch(position) if self._call.work.yields else None
         if shared is not None:
@@ -260,12 +275,54 @@ class Watcher:
     async def _take(self, commit: base.Commit | None) -> None:
         """Take the commit during which the client's last connection broke, and skip those of its changes that the
         client has already received."""
-        if commit is None:
-            return
-        changes = await events.in_order(commit, self._call.work)
-        if commit.revision == self._position.revision:
+        changes = [] if commit is None else await events.in_order(commit, self._call.work)
+        if commit is not None and commit.revision == self._position.revision:
             changes = events.behind(changes, self._position.after_key)
-        self._batch, self._at = Batch(changes), 0
+        await self._accept(Batch(changes))
+
+    async def _accept(self, batch: Batch) -> None:
+        """Go on with changes that were just read from the engine, but only up to the next change of columns."""
+        self._batch, self._at = batch, 0
+        if self._since and not self._record.fields:
+            return
+        await self._check()  # now the record is at least as new as these changes
+        while (change := altered_rows.first_after(self._record, self._altered_until)) is not None:
+            self._batch = await self._before(change.revision, self._batch)
+            if not self._batch.changes:
+                await self._begin_altered(change)
+            if self._batch.changes:
+                return
+
+    async def _before(self, revision: int, batch: Batch) -> Batch:
+        """Return the next changes before a revision, beginning with ``batch``. Later ones will be read again."""
+        assert self._commits is not None
+        if not batch.changes:
+            await self._call.engine.synced(revision)
+            commit = await self._commits.settle()
+            batch = _NONE if commit is None else Batch(await events.in_order(commit, self._call.work))
+        if not batch.changes or batch.changes[-1][0].revision < revision:
+            return batch
+        self._read_after(revision - 1)
+        return Batch(batch.changes[: bisect_left(batch.changes, revision, key=lambda one: one[0].revision)])
+
+    async def _begin_altered(self, change: ColumnChange) -> None:
+        self._read_after(change.revision)
+        self._altered_until = change.revision
+        after = self._position.after_key if change.revision == self._position.revision else ""
+        read = partial(self._read, after, reach=None)  # rights can grow, and each event is checked
+        self._altered = altered_rows.AlteredRows(self._call, self._storage, self._record, change, read)
+        await self._take_altered(self._altered)
+
+    async def _take_altered(self, altered: altered_rows.AlteredRows) -> None:
+        self._batch, self._at = Batch(await altered.take(EVENTS)), 0
+        if not altered.has_more:
+            altered.close()
+            self._altered = None
+
+    def _read_after(self, revision: int) -> None:
+        if self._commits is not None:
+            self._commits.close()
+        self._commits = Commits(self._call.engine, self._storage, revision, self._where.path)
 
     async def _next_rows(self) -> list[events.Row]:
         """Return events for the next changes of pairs, and remember the revision of the last change."""
@@ -273,6 +330,9 @@ class Watcher:
         changes = batch.changes[at : at + EVENTS]
         rows: list[events.Row] | None = batch.rows(self._since, where.asked, at)
         if rows is None:
+            is_converted = changes[0][0].revision == self._altered_until  # those of ``AlteredRows``
+            if self._record.conversion is not None and not is_converted:
+                changes = altered_rows.with_converted(changes, self._record.conversion)
             rows = await events.rows(changes, where, self._call.work)
             if batch.shared:
                 rows = batch.keep(self._since, where.asked, at, rows)
@@ -299,17 +359,15 @@ class Watcher:
             if self._since and since != self._since:
                 raise dropped(self.namespace, again=since > 0)
             self._since = since
-            altered = max([change.revision for change in record.changes if change.before], default=0)
-            if self._altered is not None and altered > self._altered and call.request.watch.HasField("where"):
+            if call.request.watch.HasField("where") and _last_change(record) > _last_change(self._record):
                 message, hint = f"the columns of table {self.namespace} have changed", "start the watch again"
                 raise errors.error(errors.NOT_SUPPORTED, message, hint=hint)
-            self._altered = altered
+            self._record = record
             if since and self._commits is not None and record.storage_of(self.namespace) != self._storage:
                 # In a store without a server, a watch can begin before its namespace exists. Here the namespace was
                 # created meanwhile.
                 self._storage = record.storage_of(self.namespace)
-                self._commits.close()
-                self._commits = Commits(call.engine, self._storage, since - 1, self._where.path)
+                self._read_after(since - 1)
         except Error:
             call.work.saw(transaction.revision)
             raise
@@ -361,6 +419,8 @@ class Watcher:
             self._snapshot.close()
         if self._commits is not None:
             self._commits.close()
+        if self._altered is not None:
+            self._altered.close()
         self._call.watches.leave(self)
 
     @property
@@ -389,6 +449,11 @@ class Watching(Pages):
                 continue
             self.progress = shown.progress
             yield shown.rows
+
+
+def _last_change(record: Namespace) -> int:
+    """Return the last revision that renamed, dropped or retyped a column."""
+    return max([change.revision for change in record.changes if change.before], default=0)
 
 
 def _finish(nudge: asyncio.Future[None]) -> None:

@@ -27,6 +27,7 @@ from kvql_server.catalog import layouts
 from kvql_server.catalog.auth import WRITE
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import Entry, Page
+from kvql_server.engines.row_layouts import UNCOMMITTED, Conversion
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call, Work
 from kvql_server.sql import expressions
@@ -90,9 +91,10 @@ async def restore(transaction: Transaction, call: Call, some: batches.Batches | 
         await time_slices.aside(call.work, count_steps(command.where), restoring.compile)
     if record.fields:
         restoring.added = await layouts.computed_columns(transaction, namespace, record)
-    before = await restoring.earlier()
+    known = await layouts.of(transaction, record)
+    before = await restoring.earlier(known.conversion() if known.changes else None)
     try:
-        if (await layouts.of(transaction, record)).record_at(before.revision) is not record:
+        if not _has_columns(known, before.revision, UNCOMMITTED if some is None else some.fixed[2]):
             message = f"cannot restore rows of table {namespace} from before a change of its columns"
             raise errors.error(errors.NOT_SUPPORTED, message, hint="copy them with INSERT … SELECT … AS OF")
         stages = restoring.stages(before) if call.request.mode else []
@@ -120,6 +122,15 @@ async def restore(transaction: Transaction, call: Call, some: batches.Batches | 
     if some.is_last:
         result.notices = [*result.notices, *restoring.notices(some.counted + some.counting, some.fixed[2])]
     return result
+
+
+def _has_columns(known: layouts.Layouts, revision: int, begun: int) -> bool:
+    """Return whether a table still has the columns and types that it had at a revision. They may have been renamed,
+    but not after the revision ``begun``, whose names the earlier rows of all batches get."""
+    numbers = {field.number for field in known.fields_at(revision)}
+    changes = [one for one in known.since(revision) if one.before and (one.after or one.before.number in numbers)]
+    # an earlier release has recorded no time, and not whether it has renamed a column or replaced it
+    return all(one.is_rename and (one.time or not one.revision) and one.step.revision <= begun for one in changes)
 
 
 class _Restoring:
@@ -154,13 +165,15 @@ class _Restoring:
         if self.condition:
             self.matching = expressions.page_function(self.builder, "k", self.condition)
 
-    async def earlier(self) -> as_of.AsOf:
+    async def earlier(self, conversion: Conversion | None) -> as_of.AsOf:
         """Return the reader of the earlier state. The caller must close it, unless the statement has BATCHES."""
         transaction, call, some, command = self.transaction, self.call, self.batches, self.call.request.restore
         if some is not None and some.earlier is not None:
             return some.earlier.reader
         steps, moment = count_steps(command.where), () if some is None else some.fixed[:2]
-        before = await as_of.as_of(transaction, call, self.namespace, self.record, command.as_of, steps, moment)
+        before = await as_of.as_of(
+            transaction, call, self.namespace, self.record, command.as_of, steps, moment, conversion
+        )
         if some is not None:
             some.earlier = batches.Earlier(call, self.namespace, self.record, before, some.rest(self.path))
             some.fixed = some.fixed or (before.revision, before.time, transaction.revision)

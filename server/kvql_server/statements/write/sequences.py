@@ -81,7 +81,7 @@ async def _counter(transaction: Transaction, call: Call, name: str) -> Counter:
     table = await table_of(transaction, sequence.table) if sequence.table else None
     if table is not None and (index := followed_index(sequence, table.record)) is not None:
         with transaction.unrestricted():
-            transaction.open(table.name, table.storage)
+            transaction.open(table.name, table.storage, None, table.record.conversion)
             keys = await transaction.last_keys(table.storage, table.definitions[index.name], call.work.turn)
             rows = table.rows([entry.value for entry in await transaction.look_up(table.name, keys) if entry])
         numbers = [row.get(sequence.column) for row in rows]

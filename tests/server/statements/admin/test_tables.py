@@ -36,7 +36,7 @@ def two(tmp_path: Path) -> Iterator[tuple[Any, Any]]:
         (REFERENCE, "DROP TABLE teams"),
         ("ALTER TABLE players ADD PRIMARY KEY (name)", "INSERT INTO players VALUES (2, 'Ann')"),
         ("ALTER TABLE players ALTER name SET NOT NULL", "INSERT INTO players VALUES (2, NULL)"),
-        ("ALTER TABLE players RENAME name TO title", "INSERT INTO players VALUES (2, 'Bob')"),
+        ("ALTER TABLE players ALTER team TYPE text", "INSERT INTO players VALUES (2, 'Bob')"),
         ("CREATE VIEW names AS SELECT name FROM players", "ALTER TABLE players DROP name"),
         ("ALTER TABLE players ALTER team SET DEFAULT nextval('numbers')", "DROP SEQUENCE numbers"),
         ("CREATE SEQUENCE twin", "CREATE TABLE twin (n int)"),
@@ -49,6 +49,24 @@ def test_only_one_of_two_opposed_changes_commits(two: Any, statements: tuple[str
     two[0].execute("COMMIT")
     with pytest.raises(kvql.Error, match="40001"):
         two[1].execute("COMMIT")
+
+
+@pytest.mark.parametrize("is_first", [True, False])
+def test_a_rename_beside_an_insert(two: Any, is_first: bool) -> None:
+    two[0].executescript("CREATE UNIQUE INDEX ON players (name)")
+    for statement in ["BEGIN", "ALTER TABLE players RENAME name TO title"]:
+        two[0].execute(statement)
+    two[1].execute("BEGIN")
+    two[1].execute("INSERT INTO players VALUES (2, 'Bob')")
+    if is_first:
+        two[0].execute("COMMIT")
+        with pytest.raises(kvql.Error, match="40001"):
+            two[1].execute("COMMIT")
+    else:
+        two[1].execute("COMMIT")
+        two[0].execute("COMMIT")
+    found = two[1].execute("SELECT team FROM players WHERE title IN ('Bob', 'Ann') ORDER BY 1").fetchall()
+    assert found == ([(1,)] if is_first else [(1,), (2,)])
 
 
 @pytest.mark.parametrize(("change", "code"), [("RENAME TO people", "3F000"), ("RENAME name TO title", "0A000")])

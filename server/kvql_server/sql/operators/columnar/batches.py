@@ -15,7 +15,7 @@ from kvql_server.sql.operators import batches
 from kvql_server.sql.operators.base import Batches, Operator
 from kvql_server.sql.operators.batches import Batch
 from kvql_server.sql.vectors import documents
-from kvql_server.sql.vectors.documents import Documents, Objects, Path
+from kvql_server.sql.vectors.documents import Documents, Objects, Path, Source
 from kvql_server.sql.vectors.stored import Stored
 
 CHUNKS = 4
@@ -25,7 +25,11 @@ CHUNKS = 4
 def of_view(
     view: View, keys: Slot, entries: Slot, wishes: Sequence[Path], *, reverse: bool, is_alone: bool
 ) -> Iterator[Batch]:
-    source = Stored.of_frame(view.frame) if isinstance(view.frame, StoredFrame) else Objects.of_frame(view.frame)
+    source: Source
+    if isinstance(view.frame, StoredFrame):
+        source = Stored.of_frame(view.frame, view.conversion)
+    else:
+        source = Objects.of_frame(view.frame, view.conversion)
     for chunk in reversed(view.chunks) if reverse else view.joined(CHUNKS if is_alone else 1):
         pairs = Documents(source, ("",), as_array(chunk)[::-1].copy() if reverse else chunk, wishes)
         yield Batch({keys: pairs.at(("key",)), entries: pairs}, len(chunk), is_columnar=True)

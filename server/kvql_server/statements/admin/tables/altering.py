@@ -178,7 +178,7 @@ async def _rename(schema: Schema, name: str, new: str) -> None:
     transaction.put(SYSTEM_NAMESPACE, STORAGE + storage, Json.dump({}), None)
     schema.put(new, replace(record, storage=storage, created_at=record.created_at or entry.created_at))
     transaction.open(name, name)
-    transaction.open(new, storage)
+    transaction.open(new, storage, None, record.conversion)
     await views.replace_reader(schema, record.view, name, new)
 
 

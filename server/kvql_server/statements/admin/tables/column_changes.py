@@ -1,13 +1,24 @@
-"""Record a change of the columns of a table, and bring its rows to the new layout."""
+"""Record a change of the columns of a table, and bring its rows to the new layout.
+
+In a folder, the stored rows stay as they are, and readers convert them (``engines.row_layouts``). The commit needs no
+guard for them: a row that another session commits first has the old layout and an older revision, and a later write
+fails on its guard for the record of the table.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
+from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import layouts
-from kvql_server.catalog.records import ColumnChange, Field
-from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.catalog.records import MAX_BYTES, PUBLIC, ColumnChange, Field
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Put
 from kvql_server.engines.row_layouts import Mapping
+from kvql_server.sql.expressions.index_terms import reads_whole_row
+from kvql_server.sql.history import retention
+from kvql_server.statements import formats
 from kvql_server.statements.admin.tables import rows
 from kvql_server.statements.admin.tables.schema import Schema
 
@@ -23,12 +34,57 @@ async def apply(schema: Schema, table: str, changes: Sequence[ColumnChange]) -> 
     if not changes:
         return
     mapping = Mapping.of([change.step for change in changes], revives=False)
-    if mapping.changes_rows:
-        await rows.rewrite(
-            schema, table, lambda key, entry, members: rows.members_of(mapping.convert(entry.value).text)
-        )
+    transaction = schema.transaction
+    keeps_rows = mapping.changes_rows and await _may_keep_rows(schema, table, mapping)
+    if keeps_rows:
+        await _convert_own_rows(schema, table, mapping)
+    elif mapping.changes_rows:
+        await rows.rewrite(schema, table, lambda key, entry, _: rows.members_of(mapping.convert(entry.value).text))
+    if schema.call.request.mode == pb.MODE_DRY_RUN:
+        return  # its result shows the old rows with the old columns
     await _forget_ended(schema, table)
-    await schema.change(table, changes=(*(await schema.get(table)).changes, *changes))
+    made = [replace(change, user=transaction.user, keeps_rows=keeps_rows) for change in changes]
+    await schema.change(table, changes=(*(await schema.get(table)).changes, *made))
+    record = await schema.get(table)
+    transaction.open(table, record.storage_of(table), transaction.reach(table), record.conversion)
+
+
+async def _may_keep_rows(schema: Schema, table: str, mapping: Mapping) -> bool:
+    """Return whether the stored rows can keep their layout."""
+    engine, transaction = schema.call.engine, schema.transaction
+    record = await schema.get(table)
+    storage = record.storage_of(table)
+    is_folder = engine.abilities.commits_bulk or engine.abilities.waits_for_files
+    if (
+        not is_folder
+        or not formats.has(engine, formats.COLUMN_CHANGES)
+        or (mapping.dropping and not hasattr(engine, "scrub"))
+    ):
+        return False
+    if not engine.size(storage)[0] or storage in transaction.writes.cleared:
+        return False  # there are none, so later readers need not look for any
+    return not (
+        schema.call.request.mode == pb.MODE_DRY_RUN  # it lists the written rows
+        or PUBLIC in record.options  # caches know a row by its revision
+        or MAX_BYTES in record.options  # the quota counts stored bytes
+        or not all(retention.of(record))  # a watch finds the changed rows in the history
+        or any(reads_whole_row(index, record.fields) for index in record.indexes)
+    )
+
+
+async def _convert_own_rows(schema: Schema, table: str, mapping: Mapping) -> None:
+    """Convert the rows that the transaction has written, which get the revision of the change. Count all rows."""
+    transaction = schema.transaction
+    own = transaction.decided(table).writes
+    for key, write in own.items():
+        await schema.call.work.turn()
+        if isinstance(write, Put):
+            transaction.put(table, key, mapping.convert(write.value), write.expires_at, effect=None)
+    if own:
+        with transaction.looking():
+            schema.altered[table] = await transaction.count(table, schema.call.work.turn)
+    else:
+        schema.altered[table] = schema.call.engine.size(transaction.storage(table))[0]
 
 
 async def _forget_ended(schema: Schema, table: str) -> None:

@@ -7,20 +7,23 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
 from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Json
 from kvql_server.catalog import layouts
 from kvql_server.catalog.records import Field, Index, Namespace, formula_in
 from kvql_server.engines.base import Entry
+from kvql_server.request.time_slices import aside
 from kvql_server.sql.costing import costs
 from kvql_server.sql.expressions import Scope
 from kvql_server.sql.expressions.library.assigning import assigned
 from kvql_server.sql.expressions.library.environment import rules_of
 from kvql_server.sql.expressions.partial import decoded
+from kvql_server.statements import formats
 from kvql_server.statements.admin.tables import column_changes, constraints, fields, formulas, rows, sequences, views
 from kvql_server.statements.admin.tables.schema import (
     INVALID_DEFINITION,
@@ -33,6 +36,8 @@ from kvql_server.statements.admin.tables.schema import (
 )
 from kvql_server.statements.constraints import declared
 from kvql_server.statements.constraints.rules import generator
+
+_FILL_LENGTH_MAX: Final = 2_000
 
 
 def check_table(name: str, record: Namespace) -> None:
@@ -51,12 +56,28 @@ def check_table(name: str, record: Namespace) -> None:
 async def add(schema: Schema, table: str, given: Sequence[pb.FieldDefinition], *, if_not_exists: bool) -> bool:
     """Add columns, and give all rows their values. Return whether any was new."""
     added = await fields.add(schema, table, given, if_not_exists=if_not_exists)
+    fills = {field: await _constant(schema, field) for field in added}
+    changes = [
+        replace(change, fill=fills[field], is_computed=bool(field.default) and not fills[field])
+        for field, change in zip(added, layouts.differences((), added), strict=True)
+    ]
+    await column_changes.apply(schema, table, changes)
     for field in sorted(added, key=lambda field: bool(field.generated)):
-        [change] = layouts.differences((), [field])
-        await column_changes.apply(schema, table, [replace(change, is_computed=bool(field.default))])
-        if field.default or field.sequence or field.generated or field.not_null:
+        if not fills[field] and (field.default or field.sequence or field.generated or field.not_null):
             await _fill(schema, table, field)
     return bool(added)
+
+
+async def _constant(schema: Schema, field: Field) -> str:
+    """Return the JSON text of a default that is short and the same for all rows, as also ``now()`` is. Return "" for
+    any other default, and for NULL."""
+    if not field.default or formulas.is_volatile(expression := decoded(field.default)):
+        return ""
+    default = partial(declared.default_of, replace(field, not_null=False), schema.transaction.time, schema.zone)
+    piece = await aside(schema.call.work, costs([expression]), default)
+    formats.check_row(schema.call.engine, [field], Json.dump({field.name: piece}))
+    text = bytes(rows.member(piece)).decode()
+    return text if piece is not None and len(text) <= _FILL_LENGTH_MAX else ""
 
 
 async def _fill(schema: Schema, table: str, field: Field) -> None:
@@ -167,13 +188,13 @@ async def rename(schema: Schema, table: str, old: str, new: str) -> None:
     own = [replace(one, columns=names(one.columns), check=formula(one.check)) for one in record.constraints]
     columns = changed([replace(one, generated=formula(one.generated)) for one in record.fields], old, name=new)
     await schema.change(table, fields=columns, constraints=tuple(own))
-    await build_again(schema, table, {one: index(one) for one in indexes_on(table, record, old)})
     for child, key in await constraints.referencing(schema, table):
         theirs = changed((await schema.get(child)).constraints, key.name, parent_columns=names(key.parent_columns))
         await schema.change(child, constraints=theirs)
     for name, sequence in (await sequences.owned(schema, table, old)).items():
         sequences.put(schema, name, replace(sequence, column=new))
     await column_changes.follow(schema, table, record.fields)
+    await build_again(schema, table, {one: index(one) for one in indexes_on(table, record, old)})
 
 
 async def build_again(schema: Schema, table: str, new: dict[Index, Index]) -> None:

@@ -142,7 +142,9 @@ async def _add(schema: Schema, table: str, new: Constraint) -> None:
         for column in new.columns:
             await rows.require(schema, table, column)
         if is_empty:
-            await schema.change(table, keyed=True, options=record.options | {KEYS: TEXT})
+            is_new = record.since >= schema.transaction.revision
+            after = 0 if is_new else schema.transaction.revision
+            await schema.change(table, keyed=True, keyed_after=after, options=record.options | {KEYS: TEXT})
 
 
 async def validate(schema: Schema, table: str, constraint: Constraint) -> None:

@@ -13,7 +13,7 @@ from kvql_server.catalog import records
 from kvql_server.request.context import Call
 from kvql_server.statements.admin import dropped
 from kvql_server.statements.admin.tables import constraints, sequences, views
-from kvql_server.statements.admin.tables.schema import INDEX, SEQUENCE, TABLE, VIEW, Schema, named, wrong_kind
+from kvql_server.statements.admin.tables.schema import INDEX, SEQUENCE, TABLE, VIEW, Schema, changed, named, wrong_kind
 from kvql_server.transaction import Transaction
 
 
@@ -60,11 +60,11 @@ async def namespaces(schema: Schema, names: Sequence[str], *, cascade: bool, pur
         schema.notices += await dropped.put_away(schema.transaction, schema.call, name, owned, purge=purge)
 
 
-async def restored(schema: Schema, old: str, name: str, owned: dict[str, records.Sequence]) -> None:
+async def restored(schema: Schema, old: str, name: str, kept: records.Dropped) -> None:
     """Give a table that was dropped under the name ``old`` its sequences back, and check its foreign keys."""
-    transaction, call, record = schema.transaction, schema.call, await schema.own(name)
+    transaction, record = schema.transaction, await schema.own(name)
     names = {}
-    for was, sequence in owned.items():
+    for was, sequence in kept.sequences.items():
         is_taken = await schema.catalog.sequence(transaction, was) or await schema.catalog.namespace(transaction, was)
         names[was] = await sequences.free_name(schema, name, sequence.column) if is_taken else was
         sequences.put(schema, names[was], replace(sequence, table=name))
@@ -76,17 +76,40 @@ async def restored(schema: Schema, old: str, name: str, owned: dict[str, records
         elif field.sequence:
             schema.notices.append(Notice(f"column {field.name} has no default: sequence {field.sequence} was dropped"))
             await schema.change_field(name, field.name, sequence="")
-    own = [replace(one, parent=name) if one.parent == old else one for one in record.constraints]
+    living = {one.identity(table): table for table, one in await schema.visible()} if kept.parents else {}
+    parents = {was: living[identity] for was, identity in kept.parents.items() if identity in living} | {old: name}
+    own = [replace(one, parent=parents.get(one.parent, one.parent)) for one in record.constraints]
     await schema.change(name, constraints=tuple(own))
+    orphans = {key.name for key in record.foreign_keys if key.parent not in parents}
     for key in (await schema.get(name)).foreign_keys:
-        parent = await schema.catalog.namespace(transaction, key.parent)
-        if parent or [one async for one in call.access.dropped(transaction, call.principal, key.parent)]:
-            await constraints.link(schema, name, key)
-        else:
-            schema.notices.append(Notice(f"constraint {key.name} is dropped: table {key.parent} does not exist"))
-            await constraints.drop(schema, name, key.name)
+        await (_adopt if key.name in orphans else constraints.link)(schema, name, key)
     for key in (await schema.get(name)).foreign_keys:
-        await constraints.validate(schema, name, key)
+        try:
+            await constraints.validate(schema, name, key)
+        except errors.Error as e:
+            if key.name not in orphans or e.sqlstate != errors.FOREIGN_KEY_VIOLATION:
+                raise
+            await schema.change(
+                name, constraints=changed((await schema.get(name)).constraints, key.name, not_valid=True)
+            )
+            message = f"constraint {key.name} is NOT VALID: table {key.parent} is a new one, and lacks some parents"
+            schema.notices.append(Notice(message, "to keep the old parent, restore it before its children"))
+
+
+async def _adopt(schema: Schema, table: str, key: records.Constraint) -> None:
+    """Link a foreign key whose parent is gone to the table that has its name now, or drop it if that is impossible."""
+    transaction, call = schema.transaction, schema.call
+    exists = await schema.catalog.namespace(transaction, key.parent) is not None
+    reason = f"table {key.parent} does not exist"
+    if exists or [one async for one in call.access.dropped(transaction, call.principal, key.parent)]:
+        try:
+            return await constraints.link(schema, table, key)
+        except errors.Error as e:
+            if not e.sqlstate.startswith("42") or e.sqlstate == errors.PERMISSION_DENIED or not exists:
+                raise  # for a dropped table, the error says how to restore it
+            reason = e.message
+    schema.notices.append(Notice(f"constraint {key.name} is dropped: {reason}"))
+    return await constraints.drop(schema, table, key.name)
 
 
 async def truncated(schema: Schema, first: str, command: pb.TruncateCommand) -> list[str]:

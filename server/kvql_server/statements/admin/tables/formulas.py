@@ -69,6 +69,12 @@ async def stored(
     return renamed(encoded(expression), scope, "", "")
 
 
+def is_volatile(expression: pb.Expression) -> bool:
+    """Return whether an expression can have several results in one statement."""
+    called = [functions.find(node.name) for node in nodes_of(expression, with_values=False) if node.op == pb.OP_CALL]
+    return any(function.volatility is Volatility.VOLATILE for function in filter(None, called))
+
+
 def _changes(name: str, count: int) -> bool:
     """Return whether a call can have another result for the same arguments."""
     function = functions.find(name)
