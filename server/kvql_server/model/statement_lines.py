@@ -2,6 +2,9 @@
 
 Each statement is a line, which begins with a line feed. It has the namespaces that the statement names, then its text,
 with a tab after each. The names decide who may read the text.
+
+Before the first line, a commit of several storages lists them, with tabs between. Each storage has a history of its
+own, so an undo needs this list to see that a part of the commit is no longer kept.
 """
 
 from __future__ import annotations
@@ -44,6 +47,18 @@ def added(lines: str, line: str) -> str:
     if len(lines) >= COMMIT_MAX and line not in lines:
         line = line_of((), CUT)
     return lines if line in lines else lines + line
+
+
+def storages_in(lines: str) -> list[str]:
+    head = lines.partition("\n")[0]
+    return head.split("\t") if head else []
+
+
+@lru_cache(maxsize=256)
+def with_storages(lines: str, storages: tuple[str, ...]) -> str:
+    """Return the lines of a commit with more storages."""
+    _, feed, rest = lines.partition("\n")
+    return "\t".join(sorted({*storages_in(lines), *storages})) + feed + rest
 
 
 def parsed(lines: str) -> list[Line]:

@@ -199,6 +199,13 @@ class WriteSet:
         """Add a statement to those that the history shows for the commit."""
         self.statements = statement_lines.added(self.statements, line)
 
+    @property
+    def recorded(self) -> str:
+        """The statements as the commit keeps them."""
+        if len(self.writes) + len(self.cleared) <= 1:
+            return self.statements
+        return statement_lines.with_storages(self.statements, (*self.writes, *self.cleared))
+
     def follow(self, namespace: str) -> list[str]:
         """Return a list of the written keys in memory, to which a key is appended whenever its write is replaced or
         undone. After a spill, or if one is undone, this returns another list."""

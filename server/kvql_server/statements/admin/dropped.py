@@ -41,7 +41,7 @@ from kvql_server.catalog.records import (
 from kvql_server.engines import base, management
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict
 from kvql_server.engines.management import ManagedEngine
-from kvql_server.model import rules
+from kvql_server.model import rules, statement_lines
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call
 from kvql_server.sql.history import retention
@@ -99,6 +99,7 @@ async def put_away(
     dropped = Dropped(record, now + keep_us if keep_us else 0, sequences, parents)
     transaction.put(SYSTEM_NAMESPACE, kept, encode(dropped), None)
     transaction.put(SYSTEM_NAMESPACE, STORAGE + storage, Json.dump({}), None)
+    transaction.writes.statements = statement_lines.with_storages(transaction.writes.statements, (storage,))
     if not keep_us or not call.dialect.suggests_undo:
         return []
     time = display(timedelta(microseconds=keep_us))

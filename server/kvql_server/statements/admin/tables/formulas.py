@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from base64 import b64encode
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -126,12 +126,17 @@ def columns_in(formula: str, scope: Scope) -> tuple[str, ...]:
 
 def renamed(formula: str, scope: Scope, old: str, new: str) -> str:
     """Return a stored expression with another name for a column, and without the name of the table."""
+    return with_names(formula, scope, {old: new})
+
+
+def with_names(formula: str, scope: Scope, names: Mapping[str, str]) -> str:
+    """Do the same as ``renamed`` for several columns at once."""
 
     def parts(written: Sequence[str]) -> Sequence[str]:
         path = scope.find(written).path
         if not path or not scope.declares(path[0]):
             return written
-        return [part(name) for name in (new if path[0] == old else path[0], *path[1:])]
+        return [part(name) for name in (names.get(path[0], path[0]), *path[1:])]
 
     return encoded(_with_columns(decoded(formula), parts))
 
