@@ -34,5 +34,7 @@ LATER = """
     kvql_server.statements.write.restore kvql_server.statements.write.run_parts kvql_server.statements.write.sequences
     kvql_server.statements.write.update_delete kvql_server.system.gateway_reports kvql_server.system.temporary
     kvql_server.transaction.bulk_writes kvql_server.transaction.checks kvql_server.transaction.own_index tempfile
+    kvql_server.statements.constraints.pages kvql_server.transaction.spilled kvql_server.transaction.spilled_index
+    kvql_server.transaction.spilled_reading
 """
 """The modules that ``kvql.imports.load_all`` loads."""

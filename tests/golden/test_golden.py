@@ -18,6 +18,7 @@ import kvql
 from tests.golden import harness
 from tests.server.engines.mongodb.suites import comparable, sample
 from tests.servers import ADMIN, Server
+from tests.spilling import spill_early
 
 LOCAL = [p for p in harness.scripts() if not harness.read(p).server and not harness.read(p).sessions]
 REMOTE = [
@@ -76,6 +77,17 @@ def _check(script: harness.Script, blocks: list[harness.Block], request: pytest.
 def test_in_a_folder(path: Path, tmp_path: Path, request: pytest.FixtureRequest) -> None:
     script = harness.read(path)
     _check(script, harness.through_api(script, lambda _: kvql.connect(tmp_path / "store", autocommit=True)), request)
+
+
+@pytest.mark.quick(4)
+@pytest.mark.sampled(4)
+@pytest.mark.parametrize("path", LOCAL, ids=name)
+def test_with_bulk_commits(path: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each transaction with several writes moves them to a file, and commits them as layers."""
+    spill_early(monkeypatch, 1)
+    script = harness.read(path)
+    blocks = harness.through_api(script, lambda _: kvql.connect(tmp_path / "store", autocommit=True))
+    assert harness.transcript(blocks) == script.expected()
 
 
 @pytest.mark.quick(8)

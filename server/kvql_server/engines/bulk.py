@@ -2,45 +2,45 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, Protocol
+from collections.abc import Callable, Collection, Iterator, Sequence
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from kvql_server.engines.base import Duplicate, Entry, Transaction, Write
+from kvql_server.engines.base import CommitOutcome, Delete, Pause, Put, Transaction, at_once
 
 if TYPE_CHECKING:
+    from kvql_server.engines.index_entries import Index
     from kvql_server.system.temporary import TemporaryFile
 
 
-class BulkCommit(Protocol):
-    """One commit that takes its writes a page at a time. Nobody can read them before ``commit``."""
+class SortedWrites(NamedTuple):
+    """The last write to each key of a namespace. A subclass of ``Put`` makes a new pair, even if its key exists."""
 
-    def write(
-        self,
-        namespace: str,
-        keys: Sequence[str],
-        values: Sequence[Any] | None,
-        ends: Sequence[int | None],
-        olds: Sequence[Entry] | None,
-        *,
-        ascend: bool = False,
-    ) -> None:
-        """Give keys these values and times of expiry, or remove them if there are no ``values``. ``olds`` are their
-        present pairs, or None if all are new. If the keys of all calls ``ascend``, they need no temporary file."""
+    namespace: str
+    pages: Callable[[], Iterator[tuple[list[str], list[Put | Delete]]]]
+    """Yield the keys in ascending order, with their writes. Any thread may call this."""
+    is_cleared: bool = False
+    """Whether all other pairs are removed."""
+    is_small: bool = False
+    """Whether the writes are so few that they can be stored while nobody else commits."""
 
-    def finish(self, namespace: str, check: Callable[[], None]) -> Duplicate | str | None:
-        """End the writes to a namespace. Return one that a unique index forbids, or a key that was written twice.
-        ``check`` is called from time to time."""
 
-    def commit(self, writes: Sequence[Write]) -> int:
-        """Add a few writes to other namespaces, commit all, and return the revision. The commit is durable then."""
-
-    def close(self) -> None:
-        """Free all that the commit holds. Unless it was committed, nothing has changed."""
+class Bulk(NamedTuple):
+    transaction: Transaction
+    """The guards, the user and the comment. Its writes are only those to the system namespace."""
+    revision: int
+    """A revision at which the guards for keys of other namespaces have held."""
+    namespaces: Sequence[SortedWrites]
+    temporary: Callable[[], TemporaryFile]
+    built: Collection[Index] = ()
+    """The indexes that the commit creates."""
+    check: Callable[[], None] = lambda: None
+    """Raise an error if the commit should be abandoned. Any thread may call this."""
+    pause: Pause = at_once
 
 
 class BulkEngine(Protocol):
-    def begin_bulk(
-        self, transaction: Transaction, revision: int, namespace: str, temporary: Callable[[], TemporaryFile]
-    ) -> BulkCommit | None:
-        """Begin a commit with the user, comment and time of ``transaction``, which has read ``revision``. It needs no
-        guards, because nobody else can commit until it is closed. Return None if this is not possible now."""
+    async def commit_bulk(self, bulk: Bulk) -> CommitOutcome | None:
+        """Commit all writes or none. The commit is durable when this returns. A ``Duplicate`` lacks its value.
+
+        Return None if other work was in the way. An ordinary commit may then succeed, as it may after ``StoreFull``.
+        """

@@ -114,7 +114,6 @@ def _with_effects(statement: Statement, command: str, transaction: Transaction, 
         from kvql_server.statements.write import in_with
 
         statement, more = partial(in_with.run, _plain), {}
-        transaction.checks.forget()  # a transaction with checks makes no bulk commit, whose writes it could not read
     parts = getattr(call.request, command), *call.request.queries
     data = b"".join([part.SerializeToString() for part in parts]).lower()
     assignments = *call.request.update_rows.assignments, *call.request.insert.on_conflict.assignments
@@ -382,6 +381,7 @@ class Executor:
         transaction = Transaction(self.engine, call.principal.name, tracked=tracked)
         transaction.writes.bytes_max = self.settings.statement_bytes_max
         transaction.writes.held = call.work.held
+        call.allow_bulk(transaction)
         call.work.saw(transaction.revision)
         return transaction
 
@@ -499,7 +499,7 @@ class Executor:
                 if transaction.statement_writes:  # with BATCHES, the result has the changes of the earlier commits
                     result.changes = summed(result.changes, await changes_of(transaction, call))
                 transaction.statement_writes = None
-                has_writes = bool(transaction.writes or transaction.bulk)
+                has_writes = bool(transaction.writes)
                 if key is not None:
                     key.remember(transaction, result)
                 call.work.check()

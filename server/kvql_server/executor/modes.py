@@ -117,9 +117,10 @@ async def dry_run(statement: Statement, transaction: Transaction, call: Call) ->
     read_only, transaction.read_only = transaction.read_only, False
     rows: list[tuple[Any, ...]] = []
     try:
-        result = await statement(transaction, call)
-        if transaction.has_checks:
-            await constraints.finish(transaction, call)
+        with transaction.writes.without_spills():
+            result = await statement(transaction, call)
+            if transaction.has_checks:
+                await constraints.finish(transaction, call)
         tables = await changes_of(transaction, call)
         changes = await transaction.changes(namespace, mark, call.work.turn)
         async for some in in_order(changes, False, call.work):

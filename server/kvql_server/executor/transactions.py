@@ -75,6 +75,7 @@ async def _begin(call: Call, read_only: bool) -> Result:
     transaction.writes.savepoints_max = call.settings.savepoints_max
     transaction.last_used_s = time.monotonic()
     transaction.is_block = True
+    call.allow_bulk(transaction)
     if call.lane.keys_off:
         transaction.checks.keys_off = True
     call.lane.transaction = transaction

@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
+_DEFAULTS: Final = Settings()
 PIECE_ROWS: Final = 256
 CHECK_S: Final = 0.5
 """The time, in seconds, after which the rights of a user are checked again while rows are sent."""
@@ -351,6 +352,19 @@ class Call(Struct, eq=False):
             account = self.sessions.account(self.principal.name)
             account.temporary = quota = account.temporary or Quota(self.settings.temp_bytes_max, is_shared=True)
         return TemporaryFile(quota)
+
+    def allow_bulk(self, transaction: Transaction) -> None:
+        """Let the writes of a transaction spill, if the engine can commit them then. Limits that were set below a
+        server's defaults still count all writes."""
+        if not (self.engine.abilities.commits_bulk and transaction.is_tracked):
+            return
+        writes, usual = transaction.writes, _DEFAULTS
+        writes.new_file = self.temporary_file
+        if transaction.is_block:
+            has_fewer = writes.writes_max < usual.transaction_writes_max
+            writes.limits_spilled = has_fewer or writes.bytes_max < usual.transaction_bytes_max
+        else:
+            writes.limits_spilled = writes.bytes_max < usual.statement_bytes_max and not self.principal.local
 
     def expires_at(self, ttl_ms: int) -> int | None:
         """Return when a pair that is written now expires, in microseconds since 1970; None if ``ttl_ms`` is 0."""

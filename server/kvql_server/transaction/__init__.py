@@ -20,7 +20,7 @@ from collections.abc import (
     MutableMapping,
     Sequence,
 )
-from contextlib import AbstractContextManager, closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from itertools import chain, islice, repeat
 from typing import TYPE_CHECKING, Any, Final, TypeGuard, TypeVar, cast
 
@@ -56,8 +56,8 @@ from kvql_server.transaction.write_set import PAGE_WRITES, Mark, PutNew, WriteSe
 if TYPE_CHECKING:
     from kvql_server.engines.columns.frame import Frame, View
     from kvql_server.engines.hashtable.direct import Direct
+    from kvql_server.engines.index_entries import Index
     from kvql_server.engines.peers import Grouping, PeerSnapshot, Test
-    from kvql_server.transaction.bulk_writes import BulkWrites
     from kvql_server.transaction.checks import Checks
 
 V = TypeVar("V")
@@ -85,7 +85,7 @@ class Transaction(IndexUse):
 
     __slots__ = (
         "_checks", "_closed", "_engine", "_ranges", "_reaches", "_reads", "_shared", "_snapshot", "_storages",
-        "_tracked", "bulk", "failed", "failure", "idempotency_key", "is_block", "last_used_s", "opened", "read_only",
+        "_tracked", "failed", "failure", "idempotency_key", "is_block", "last_used_s", "opened", "read_only",
         "revision", "statement_writes", "time", "user", "writes",
     )  # fmt: skip
 
@@ -108,8 +108,6 @@ class Transaction(IndexUse):
         self.writes = WriteSet()
         self.statement_writes: StatementWrites | None = None
         """The writes of the running statement, if its result counts them."""
-        self.bulk: BulkWrites | None = None
-        """Further writes, which the transaction cannot read."""
         self.user = user
         self.idempotency_key = b""
         self.revision = self._snapshot.revision
@@ -594,7 +592,7 @@ class Transaction(IndexUse):
             return False
         if storage in self.writes.cleared:
             return True
-        if not self._snapshot.lacks(storage, keys, remembers=self.bulk is None and not self.writes.is_spilled):
+        if not self._snapshot.lacks(storage, keys, remembers=not self.writes.is_spilled):
             return False
         if self._tracked:
             self._reads.update(dict.fromkeys(zip(repeat(storage), keys), 0))
@@ -675,7 +673,7 @@ class Transaction(IndexUse):
             self.statement_writes.move_to(namespace, key, effect)
 
     def count_unlisted(self, changes: Changes) -> None:
-        """Count changes for which the write set has no keys: those of ``clear`` and of a bulk commit."""
+        """Count changes for which the write set has no keys, such as those of ``clear``."""
         if self.statement_writes is not None:
             self.statement_writes.add_unlisted(changes)
 
@@ -788,11 +786,11 @@ class Transaction(IndexUse):
         Set ``at_once`` only if no other request has run since the transaction began. With ``space``, raises error 53400
         if the store has no space for the writes. With ``work``, other requests can run during a large commit.
         """
-        if self.bulk is not None:
-            with closing(self):
-                return self.bulk.commit.commit(list(chain.from_iterable(self.writes.pages())))
         if not self.writes:
             return self.revision
+        if work is not None and self.writes.is_spilled:
+            built = list(self.uses.built)
+            return await self._outcome(self._commit_spilled(built, at_once, space, work), work)
         if work is not None and work.yields and self.is_large:
             return await self._outcome(self._commit_large(space, work), work)
         return await self._outcome(self._commit_at_once(at_once, space), work)
@@ -829,18 +827,37 @@ class Transaction(IndexUse):
         async with space.admitted(self.writes.pages, work.pause):
             return await self._commit_pages(work)
 
-    async def _commit_pages(self, work: Work) -> base.CommitOutcome:
-        # Other commits can come between the checks of this one, and a new index would misread their layout.
-        altered = {name for name, one in conversions_of(self._snapshot).items() if not one.is_committed}
-        indexed = {guard.namespace for guard in self.uses.guards if type(guard) is base.NoDuplicates} if altered else ()
-        self._ranges |= {(storage, "", None) for storage in altered.intersection(indexed)}
+    async def _commit_spilled(
+        self, built: list[Index], at_once: bool, space: Space | None, work: Work
+    ) -> base.CommitOutcome:
+        from kvql_server.transaction import bulk_writes
+
+        writes = self.writes
+        self.widen_guards()
+        file, writes.file = writes.file, None  # an ordinary commit reads it after ``close``
+        try:
+            async with space.admitted(writes.pages, work.pause) if space and space.is_limited else nullcontext():
+                head = await self._head(work, self.time if at_once else 0)
+                outcome = await bulk_writes.commit(self._engine, head, self.revision, writes, built, work)
+                if outcome is None:
+                    outcome = await (self._commit_pages(work) if work.yields else self._commit_at_once(at_once, None))
+            return outcome
+        finally:
+            self.close()
+            writes.file = file
+            self._remove_file()
+
+    async def _head(self, work: Work, time: int = 0) -> base.Transaction:
+        """Return the commit without its writes."""
         guards: list[Guard] = []
         for page in self._guards():
             guards += page
             await work.turn()
-        transaction = base.Transaction(
-            guards, (), self.user, self.writes.comment, self.idempotency_key, 0, self.writes.statements
-        )
+        writes = self.writes
+        return base.Transaction(guards, (), self.user, writes.comment, self.idempotency_key, time, writes.statements)
+
+    async def _commit_pages(self, work: Work) -> base.CommitOutcome:
+        transaction = await self._head(work)
         self.close()
 
         async def pages() -> AsyncIterator[list[base.Write]]:
@@ -887,11 +904,16 @@ class Transaction(IndexUse):
         if self._closed:
             return
         self._closed = True
-        if self.bulk is not None:
-            self.bulk.commit.close()
         if self._uses is not None:
             self._end_building(self._uses.built, committed=False)
         if self._shared is not None:
             self._shared.release()
         else:
             self._snapshot.close()
+        if self.writes.file is not None:
+            self._remove_file()
+
+    def _remove_file(self) -> None:
+        """Remove the temporary file. If a result still reads it, it goes with the last reference to it."""
+        if self.writes.file is not None and not (self._shared is not None and self._shared.is_held):
+            self.writes.file.close()

@@ -1,50 +1,73 @@
-"""Let a transaction write very many pairs to one namespace with a bulk commit of the engine."""
+"""Give the writes of a transaction that have spilled to the engine, as a bulk commit."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, cast
+from collections.abc import Collection, Iterator
+from functools import partial
+from itertools import islice
+from typing import Any, Final, cast
+
+from msgspec.structs import replace
 
 from kvql_server.engines import base
-from kvql_server.engines.bulk import BulkCommit, BulkEngine
-from kvql_server.transaction.conflicts import duplicate_error
+from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.engines.bulk import Bulk, BulkEngine, SortedWrites
+from kvql_server.engines.index_entries import Index
+from kvql_server.transaction.batches import Page
+from kvql_server.transaction.interfaces import Work
+from kvql_server.transaction.write_set import Own, WriteSet
 
-if TYPE_CHECKING:
-    from kvql_server.system.temporary import TemporaryFile
-    from kvql_server.transaction import Transaction
+SMALL_WRITES = 256
+_SMALL_BYTES: Final = 1 << 20
+_PAGE_BLOCKS: Final = 6
 
 
-class BulkWrites:
-    """The writes of a transaction that it cannot read. ``sample`` has the first ones."""
-
-    def __init__(self, commit: BulkCommit, storage: str) -> None:
-        self.commit, self._storage = commit, storage
-        self.sample: list[base.Put] = []
-        self.keys_ascend = False
-
-    @classmethod
-    def begin(
-        cls, engine: base.Engine, transaction: Transaction, namespace: str, temporary: Callable[[], TemporaryFile]
-    ) -> BulkWrites | None:
-        """Return None if the transaction must collect its writes as usual."""
-        storage, writes = transaction.storage(namespace), transaction.writes
-        if transaction.reach(namespace) is not None or writes.cleared or writes.of(storage):
+async def commit(
+    engine: base.Engine, head: base.Transaction, revision: int, writes: WriteSet, built: Collection[Index], work: Work
+) -> base.CommitOutcome | None:
+    """Return None if the writes should get an ordinary commit instead. Their limits allow this then."""
+    assert writes.new_file is not None
+    names = sorted({*writes.writes, *writes.cleared} - {SYSTEM_NAMESPACE})
+    has_new_index = {index.namespace for index in built}
+    namespaces = []
+    for name in names:
+        own, is_cleared = writes.of(name), name in writes.cleared
+        is_small = _is_small(own) and not is_cleared and name not in has_new_index
+        namespaces.append(SortedWrites(name, partial(_pages, own), is_cleared, is_small))
+    head = replace(head, writes=list(writes.of(SYSTEM_NAMESPACE).values()))
+    bulk = Bulk(head, revision, namespaces, writes.new_file, built, work.check, work.pause)
+    try:
+        outcome = await cast(BulkEngine, engine).commit_bulk(bulk) if names else None
+    except (base.StoreFull, base.DamagedLayer):
+        if writes.take_back():
             return None
-        about = base.Transaction((), (), transaction.user, writes.comment, b"", transaction.time, writes.statements)
-        commit = cast(BulkEngine, engine).begin_bulk(about, transaction.revision, storage, temporary)
-        transaction.bulk = None if commit is None else cls(commit, storage)
-        return transaction.bulk
+        raise
+    if outcome is None and names and not writes.take_back():
+        largest = max(names, key=lambda name: len(writes.of(name)))
+        return base.Conflict(base.RangeUnchanged(largest, "", None, revision), 0)
+    return _with_value(outcome, writes) if isinstance(outcome, base.Duplicate) else outcome
 
-    def write(
-        self, keys: Sequence[str], values: Sequence[Any] | None, ends: Sequence[int | None], olds: Sequence[Any] | None
-    ) -> None:
-        if values is not None and not self.sample:
-            self.sample = [base.Put(self._storage, *pair) for pair in zip(keys, values, strict=True)]
-        self.commit.write(self._storage, keys, values, ends, olds, ascend=self.keys_ascend)
 
-    def finish(self, check: Callable[[], None]) -> str | None:
-        """Return a key that was written twice. Raise 23505 if a unique index forbids a write."""
-        refusal = self.commit.finish(self._storage, check)
-        if isinstance(refusal, base.Duplicate):
-            raise duplicate_error(refusal, None)
-        return refusal
+def _is_small(own: Own) -> bool:
+    return len(own) <= SMALL_WRITES and (isinstance(own, dict) or own.stored_bytes <= _SMALL_BYTES)
+
+
+def _pages(own: Own) -> Iterator[Page]:
+    if isinstance(own, dict):
+        yield from [(keys, list(map(own.get, keys)))] if (keys := sorted(own)) else ()
+        return
+    blocks = own.pages()
+    while some := list(islice(blocks, _PAGE_BLOCKS)):
+        page: Page = [], []
+        for block in some:
+            page[0].extend(block[0])
+            page[1].extend(block[1])
+        yield page
+
+
+def _with_value(duplicate: base.Duplicate, writes: WriteSet) -> base.Duplicate:
+    own = writes.of(duplicate.namespace)
+    if duplicate.key not in own:
+        duplicate = replace(duplicate, key=duplicate.other, other=duplicate.key)
+    write: Any = own.get(duplicate.key)
+    return replace(duplicate, value=write and write.value)

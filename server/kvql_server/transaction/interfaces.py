@@ -47,6 +47,9 @@ class Work(Protocol):
     async def pause(self) -> None:
         """Let other requests run if this one has computed for a millisecond. Ignores cancellation."""
 
+    def check(self) -> None:
+        """Raise an error if the request was cancelled or its deadline has passed."""
+
     def saw(self, revision: int) -> None:
         """Record that the answer depends on this commit, which must then be durable before the answer is sent."""
 

@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kvql_server.statements.write import bulk
 
 from kvql import connect
 from kvql.changes import TableChanges, described
@@ -136,7 +135,7 @@ def test_batches_and_restore_count_all_commits(con: Any) -> None:
 
 
 def test_bulk_commits_count(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(bulk, "BYTES_MIN", 1)
+    monkeypatch.setattr("kvql_server.transaction.write_set.SPILL_BYTES", 1)
     steps = {
         "INSERT INTO t SELECT 'k' || n, n FROM generate_series(1, 900) n": "inserted",
         "UPDATE t SET value = 0": "updated",

@@ -7,10 +7,9 @@ import time
 from collections.abc import Iterator
 from contextlib import closing
 from itertools import repeat
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kvql import errors
-from kvql.changes import of_table
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE, SEQUENCE, Index, Namespace, encode
@@ -27,7 +26,6 @@ from kvql_server.sql.expressions.misspelt_names import TRUE, Program
 from kvql_server.sql.expressions.trees import of_slot
 from kvql_server.sql.reading.explain import Stage, explained, with_totals
 from kvql_server.statements.keys import exists
-from kvql_server.statements.write import bulk
 from kvql_server.statements.write.admission import Admission
 from kvql_server.statements.write.assignments import Assignments, time_of
 from kvql_server.statements.write.insert_rows import Proposed, Source, source_of
@@ -39,9 +37,6 @@ from kvql_server.transaction.conflicts import conflict_error
 from kvql_server.transaction.records import change
 from kvql_server.transaction.statement_writes import INSERTED, UPDATED
 from kvql_server.transaction.write_set import has_none
-
-if TYPE_CHECKING:
-    from kvql_server.transaction.bulk_writes import BulkWrites
 
 _REPLACE: Final = "to replace the values of keys that exist, add ON CONFLICT DO UPDATE SET value = EXCLUDED.value"
 GENERATED_DIGITS: Final = 12
@@ -153,16 +148,17 @@ async def insert(transaction: Transaction, call: Call) -> Result:
         stage = Stage("insert", f"{rows.shown} into namespace {namespace}{_shown(command)}".strip())
         if call.request.mode == pb.MODE_EXPLAIN:
             return explained([*rows.stages, stage])
-        may_be_bulk = command.HasField("select") and not (
-            command.HasField("on_conflict") or command.returning or command.resolution
-        )
-        is_large = may_be_bulk and bulk.is_possible(transaction, call) and not await rows.read(bulk.BYTES_MIN)
-        if is_large and (writes := bulk.begin(transaction, call, namespace)) is not None:
-            if new:
-                transaction.put(SYSTEM_NAMESPACE, NAMESPACE + namespace, encode(record), None)
-            count = await _write_bulk(transaction, call, namespace, record, rows, writes)
-            return Result(row_count=count, notices=rows.notices)
         await rows.read()
+        result = await _insert_all(transaction, call, namespace, record, rows, is_new=new)
+    if call.request.mode == pb.MODE_EXPLAIN_ANALYZE:
+        return with_totals([*rows.stages, stage], result.row_count, started)
+    return result
+
+
+async def _insert_all(
+    transaction: Transaction, call: Call, namespace: str, record: Namespace, rows: Source, *, is_new: bool
+) -> Result:
+    command = call.request.insert
     now, answers = time_of(transaction, call), dict[Any, Any]()
     if command.on_conflict.assignments and call.statement.queries:
         from kvql_server.statements.write import conflict_queries
@@ -174,7 +170,7 @@ async def insert(transaction: Transaction, call: Call) -> Result:
         return conflicts, returning_of(transaction, call, namespace, record, conflicts.base)
 
     conflicts, returning = await aside(call.work, _steps(command), compiled)
-    if new:
+    if is_new:
         transaction.put(SYSTEM_NAMESPACE, NAMESPACE + namespace, encode(record), None)
     default = default_end(call, record, now)
     count = updated = 0
@@ -185,8 +181,6 @@ async def insert(transaction: Transaction, call: Call) -> Result:
         if returning.wanted:
             await returning.add(await _written(transaction, call, namespace, changes))
     notices = await conflicts.notices(updated)
-    if call.request.mode == pb.MODE_EXPLAIN_ANALYZE:
-        return with_totals([*rows.stages, stage], count, started)
     result = returning.result(count)
     result.notices = [*rows.notices, *notices, *result.notices]
     return result
@@ -195,29 +189,6 @@ async def insert(transaction: Transaction, call: Call) -> Result:
 def default_end(call: Call, record: Namespace, now: int) -> int | None:
     ttl_ms: int = call.request.insert.ttl_ms or record.options.get(DEFAULT_TTL, 0)
     return now + ttl_ms * 1000 if ttl_ms else None
-
-
-async def _write_bulk(
-    transaction: Transaction, call: Call, namespace: str, record: Namespace, rows: Source, writes: BulkWrites
-) -> int:
-    """Write the rows while they are read, and return their number. Keys that occur twice are found at the end."""
-    count, default = 0, default_end(call, record, transaction.time)
-    with transaction.looking():
-        async for page in rows.pages():
-            keys = await _keys(transaction, call, namespace, [row[0] for row in page])
-            if not transaction.lacks(namespace, keys):
-                for number, entry in enumerate(await transaction.get_many(namespace, keys)):
-                    if entry is not None:
-                        raise exists(keys[number], number + 1, _REPLACE)
-            pairs = [(key, row[1], row[2] if row[3] else default) for key, row in zip(keys, page, strict=True)]
-            if pairs := [pair for pair in pairs if pair[2] is None or pair[2] > transaction.time]:
-                own, values, ends = zip(*pairs, strict=True)
-                writes.write(own, values, ends, None)
-                count += len(pairs)
-    if count and (twice := writes.finish(call.work.check)) is not None:
-        raise exists(twice, 1, _REPLACE)
-    transaction.count_unlisted(of_table(namespace, inserted=count))
-    return count
 
 
 def returning_of(transaction: Transaction, call: Call, namespace: str, record: Namespace, base: int) -> Returning:

@@ -9,7 +9,7 @@ from datetime import timedelta
 from decimal import Decimal
 from functools import partial
 from itertools import repeat
-from typing import Any, Final, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 
 from kvql import errors
 from kvql.codec import decode_values
@@ -41,7 +41,11 @@ from kvql_server.statements.read import select
 from kvql_server.statements.write.admission import Admission
 from kvql_server.statements.write.assignments import end_of, time_of
 from kvql_server.statements.write.targets import EXPIRES_AT, TTL
-from kvql_server.transaction import Transaction
+from kvql_server.transaction import Transaction, write_set
+
+if TYPE_CHECKING:
+    from kvql_server.system.temporary import TemporaryFile
+    from kvql_server.transaction.spilled import SpilledDict
 
 KEY, VALUE = "key.key", "key.value"
 """The names for the key and the value of a pair that no declared field can have."""
@@ -51,7 +55,6 @@ _PIECE: Final = 1024
 _HINTED_BYTES_MAX: Final = 1000
 """The maximum length of an INSERT whose error contains the values of a row in its hint."""
 _IN_JSON: Final = frozenset({str, bool, int, Decimal, dict, list, type(None)})
-_ALL: Final = 2**62
 _SEEN_BYTES: Final = 100
 """The estimated memory, in bytes, that an INSERT keeps for each row that it has written: its key in a set."""
 
@@ -72,9 +75,9 @@ class Source(Protocol):
     """The stages that compute the rows, for EXPLAIN."""
     notices: list[Notice]
 
-    async def read(self, bytes_max: int = _ALL) -> bool:
-        """Read all rows, before the first is written. So the statement never reads what it writes itself. Return False
-        if it has stopped after ``bytes_max``. Then call this again, or let ``pages`` read the others."""
+    async def read(self) -> None:
+        """Read the rows before the first is written. So the statement never reads what it writes itself. Of very many
+        rows from other namespaces, ``pages`` reads the rest."""
 
     def pages(self) -> AsyncIterator[list[Proposed]]: ...
 
@@ -298,7 +301,7 @@ class Values:
             )
         self.shown = counted(len(self._values) // width, "row")
 
-    async def read(self, bytes_max: int = _ALL) -> bool:
+    async def read(self) -> None:
         """Compute the expressions after VALUES, and convert the rows."""
         values = await self._adapted()
         for at, value in enumerate(values if self._call.request.insert.values.expressions else ()):
@@ -307,7 +310,6 @@ class Values:
                 values[at] = await aside(self._work, costs([value]), partial(self._computed, value, at))
         rows = list(zip(*[iter(values)] * len(self._convert.named), strict=True))
         self._rows = await self._convert.rows(self._transaction, self._call, rows, 1)
-        return True
 
     async def _adapted(self) -> list[Any]:
         """Return the values, after the first step of the assignment for those that are constants."""
@@ -343,7 +345,7 @@ class Values:
 
 
 class Selected:
-    """The rows of ``INSERT … SELECT``. They are kept in memory until they are written, and count for the user."""
+    """The rows of ``INSERT … SELECT``. They are kept until they are written, and count for the user."""
 
     def __init__(
         self, call: Call, result: Result, stages: list[Stage], convert: Callable[..., Any], memory: Memory
@@ -357,6 +359,10 @@ class Selected:
         self._memory = memory
         self._pages: deque[list[Proposed]] = deque()
         self._unread = self._converted()
+        self._new_file: Callable[[], TemporaryFile] | None = None
+        """Makes a temporary file, if the transaction can take more rows than fit into memory."""
+        self._reads_target = True
+        self._spilled: SpilledDict[list[Proposed]] | None = None
 
     @classmethod
     async def of(cls, transaction: Transaction, call: Call, namespace: str, record: Namespace) -> Selected:
@@ -369,12 +375,16 @@ class Selected:
         )
         stages: list[Stage] = []
         slots: list[Slot] = []
+        opened, transaction.opened = transaction.opened, {}
         try:
             result = await select.select(transaction, inner, stages, slots)
         except Error as e:
             if e.part == pb.PART_NAMESPACE:
                 e.item = max(e.item, 1) + 1  # the first namespace of the statement is the one after INTO
             raise placed(e, inner.places) from None
+        finally:
+            reads_target = namespace in transaction.opened
+            transaction.opened = opened | transaction.opened
         try:
             assert result.columns is not None
             width = len(result.columns)
@@ -389,7 +399,10 @@ class Selected:
             setting = "statement_bytes_max" if call.lane.transaction is None else "transaction_bytes_max"
             memory = Memory(transaction.writes.bytes_max, call.work.held, setting)
             cast = row_caster(call, transaction.time, slots, convert.fields) or list
-            return cls(call, result, stages, lambda page: convert.rows(transaction, call, cast(page)), memory)
+            made = cls(call, result, stages, lambda page: convert.rows(transaction, call, cast(page)), memory)
+            made._new_file = transaction.writes.new_file
+            made._reads_target = reads_target
+            return made
         except BaseException:
             _close(result)
             raise
@@ -397,17 +410,27 @@ class Selected:
     async def _converted(self) -> AsyncIterator[list[Proposed]]:
         async for page in pages_of(self._result):
             yield await self._convert(page)
-        self.notices = self._result.notices
+        self.notices[:0] = self._result.notices
 
-    async def read(self, bytes_max: int = _ALL) -> bool:
+    async def read(self) -> None:
         """Read the rows of the SELECT, and convert them."""
+        size = 0
         async for page in self._unread:
             self._memory.hold(page)
             self._pages.append(page)
-            bytes_max -= run_bytes([row[0] or "" for row in page], [row[1] for row in page])
-            if bytes_max <= 0:
-                return False
-        return True
+            size += run_bytes([row[0] or "" for row in page], [row[1] for row in page])
+            if size >= 2 * write_set.SPILL_BYTES and self._new_file is not None:
+                if self._reads_target:
+                    await self._spill_rest(self._new_file())
+                return
+
+    async def _spill_rest(self, file: TemporaryFile) -> None:
+        from kvql_server.transaction.spilled import spill
+
+        self._spilled = spill({}, file)
+        async for page in self._unread:
+            self._spilled[f"{len(self._spilled):012d}"] = page
+            self._spilled = self._spilled.flushed()
 
     async def pages(self) -> AsyncIterator[list[Proposed]]:
         """Yield the rows. Free the memory of those that the statement has written."""
@@ -416,11 +439,15 @@ class Selected:
             self._memory.release(page)
             self._memory.take(_SEEN_BYTES * len(page))
             yield page
+        for page in () if self._spilled is None else self._spilled.values():
+            yield page
         async for page in self._unread:
             yield page
 
     def close(self) -> None:
         _close(self._result)
+        if self._spilled is not None:
+            self._spilled.stored.file.close()
 
 
 def row_caster(

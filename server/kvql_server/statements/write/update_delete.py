@@ -21,7 +21,7 @@ from kvql_server.sql.expressions import text as sql
 from kvql_server.sql.expressions.misspelt_names import TRUE, Program
 from kvql_server.sql.reading.explain import Stage, explained, with_totals
 from kvql_server.statements.read.sparse_fields import correct_hints
-from kvql_server.statements.write import batches, bulk, targets
+from kvql_server.statements.write import batches, targets
 from kvql_server.statements.write.admission import Admission
 from kvql_server.statements.write.assignments import Assignments, time_of
 from kvql_server.statements.write.batches import Batches
@@ -31,6 +31,8 @@ from kvql_server.statements.write.wrong_names import WrongNames
 from kvql_server.transaction import Transaction
 
 _LONG_JSON: Final = 65_536
+_PAGE_ROWS: Final = 64
+"""On a server, so many rows are changed together."""
 
 
 class Change:
@@ -81,7 +83,8 @@ class Change:
             more, error = await _until_error(work, self._function, page)
             found += more
             left -= len(page)
-            if found and (work.yields or not left or error is not None):  # whole pages are written faster
+            is_full = work.yields and len(found) >= _PAGE_ROWS
+            if found and (is_full or not left or error is not None):  # whole pages are written faster
                 if given is not None or not transaction.abilities.has_snapshots:
                     transaction.choose(search.namespace, found)
                 yield found
@@ -93,16 +96,19 @@ class Change:
         """Change the pairs, and return their number."""
         search, assignments, count = self.search, self.assignments, 0
         transaction, work, namespace = search.transaction, search.call.work, search.namespace
-        ascend = search.is_alone and search.scan.lookup is None and search.scan.order == "key"
-        may_be_bulk = some is None and not self.returning.wanted
-        writes = bulk.Writes(transaction, search.call, namespace, may_be_bulk=may_be_bulk, ascend=ascend)
+        record = search.record
+        is_checked = (
+            not record.children if assignments is None else bool(record.fields) and assignments.keeps_keys(record)
+        )
         async for page in self._found() if some is None else some.pages(search, self._found):
             count += len(page)
             if not page:
                 continue
             keys, olds, rows = zip(*page, strict=True)
             if assignments is None:
-                await writes.add(keys, None, (), olds)
+                transaction.writes.note_removed(run_bytes((), [old.value for old in olds]))
+                async for piece in work.pieces(list(keys)):
+                    transaction.delete_many(namespace, piece, is_checked)
                 await self.returning.add(page)
                 continue
             is_long = work.yields and run_bytes(keys, [old.value for old in olds]) > 2 * _LONG_JSON
@@ -115,11 +121,10 @@ class Change:
                 else:
                     changed.append(assignments.apply(key, entry, values))
             new, ends = zip(*changed, strict=True)
-            await writes.add(keys, new, ends, olds)
+            transaction.put_many(namespace, keys, new, ends, is_checked)
             if self.returning.wanted:
                 now = await transaction.written(namespace, keys)
                 await self.returning.add(list(zip(keys, now, olds, strict=True)))
-        await writes.end()
         return count
 
 

@@ -102,7 +102,7 @@ class WrongNames:
         have created the field."""
         transaction = self._transaction
         own = transaction.writes.of(transaction.storage(self._namespace)).values()
-        writes = iter(own if transaction.bulk is None else transaction.bulk.sample)
+        writes = iter(own)
         while some := list(islice(writes, _PAGE)):
             yield Page.of((write.key, write) for write in some if isinstance(write, Put))
 

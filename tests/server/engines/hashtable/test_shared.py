@@ -11,13 +11,13 @@ import random
 import tempfile
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 from kvql_server.engines import base
 from kvql_server.engines.base import Put, Transaction
+from kvql_server.engines.bulk import Bulk, SortedWrites
 from kvql_server.engines.disk import log
 from kvql_server.engines.hashtable import HashTableEngine
 from kvql_server.engines.hashtable.shared import SharedEngine
@@ -124,12 +124,11 @@ class Programs:
         engine.hold()
         try:
             assert self.shown <= keys(engine), "a write from a stale state"
-            about, temporary = Transaction((), ()), lambda: TemporaryFile(Quota(2**62))
-            if (bulk := engine.begin_bulk(about, engine._store.revision, "a", temporary)) is None:
+            pages = [(sorted(new), [Put("a", key, Json('{"n": 1}')) for key in sorted(new)])]
+            writes = [SortedWrites("a", pages.__iter__)]
+            bulk = Bulk(Transaction((), ()), engine._store.revision, writes, lambda: TemporaryFile(Quota(2**62)))
+            if (revision := step(engine.commit_bulk(bulk))) is None:
                 return
-            with closing(bulk):
-                bulk.write("a", new, [Json('{"n": 1}')] * len(new), [None] * len(new), None)
-                revision = bulk.commit(())
             engine.sync(revision)
         finally:
             engine.release()

@@ -62,7 +62,7 @@ def db(tmp_path: Any) -> Iterator[Any]:
 
 @pytest.mark.long
 def test_each_statement_is_checked(db: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kvql_server.statements.write.bulk.BYTES_MIN", 1)
+    monkeypatch.setattr("kvql_server.transaction.write_set.SPILL_BYTES", 1)
     before = state(db)
     for table, statement, code in REFUSED:
         for _ in range(5):  # a repeated statement is prepared

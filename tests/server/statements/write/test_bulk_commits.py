@@ -9,15 +9,14 @@ from decimal import Decimal
 
 import pytest
 from kvql_server.engines.disk.os_files import OsReader
-from kvql_server.engines.hashtable.layers import bulk as layers_bulk
-from kvql_server.engines.hashtable.layers import sorting, stack, writer
-from kvql_server.engines.hashtable.layers.bulk import BulkLayer
-from kvql_server.statements.write import assignments, bulk
+from kvql_server.engines.hashtable.layers import stack, writer
+from kvql_server.statements.write import assignments
 from kvql_server.tools.examine import examine
 
 import kvql
 from kvql.values import Json
 from tests.soak.columns import answer
+from tests.spilling import spill_early
 
 COUNT = 300
 EVERYTHING = "SELECT key, value::text, key.version, key.comment, key.expires_at IS NULL FROM {} ORDER BY key"
@@ -26,13 +25,8 @@ EVERYTHING = "SELECT key, value::text, key.version, key.comment, key.expires_at 
 @pytest.fixture
 def commits(monkeypatch):
     """Make bulk commits from a few pairs on, and return a list that has the revision of each."""
-    made, commit = [], BulkLayer.commit
-    monkeypatch.setattr(bulk, "BYTES_MIN", 2000)
-    monkeypatch.setattr(sorting, "RUN_BYTES", 1)
-    monkeypatch.setattr(layers_bulk, "_WAITING_BYTES", 50_000)
     monkeypatch.setattr(writer, "COLUMN_PAIRS", 64)
-    monkeypatch.setattr(BulkLayer, "commit", lambda *given: made.append(commit(*given)) or made[-1])
-    return made
+    return spill_early(monkeypatch, 2000)
 
 
 def fill(con, count=COUNT):
@@ -140,13 +134,13 @@ def test_a_bulk_commit_can_be_undone(con, commits):
         con.execute(text)
         con.execute(f"RESTORE FROM t WHERE TRUE AS OF REVISION {before.revision}")
         assert con.execute("SELECT key, value FROM t").fetchall() == rows
-    assert len(commits) == 3
+    assert len(commits) == 6
 
 
 BULK_PROGRAM = """
 import sys, kvql
-from kvql_server.statements.write import bulk
-bulk.BYTES_MIN = 2000
+from kvql_server.transaction import write_set
+write_set.SPILL_BYTES = 2000
 with kvql.connect(sys.argv[1], autocommit=True) as con:
     con.execute(sys.argv[2])
 """
@@ -183,6 +177,8 @@ def test_a_full_disk_fails_only_the_statement(con, commits, tmp_path, monkeypatc
     sync = writer.Writer.sync
     with monkeypatch.context() as patch:
         patch.setattr(writer.Writer, "sync", full)
+        assert con.execute("UPDATE t SET n = 1").rowcount == COUNT  # it fits into the log
+        patch.setattr("kvql_server.transaction.write_set.WriteSet.take_back", lambda _: False)
         assert outcome(con, "UPDATE t SET g = 1") == "53100"
     assert not list(tmp_path.glob("*.tmp"))
     assert con.execute("SELECT sum(g) FROM t").fetchall() == [(600,)]

@@ -6,29 +6,31 @@ name until it is complete. The commit happens when MANIFEST names it (``docs/for
 
 from __future__ import annotations
 
-import heapq
 import os
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, suppress
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import compress, repeat
-from operator import eq, lt, ne
-from typing import TYPE_CHECKING, Any, Final
-from zlib import crc32
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvql_server.engines import base
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, Put
+from kvql_server.engines.bulk import Bulk, SortedWrites
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.log import FULL
-from kvql_server.engines.entries import ChangedEntry, Entry, Meta, Tombstone
+from kvql_server.engines.entries import ChangedEntry, Entry, Meta
 from kvql_server.engines.hashtable.checkpoint_history import BLOCK_BYTES, BLOCK_STEPS, steps_of
-from kvql_server.engines.hashtable.layers import stored_index
-from kvql_server.engines.hashtable.layers.file import GONE, Directory, Pieces, Section, Totals, part_of
+from kvql_server.engines.hashtable.layers.bulk_indexes import IndexChanges, Twins, touched
+from kvql_server.engines.hashtable.layers.file import GONE, Directory, Section, Totals
 from kvql_server.engines.hashtable.layers.sorting import Sorter
-from kvql_server.engines.hashtable.layers.stack import PAGE_MAX, Stack, stored_pages, without_removed
+from kvql_server.engines.hashtable.layers.stack import Stack, look_up, stored_pages
+from kvql_server.engines.hashtable.layers.stored_index import section_name
 from kvql_server.engines.hashtable.layers.writer import Writer
-from kvql_server.engines.index_entries import END, ENTRY_BYTES, Index, escaped, is_null, key_of, term_of, unescaped
+from kvql_server.engines.index_entries import Index
+from kvql_server.engines.index_guards import dropping
 from kvql_server.engines.journal_records import STATE_BYTES, STEP_BYTES, VALUE_BYTES, Step
 from kvql_server.engines.sizes import run_bytes
-from kvql_server.system.temporary import TemporaryFile
+from kvql_server.engines.threads import pace
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.store import Store
@@ -36,100 +38,90 @@ if TYPE_CHECKING:
 TEMPORARY: Final = "layer.tmp"
 _STEP_BYTES: Final = STEP_BYTES + STATE_BYTES + VALUE_BYTES
 _WAITING_BYTES = 3 << 20
-_ADDED: Final = Entry(None, 1, GONE.meta)
-_EXPIRED: Final = Entry(None, 2, GONE.meta)
-"""Marks the entry of a pair that has expired when it is written. A unique index does not count it."""
+_PAGE_PAIRS: Final = 768
+_DENSE: Final = 16
+"""A scan reads so many pairs in the time of one look-up."""
+
+_Page: TypeAlias = tuple[list[str], list[Any], list[Any]]
+"""Keys, their writes, and their old entries. None stands for a missing write or entry."""
+
+
+def doubtful_guards(store: Store, bulk: Bulk) -> list[base.Guard]:
+    """Leave out the guards for keys of unchanged namespaces. To check them would need a look-up for each."""
+    changed = {SYSTEM_NAMESPACE, *[table.name for table in store.tables.values() if table.changed > bulk.revision]}
+    keyed = (base.Absent, base.Unchanged)
+    return [guard for guard in bulk.transaction.guards if guard.namespace in changed or type(guard) not in keyed]
+
+
+def system_writes(bulk: Bulk) -> list[SortedWrites]:
+    last = {write.key: write for write in bulk.transaction.writes if not isinstance(write, base.Clear)}
+    keys = sorted(last)
+    pages = [(keys, [last[key] for key in keys])]
+    return [SortedWrites(SYSTEM_NAMESPACE, pages.__iter__, is_small=True)] if keys else []
+
+
+def failure(folder: Folder, e: OSError) -> base.EngineError:
+    kind = base.StoreFull if e.errno in FULL else base.DiskFailed
+    return kind(f"cannot write the changes to {folder.path}: {e.strerror or e}")
 
 
 class BulkLayer:
-    """A ``BulkCommit`` on top of layers that have all earlier commits. Nobody else may commit meanwhile."""
+    """The layer of a bulk commit, on top of layers that have all earlier commits. Its methods raise ``OSError``."""
 
-    def __init__(
-        self,
-        folder: Folder,
-        store: Store,
-        stack: Stack,
-        meta: Meta,
-        temporary: Callable[[], TemporaryFile],
-        publish: Callable[[str, str], None],
-        closing: ExitStack,
-    ) -> None:
-        """``publish`` gives the finished file its name and commits it. ``close`` takes over ``closing``."""
-        self.store, self.stack, self.meta, self.revision = store, stack, meta, stack.revision + 1
-        self._folder, self._temporary, self._publish = folder, temporary, publish
-        self._namespaces: dict[str, _Namespace] = {}
-        self._sections: list[Section] = []
+    def __init__(self, folder: Folder, store: Store, stack: Stack, bulk: Bulk, meta: Meta) -> None:
+        self.store = store
+        self.stack = stack
+        self.bulk = bulk
+        self.meta = meta
+        self.revision = stack.revision + 1
         self.expired = store.expired(meta.time)
+        self.temporary = bulk.temporary()
+        self._folder = folder
+        self._sections: list[Section] = []
         path, found = os.path.join(folder.path, TEMPORARY), folder.manifest
-        closing.callback(self._remove, path)
         self.writer = Writer.create(folder.files, folder.path, found.epoch, found.store, self.revision, path)
-        closing.callback(self.writer.file.close)
-        self._closing = closing.pop_all()
 
-    def _remove(self, path: str) -> None:
-        with suppress(OSError):  # so does the next save
-            self._folder.files.remove(path)
-
-    def sorter(self) -> Sorter:
-        self._closing.callback((file := self._temporary()).close)
-        return Sorter(file)
-
-    def write(
-        self,
-        namespace: str,
-        keys: Sequence[str],
-        values: Sequence[Any] | None,
-        ends: Sequence[int | None],
-        olds: Sequence[Any] | None,
-        *,
-        ascend: bool = False,
-    ) -> None:
-        if namespace not in self._namespaces:
-            self._namespaces[namespace] = _Namespace(self, namespace, ascend=ascend)
+    def write(self, namespaces: Sequence[SortedWrites]) -> base.Duplicate | None:
+        """Add the writes to some namespaces. Return one that a unique index forbids."""
         try:
-            self._namespaces[namespace].add(keys, values, ends, olds)
-        except OSError as e:
-            raise self._failure(e) from None
+            for writes in namespaces:
+                self._sections += _Namespace(self, writes).write()
+        except Twins as twins:
+            index, key, other = twins.args
+            return base.Duplicate(index.namespace, index.definition, key, None, other)
+        return None
 
-    def _failure(self, e: OSError) -> base.EngineError:
-        kind = base.StoreFull if e.errno in FULL else base.DiskFailed
-        return kind(f"cannot write the changes to {self._folder.path}: {e.strerror or e}")
-
-    def finish(self, namespace: str, check: Callable[[], None]) -> base.Duplicate | str | None:
-        try:
-            return self._namespaces.pop(namespace).finish(self._sections, check)
-        except OSError as e:
-            raise self._failure(e) from None
-
-    def commit(self, writes: Sequence[base.Write]) -> int:
-        for one in writes:
-            assert not isinstance(one, base.Clear)
-            old = self.store.current(one.namespace, one.key)
-            olds = None if old is None or type(old) is Tombstone else [old]
-            if isinstance(one, base.Put):
-                self.write(one.namespace, [one.key], [one.value], [one.expires_at], olds)
-            elif olds:
-                self.write(one.namespace, [one.key], None, (), olds)
-        for namespace in list(self._namespaces):
-            self.finish(namespace, lambda: None)
-        try:
-            directory = Directory(self.stack.revision, self.revision, self.meta.time, self.expired, self._sections)
-            self.writer.finish(directory)
-            self._publish(self.writer.path, self.writer.name)
-        except OSError as e:
-            raise self._failure(e) from None
-        return self.revision
+    def finish(self) -> None:
+        self.writer.finish(Directory(self.stack.revision, self.revision, self.meta.time, self.expired, self._sections))
 
     def close(self) -> None:
-        self._closing.close()
+        """Free all that the commit holds. Unless it was published, nothing has changed."""
+        self.temporary.close()
+        self.writer.file.close()
+        with suppress(OSError):  # so does the next save
+            self._folder.files.remove(self.writer.path)
+
+    def indexes_of(self, writes: SortedWrites) -> list[Index]:
+        """Return the indexes whose entries the layer gets. Others are built when a query needs them."""
+        removed = {write.key for write in self.bulk.transaction.writes if type(write) is Delete}
+        chosen: dict[str, Index] = {}
+        for index in sorted(self.store.indexes.of(writes.namespace).values(), key=lambda one: one.enforced):
+            is_dropped = dropping(index.namespace, index.definition) in removed
+            is_needed = index.enforced or not writes.is_small or section_name(index) in self.stack.sections
+            if (index.is_kept or index in self.bulk.built) and is_needed and not is_dropped:
+                chosen[section_name(index)] = index
+        return list(chosen.values())
 
 
 class _Namespace:
-    """The writes to one namespace. Indexes, and pairs whose keys do not ascend, are written when they are sorted."""
+    """Writes the changes of one namespace: first the pairs with their history, then each index."""
 
-    def __init__(self, layer: BulkLayer, name: str, *, ascend: bool) -> None:
+    def __init__(self, layer: BulkLayer, writes: SortedWrites) -> None:
+        name = writes.namespace
         stack, journal = layer.stack, layer.store.journal_of(name)
-        self._layer, self._pairs, self._last = layer, None if ascend else layer.sorter(), ""
+        self._layer = layer
+        self._writes = writes
+        self._stored = stack.parts(name)
         self._history: list[tuple[list[Step], int]] = []
         """Steps that wait for the end of a part, with the memory of their old pairs."""
         self._section = Section(name, stack.totals(name), False)
@@ -137,39 +129,130 @@ class _Namespace:
         """The number of old pairs that no write has replaced or removed."""
         self._section.floor, self._section.floor_time = journal.floor, journal.floor_time
         if not journal.keep_us:  # watches need the changes, until the next erasure
-            self._section.floor = layer.revision - (name != base.SYSTEM_NAMESPACE)
+            self._section.floor = layer.revision - (name != SYSTEM_NAMESPACE)
             self._section.floor_time = layer.meta.time
-        self._indexes = [_IndexChanges(layer, index) for index in indexes_of(layer.store, stack, name) or ()]
+        self._indexes = [
+            IndexChanges(index, stack, Sorter(layer.temporary), layer.meta.time, is_cleared=writes.is_cleared)
+            for index in layer.indexes_of(writes)
+        ]
 
-    def add(
-        self, keys: Sequence[str], values: Sequence[Any] | None, ends: Sequence[int | None], olds: Sequence[Any] | None
-    ) -> None:
-        layer, totals, old_size = self._layer, self._section.totals, 0
-        if olds is not None:
-            self._untouched -= len(keys)
-            old_size = run_bytes(keys, [old.value for old in olds])
-            expiring = totals.expiring - len(keys) + [old.expires_at for old in olds].count(None)
-            totals = Totals(totals.pairs - len(keys), totals.bytes - old_size, expiring, totals.kinds, totals.longest)
-        entries: list[Any] = [None] * len(keys) if values is None else self._entries(values, ends, olds)
-        self._section.totals = totals if values is None else totals.plus(keys, values, ends)
-        size = self._section.totals.bytes - totals.bytes
-        if values is not None and (times := [end for end in ends if end is not None]):
-            layer.expired = min(layer.expired, (min(times), "", ""))
-        if self._section.floor < layer.revision and (olds is not None or any(ends)):
-            steps = list(map(Step, repeat(layer.revision), repeat(layer.meta), keys, entries, olds or repeat(None)))
-            self._history.append((steps, old_size))
+    def write(self) -> list[Section]:
+        layer = self._layer
+        needs_all = self._untouched and (self._writes.is_cleared or any(one.is_whole for one in self._indexes))
+        for keys, writes, olds in self._with_all_pairs() if needs_all else self._with_old_pairs():
+            layer.bulk.check()
+            if not self._writes.is_cleared and not all(writes):
+                stay = [write is None for write in writes]
+                for index in self._indexes:
+                    index.keep(list(compress(keys, stay)), list(compress(olds, stay)))
+                keys, writes, olds = _chosen(writes, keys, writes, olds)
+            entries = self._entries(writes, olds)
+            if not all(entries) and not all(olds):  # the removal of a missing pair changes nothing
+                keys, olds, entries = _chosen(list(map(any, zip(olds, entries, strict=True))), keys, olds, entries)
+            if keys:
+                self._add(keys, olds, entries)
+        self._section.is_whole = not self._untouched
+        self._write_history()
         for index in self._indexes:
+            for page in index.pages():
+                layer.bulk.check()
+                layer.writer.add_pairs(index.section, *page)
+            layer.writer.end_part(index.section)
+        return [self._section, *[index.section for index in self._indexes]]
+
+    # ── reading the old pairs ─────────────────────────────────────────────────────────────────────────────────
+
+    def _with_old_pairs(self) -> Iterator[_Page]:
+        """Yield the written keys. Scan for their old pairs while they are close together."""
+        for keys, writes in self._writes.pages():
+            done = read = 0
+            for stored, entries in stored_pages(self._stored, len(keys), keys[0], keys[-1] + "\0"):
+                if not stored:
+                    continue
+                end = bisect_left(keys, stored[-1] + "\0")
+                some = keys[done:end]
+                olds: list[Any] = entries
+                if some != stored:
+                    olds = list(map(dict(zip(stored, entries, strict=True)).get, some))
+                yield some, writes[done:end], olds
+                done = end
+                read += len(stored)
+                if read > _DENSE * done:
+                    yield keys[done:], writes[done:], [look_up(self._stored, key) for key in keys[done:]]
+                    break
+            else:
+                yield keys[done:], writes[done:], [None] * (len(keys) - done)
+
+    def _with_all_pairs(self) -> Iterator[_Page]:
+        """Yield the written keys and those of all old pairs."""
+        start = ""
+        for keys, writes in self._writes.pages():
+            done = 0
+            for stored, entries in stored_pages(self._stored, _PAGE_PAIRS, start, keys[-1] + "\0"):
+                end = bisect_left(keys, stored[-1] + "\0") if stored else done
+                new = dict(zip(keys[done:end], writes[done:end], strict=True))
+                old = dict(zip(stored, entries, strict=True))
+                both = sorted(old | new)
+                yield both, list(map(new.get, both)), list(map(old.get, both))
+                done = end
+            yield keys[done:], writes[done:], [None] * (len(keys) - done)
+            start = keys[-1] + "\0"
+        for stored, entries in stored_pages(self._stored, _PAGE_PAIRS, start):
+            yield stored, [None] * len(stored), entries
+
+    # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _entries(self, writes: list[Any], olds: list[Any]) -> list[Any]:
+        revision, meta = self._layer.revision, self._layer.meta
+        continues = not self._writes.is_cleared
+        entries: list[Entry | None] = []
+        for write, old in zip(writes, olds, strict=True):
+            if write is None or type(write) is Delete:
+                entries.append(None)
+            elif old is not None and continues and type(write) is Put:
+                version = old.version + 1
+                entries.append(
+                    ChangedEntry(write.value, revision, meta, version, old.created_at, write.expires_at, None)
+                )
+            elif write.expires_at is None:
+                entries.append(Entry(write.value, revision, meta))
+            else:
+                entries.append(ChangedEntry(write.value, revision, meta, 1, meta.time, write.expires_at, None))
+        return entries
+
+    def _add(self, keys: list[str], olds: list[Any], entries: list[Any]) -> None:
+        """Write changes. None stands for a missing pair."""
+        layer = self._layer
+        old_size = self._count_old(*_chosen(olds, keys, olds))
+        expires = self._count_new(*_chosen(entries, keys, entries))
+        if self._section.floor < layer.revision and (old_size or expires):
+            steps = list(map(Step, repeat(layer.revision), repeat(layer.meta), keys, entries, olds))
+            self._history.append((steps, old_size if all(olds) else 0))
+        for index in touched(self._indexes, olds, entries):
+            pace()
             index.add(keys, olds, entries)
-        states = [GONE] * len(keys) if values is None else entries
-        if self._pairs is not None:
-            self._pairs.add(keys, states, size or ENTRY_BYTES * len(keys))
-        elif all(map(lt, [self._last, *keys], keys)):
-            layer.writer.add_pairs(self._section, keys, states)
-            self._last = keys[-1]
-        else:
-            raise RuntimeError("the keys of a bulk commit do not ascend")
-        if sum([size for _, size in self._history]) >= _WAITING_BYTES or not old_size:
+        layer.writer.add_pairs(self._section, keys, entries if all(entries) else [one or GONE for one in entries])
+        if sum([size or _WAITING_BYTES // 16 for _, size in self._history]) >= _WAITING_BYTES:
             self._write_history()
+
+    def _count_old(self, keys: list[str], olds: list[Entry]) -> int:
+        """Subtract pairs from the totals, and return their size."""
+        totals = self._section.totals
+        size = run_bytes(keys, [old.value for old in olds])
+        expiring = totals.expiring - len(keys) + [old.expires_at for old in olds].count(None)
+        self._section.totals = Totals(
+            totals.pairs - len(keys), totals.bytes - size, expiring, totals.kinds, totals.longest
+        )
+        self._untouched -= len(keys)
+        return size
+
+    def _count_new(self, keys: list[str], entries: list[Entry]) -> bool:
+        """Add pairs to the totals, and return whether any expires."""
+        ends = [entry.expires_at for entry in entries]
+        self._section.totals = self._section.totals.plus(keys, [entry.value for entry in entries], ends)
+        if times := set(ends) - {None}:
+            self._layer.expired = min(self._layer.expired, (min(times), "", ""))
+        return bool(times)
 
     def _write_history(self) -> None:
         writer, section = self._layer.writer, self._section
@@ -182,118 +265,6 @@ class _Namespace:
                 writer.add_history(section, steps_of(list(steps)))
         self._history = []
 
-    def _entries(self, values: Sequence[Any], ends: Sequence[int | None], olds: Sequence[Any] | None) -> list[Entry]:
-        revision, meta = self._layer.revision, self._layer.meta
-        if olds is not None:
-            return [
-                ChangedEntry(value, revision, meta, old.version + 1, old.created_at, end, None)
-                for value, end, old in zip(values, ends, olds, strict=True)
-            ]
-        return [
-            Entry(value, revision, meta)
-            if end is None
-            else ChangedEntry(value, revision, meta, 1, meta.time, end, None)
-            for value, end in zip(values, ends, strict=True)
-        ]
 
-    def finish(self, sections: list[Section], check: Callable[[], None]) -> base.Duplicate | str | None:
-        """Write the pairs and the indexes. Return a key that was written twice, or a write that an index forbids."""
-        section, writer, last = self._section, self._layer.writer, None
-        section.is_whole = not self._untouched
-        self._write_history()
-        for keys, entries in () if self._pairs is None else self._pairs.pages():
-            check()
-            if (twice := next(compress(keys, map(eq, keys, [last, *keys])), None)) is not None:
-                return twice
-            writer.add_pairs(section, *(without_removed(keys, entries) if section.is_whole else (keys, entries)))
-            last = keys[-1]
-        writer.end_part(section)
-        sections.append(section)
-        for changes in self._indexes:
-            if (twins := changes.finish(sections, check)) is not None:
-                index = changes.index
-                return base.Duplicate(index.namespace, index.definition, twins[0], self._value(twins[0]), twins[1])
-        return None
-
-    def _value(self, key: str) -> Any:
-        writer, part = self._layer.writer, part_of(self._section.parts, key)
-        writer.flush()
-        assert part is not None
-        entry = Pieces(writer.file, writer.path).find(part, key, crc32(key.encode()))
-        return entry and entry.value
-
-
-class _IndexChanges:
-    """The entries that the writes add to an index, and those that they remove."""
-
-    def __init__(self, layer: BulkLayer, index: Index) -> None:
-        self.index, self._layer, self._entries = index, layer, layer.sorter()
-        self._name = stored_index.section_name(index)
-        before = layer.stack.totals(self._name)
-        self._count, self._bytes = before.pairs, before.bytes
-        self._has_new = False
-
-    def _terms(self, keys: Sequence[str], entries: Sequence[Any] | None) -> list[str | None]:
-        if entries is None or entries[0] is None:
-            return [None] * len(keys)
-        return list(map(self.index.term, keys, [entry.value for entry in entries]))
-
-    def add(self, keys: Sequence[str], olds: Sequence[Any] | None, entries: Sequence[Any]) -> None:
-        before, after, now = self._terms(keys, olds), self._terms(keys, entries), self._layer.meta.time
-        rows = list(compress(range(len(keys)), map(ne, before, after)))
-        for terms, sign in ((before, -1), (after, 1)):
-            own = [row for row in rows if terms[row] is not None]
-            texts = [f"{terms[row]}{END}{keys[row]}" for row in own]
-            size = sum(map(len, texts)) + ENTRY_BYTES * len(texts)
-            self._count, self._bytes = self._count + sign * len(texts), self._bytes + sign * size
-            self._has_new |= sign > 0 < size
-            ends = [entries[row].expires_at for row in own] if sign > 0 else ()
-            marks = [_EXPIRED if end is not None and end <= now else _ADDED for end in ends] or [GONE] * len(own)
-            self._entries.add(list(map(escaped, texts)), marks, size)
-
-    def finish(self, sections: list[Section], check: Callable[[], None]) -> tuple[str, str] | None:
-        """Write the entries. If the index is unique, return the key of a new pair and of another with the same term."""
-        layer = self._layer
-        section = Section(
-            self._name, Totals(self._count, self._bytes, 0, (), 0), self._name not in layer.stack.sections
-        )
-
-        def written() -> Iterator[tuple[str, int]]:
-            for texts, marks in self._entries.pages():
-                check()
-                layer.writer.add_pairs(section, texts, [mark if mark is GONE else _ADDED for mark in marks])
-                yield from zip(texts, [-1 if mark is GONE else mark.revision for mark in marks], strict=True)
-
-        is_checked = self.index.enforced and self._has_new
-        twins = _twins(heapq.merge(written(), self._stored())) if is_checked else None
-        for _ in () if is_checked else written():
-            pass
-        layer.writer.end_part(section)
-        sections.append(section)
-        return twins
-
-    def _stored(self) -> Iterator[tuple[str, int]]:
-        for texts, _ in stored_pages(self._layer.stack.parts(self._name), PAGE_MAX):
-            yield from zip(texts, repeat(0))
-
-
-def _twins(entries: Iterator[tuple[str, int]]) -> tuple[str, str] | None:
-    """Find two pairs with the same term. Each of the sorted entries is removed (-1), stored (0), new or expired."""
-    removed, last, last_term, was_new = "", "", None, False
-    for entry, mark in entries:
-        if mark < 0:
-            removed = entry
-        elif entry != removed and mark != _EXPIRED.revision:
-            if (term := term_of(entry)) == last_term and (mark or was_new) and not is_null(unescaped(term)):
-                new, other = (entry, last) if mark else (last, entry)
-                return unescaped(key_of(new)), unescaped(key_of(other))
-            last, last_term, was_new = entry, term, mark > 0
-    return None
-
-
-def indexes_of(store: Store, stack: Stack, namespace: str) -> list[Index] | None:
-    """Return the indexes whose entries the next layer can have. Return None if a unique one is not among them."""
-    indexes, is_empty = store.indexes.of(namespace).values(), not stack.totals(namespace).pairs
-    kept = [index for index in indexes if index.is_kept and index.definition.form]
-    kept = [index for index in kept if is_empty or stored_index.section_name(index) in stack.sections]
-    return None if any(index.enforced and index not in kept for index in indexes) else kept
+def _chosen(wanted: list[Any], *columns: list[Any]) -> Sequence[list[Any]]:
+    return columns if all(wanted) else [list(compress(column, wanted)) for column in columns]

@@ -1,4 +1,4 @@
-"""Sort more pairs than fit into memory: write sorted runs to a temporary file, and merge them."""
+"""Sort more texts than fit into memory: write sorted runs to a temporary file, and merge them."""
 
 from __future__ import annotations
 
@@ -7,72 +7,68 @@ from collections import deque
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from kvql_server.engines.entries import Entry
-from kvql_server.engines.hashtable.layers.file import decode_pairs
-from kvql_server.engines.hashtable.layers.writer import encode_block
+import msgspec
+
+from kvql_server.engines import threads
 from kvql_server.system.temporary import TemporaryFile
 
-RUN_BYTES = 32 << 20
-"""The memory of the pairs that are sorted at a time."""
-_PAGES: Final = 128
-"""The number of pages in a run. The merge has one page of each run in memory."""
+RUN_TEXTS = 65_536
+"""The number of texts that are sorted at a time."""
+PAGE_TEXTS = 1536
+"""The merge has one page of each run in memory."""
+_decode: Final = msgspec.msgpack.Decoder(list[str]).decode
 
 
 class Sorter:
-    """Takes pairs in any order, and returns them in the order of their keys."""
+    """Takes short texts in any order. Several sorters can share a file."""
 
     def __init__(self, file: TemporaryFile) -> None:
         self._file = file
-        self._keys: list[str] = []
-        self._entries: list[Entry] = []
-        self._bytes = 0
+        self._texts: list[str] = []
         self._runs: list[deque[tuple[int, int]]] = []
         """The offset and the length of each page."""
         self._last = ""
 
-    def add(self, keys: Sequence[str], entries: Sequence[Entry], size: int) -> None:
-        """Add pairs that take ``size`` bytes of memory."""
-        self._keys += keys
-        self._entries += entries
-        self._bytes += size
-        if self._bytes >= RUN_BYTES:
+    def add(self, texts: Sequence[str]) -> None:
+        self._texts += texts
+        if len(self._texts) >= RUN_TEXTS:
             self._write()
 
     def _write(self) -> None:
-        keys, entries = _sorted(self._keys, self._entries)
-        self._keys, self._entries, self._bytes = [], [], 0
-        if not self._runs or keys[0] <= self._last:
+        texts, self._texts = threads.sort(self._texts), []
+        if not self._runs or texts[0] < self._last:
             self._runs.append(deque())
-        self._last, step = keys[-1], 1 + min(len(keys) // _PAGES, 4096)
-        for at in range(0, len(keys), step):
-            data = encode_block(keys[at : at + step], entries[at : at + step])[0]
+        self._last = texts[-1]
+        for page in _paged(texts):
+            data = msgspec.msgpack.encode(page)
             self._file.write(offset := self._file.reserve(len(data)), data)
             self._runs[-1].append((offset, len(data)))
 
-    def pages(self) -> Iterator[tuple[list[str], list[Entry]]]:
-        """Yield all pairs once. Pairs with equal keys follow each other."""
+    def pages(self) -> Iterator[list[str]]:
+        """Yield all texts in order. Call this once."""
         if not self._runs:
-            yield from [_sorted(self._keys, self._entries)] if self._keys else ()
+            yield from _paged(threads.sort(self._texts))
             return
-        if self._keys:
+        if self._texts:
             self._write()
-        heads = [(run, *self._read(run)) for run in self._runs]
+        heads = [(run, self._read(run)) for run in self._runs]
         while heads:
-            last, keys, entries = min([head[1][-1] for head in heads]), list[str](), list[Entry]()
-            for run, own, states in heads:
-                end = bisect_right(own, last)
-                keys += own[:end]
-                entries += states[:end]
-                del own[:end], states[:end]
-                if not own and run:
-                    own[:], states[:] = self._read(run)
-            yield _sorted(keys, entries) if len(heads) > 1 else (keys, entries)
+            last = min([page[-1] for _, page in heads])
+            texts: list[str] = []
+            for run, page in heads:
+                end = bisect_right(page, last)
+                texts += page[:end]
+                del page[:end]
+                if not page and run:
+                    page += self._read(run)
+            yield from _paged(sorted(texts))
             heads = [head for head in heads if head[1]]
 
-    def _read(self, run: deque[tuple[int, int]]) -> tuple[list[str], list[Entry]]:
-        return decode_pairs(memoryview(self._file.read(*run.popleft())))
+    def _read(self, run: deque[tuple[int, int]]) -> list[str]:
+        return _decode(self._file.read(*run.popleft()))
 
 
-def _sorted(keys: list[str], entries: list[Entry]) -> tuple[list[str], list[Entry]]:
-    order = sorted(range(len(keys)), key=keys.__getitem__)
-    return list(map(keys.__getitem__, order)), list(map(entries.__getitem__, order))
+def _paged(texts: list[str]) -> Iterator[list[str]]:
+    for at in range(0, len(texts), PAGE_TEXTS):
+        threads.pace()
+        yield texts[at : at + PAGE_TEXTS]

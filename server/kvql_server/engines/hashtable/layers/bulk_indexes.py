@@ -1,0 +1,161 @@
+"""Compute how a bulk commit changes the indexes of a namespace, and find the writes that a unique one forbids."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from itertools import compress
+from operator import ne
+from typing import Any, Final
+
+from kvql_server.engines.entries import Entry
+from kvql_server.engines.hashtable.layers.file import GONE, NO_PAIRS, Section, Totals
+from kvql_server.engines.hashtable.layers.sorting import Sorter
+from kvql_server.engines.hashtable.layers.stack import Stack, look_up, stored_pages
+from kvql_server.engines.hashtable.layers.stored_index import section_name
+from kvql_server.engines.index_entries import (
+    AFTER,
+    END,
+    ENTRY_BYTES,
+    Index,
+    entries_of,
+    escaped,
+    is_null,
+    key_of,
+    term_of,
+    unescaped,
+)
+from kvql_server.engines.member_columns import member_columns
+
+_PRESENT: Final = Entry(None, 1, GONE.meta)
+_REMOVED: Final = "\0\1"
+_EXPIRED: Final = "\0\2"
+"""While entries are sorted, these ends mark a removed one, and that of a pair which a unique index does not count. No
+key contains their characters."""
+_DENSE: Final = 32
+"""A scan reads so many entries in the time of one search."""
+
+
+class Twins(Exception):
+    """A unique index forbids a write. The arguments are the index and the keys of two pairs with the same term."""
+
+
+class IndexChanges:
+    """The entries that the writes add to an index, and those that they remove."""
+
+    def __init__(self, index: Index, stack: Stack, sorter: Sorter, now: int, *, is_cleared: bool) -> None:
+        name = section_name(index)
+        self.index = index
+        self.is_whole = is_cleared or name not in stack.sections
+        """Whether all entries are written, also those of the pairs that stay as they are."""
+        self.section = Section(name, NO_PAIRS if self.is_whole else stack.totals(name), self.is_whole)
+        self._stack = stack
+        self._sorter = sorter
+        self._now = now
+
+    def add(self, keys: Sequence[str], olds: Sequence[Any], entries: Sequence[Any]) -> None:
+        """Record changes of pairs. None stands for a missing one."""
+        terms = self._terms(keys, entries, is_stored=False)
+        if not self.is_whole and any(olds):
+            before = self._terms(keys, olds, is_stored=True)
+            differ = list(map(ne, before, terms))
+            keys, entries, terms, before = (list(compress(one, differ)) for one in (keys, entries, terms, before))
+            self._sorter.add([text + _REMOVED for text in self._counted(keys, before, -1)])
+        self._add_entries(keys, entries, terms)
+
+    def keep(self, keys: Sequence[str], entries: Sequence[Entry]) -> None:
+        """Record pairs that stay as they are."""
+        if self.is_whole:
+            self._add_entries(keys, entries, self._terms(keys, entries, is_stored=True))
+
+    def _terms(self, keys: Sequence[str], entries: Sequence[Any], *, is_stored: bool) -> list[str | None]:
+        if not all(entries):
+            found = iter(self._terms(list(compress(keys, entries)), list(filter(None, entries)), is_stored=is_stored))
+            return [entry and next(found) for entry in entries]
+        if is_stored and self.index.conversion is not None:
+            return list(map(self.index.term_at, keys, entries))
+        return self.index.definition.terms(keys, [entry.value for entry in entries])
+
+    def _add_entries(self, keys: Sequence[str], entries: Sequence[Any], terms: list[str | None]) -> None:
+        texts = self._counted(keys, terms, 1)
+        if self.index.enforced and set(map(type, entries)) != {Entry}:
+            pairs = zip(texts, compress(entries, terms), strict=True)
+            texts = [text + _EXPIRED if self._has_expired(entry) else text for text, entry in pairs]
+        self._sorter.add(texts)
+
+    def _has_expired(self, entry: Entry) -> bool:
+        return entry.expires_at is not None and entry.expires_at <= self._now
+
+    def _counted(self, keys: Sequence[str], terms: list[str | None], sign: int) -> list[str]:
+        """Return entries as layers store them, and add them to the totals or subtract them."""
+        texts = [f"{term}{END}{key}" for term, key in zip(terms, keys, strict=True) if term is not None]
+        totals = self.section.totals
+        size = sum(map(len, texts)) + ENTRY_BYTES * len(texts)
+        self.section.totals = Totals(totals.pairs + sign * len(texts), totals.bytes + sign * size, 0, (), 0)
+        return texts if all(map(str.isascii, texts)) else list(map(escaped, texts))
+
+    def pages(self) -> Iterator[tuple[list[str], list[Entry]]]:
+        """Yield the sorted entries as pairs for a layer. Raises :class:`Twins`."""
+        waiting: list[str] = []
+        for page in self._sorter.pages():
+            if self.index.enforced:
+                waiting += page
+                # the next page may have more entries of the last term
+                last = term_of(waiting[-1])
+                end = len(waiting) if is_null(last) else bisect_left(waiting, last)
+                self._check(waiting[:end])
+                del waiting[:end]
+            if _are_plain(page):
+                yield page, [_PRESENT] * len(page)
+            else:
+                texts = [text.removesuffix(_REMOVED).removesuffix(_EXPIRED) for text in page]
+                yield texts, [GONE if text.endswith(_REMOVED) else _PRESENT for text in page]
+        self._check(waiting)
+
+    def _check(self, texts: list[str]) -> None:
+        added = texts if _are_plain(texts) else [text for text in texts if not text.endswith((_REMOVED, _EXPIRED))]
+        new = {text.partition(END)[0]: text for text in added}
+        for text in added if len(new) < len(added) else ():
+            if new[term := term_of(text)] != text and not is_null(term):
+                raise self._twins(new[term], text)
+        if self.is_whole or not self._stack.totals(self.section.namespace).pairs:
+            return
+        changed = set(texts)
+        for text in self._stored([term for term in new if not is_null(term)]):
+            if (term := term_of(text)) in new and text + _REMOVED not in changed and not is_null(term):
+                holder = look_up(self._stack.parts(self.index.namespace), unescaped(key_of(text)))
+                if holder is not None and not self._has_expired(holder):
+                    raise self._twins(new[term], text)
+
+    def _twins(self, *texts: str) -> Twins:
+        return Twins(self.index, *[unescaped(key_of(text)) for text in texts])
+
+    def _stored(self, terms: list[str]) -> Iterator[str]:
+        """Yield the stored entries of some sorted terms, and perhaps others."""
+        parts = self._stack.parts(self.section.namespace)
+        read = 0
+        for texts, _ in stored_pages(parts, len(terms), terms[0], terms[-1] + AFTER) if terms else ():
+            yield from texts
+            read += len(texts)
+            if texts and read > _DENSE * (passed := bisect_left(terms, term_of(texts[-1]))):
+                for term in terms[passed:]:
+                    yield from (text for found, _ in stored_pages(parts, 2, *entries_of(term)) for text in found)
+                return
+
+
+def _are_plain(texts: list[str]) -> bool:
+    return "".join(texts).count(END) == len(texts)
+
+
+def touched(indexes: list[IndexChanges], olds: Sequence[Any], entries: Sequence[Any]) -> list[IndexChanges]:
+    """Leave out the indexes whose members are the same in all old and new pairs. This decodes each value only once."""
+    plain = [one for one in indexes if one.index.definition.members and not (one.is_whole or one.index.conversion)]
+    if not (plain and all(olds) and all(entries)):
+        return indexes
+    names = tuple(sorted({name for one in plain for name in one.index.definition.members}))
+    before = member_columns(names, [old.value for old in olds], raw=True)
+    after = member_columns(names, [entry.value for entry in entries], raw=True)
+    if before is None or after is None:
+        return indexes
+    changed = set(compress(names, map(ne, before, after)))
+    return [one for one in indexes if one not in plain or not changed.isdisjoint(one.index.definition.members)]

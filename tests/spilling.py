@@ -1,0 +1,32 @@
+"""Let small transactions behave as very large ones do."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from kvql_server import transaction
+from kvql_server.engines.hashtable.layers import sorting
+from kvql_server.transaction import batches, bulk_writes, spilled, write_set
+
+
+def spill_early(monkeypatch: pytest.MonkeyPatch, size: int) -> list[int]:
+    """Let writes spill from this size on, in tiny pieces. Return a list that gets the revision of each bulk commit."""
+    revisions: list[int] = []
+    commit = bulk_writes.commit
+
+    async def noted(*arguments: Any) -> Any:
+        outcome = await commit(*arguments)
+        if isinstance(outcome, int):
+            revisions.append(outcome)
+        return outcome
+
+    monkeypatch.setattr(bulk_writes, "commit", noted)
+    monkeypatch.setattr(bulk_writes, "SMALL_WRITES", 2)
+    monkeypatch.setattr(write_set, "SPILL_BYTES", size)
+    monkeypatch.setattr(transaction, "SCRATCH_KEYS", 20)
+    monkeypatch.setattr(spilled, "BATCH_KEYS", 50)
+    monkeypatch.setattr(batches, "BLOCK_KEYS", 7)
+    monkeypatch.setattr(sorting, "RUN_TEXTS", 40)
+    monkeypatch.setattr(sorting, "PAGE_TEXTS", 9)
+    return revisions
