@@ -815,7 +815,7 @@ class Transaction(IndexUse):
             self.writes.comment,
             self.idempotency_key,
             self.time if at_once else 0,
-            self.writes.statements,
+            self.writes.recorded,
         )
         self.close()  # close the snapshot before the commit: while it is open, the engine must keep all replaced values
         return (await self._engine.commit_many([transaction]))[0]
@@ -854,7 +854,7 @@ class Transaction(IndexUse):
             guards += page
             await work.turn()
         writes = self.writes
-        return base.Transaction(guards, (), self.user, writes.comment, self.idempotency_key, time, writes.statements)
+        return base.Transaction(guards, (), self.user, writes.comment, self.idempotency_key, time, writes.recorded)
 
     async def _commit_pages(self, work: Work) -> base.CommitOutcome:
         transaction = await self._head(work)
