@@ -18,7 +18,7 @@ async def stored_entries(snapshot: Snapshot, storage: str, keys: Sequence[str]) 
     wanted = sorted(keys)
     found: dict[str, Entry | None] = {}
     async for page in snapshot.scan(storage, wanted[0], wanted[-1] + "\0"):
-        found.update(page)
+        found.update(iter(page))
         if len(page) and len(found) > _DENSE * (passed := bisect_left(wanted, page.keys[-1])):
             found.update(zip(wanted[passed:], await snapshot.get_many(storage, wanted[passed:]), strict=True))
             break
