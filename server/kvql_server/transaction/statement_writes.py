@@ -18,7 +18,7 @@ _PAGE: Final = 2048
 class StatementWrites:
     """The net effect of one statement on each key, by the name of the table."""
 
-    __slots__ = ("_effects", "_unlisted", "has_cascades")
+    __slots__ = ("_effects", "_unlisted", "altered", "has_cascades")
 
     def __init__(self) -> None:
         self.clear()
@@ -27,11 +27,13 @@ class StatementWrites:
         """Forget the writes of an attempt that was undone."""
         self._effects: dict[str, MutableMapping[str, int]] = {}
         self._unlisted: Changes = ()
+        self.altered: dict[str, int] = {}
+        """The number of rows in each table whose columns were changed without writing them. They count as updated."""
         self.has_cascades = False
         """Whether a foreign key has changed rows. The user may have no right to read them."""
 
     def __bool__(self) -> bool:
-        return bool(self._effects or self._unlisted)
+        return bool(self._effects or self._unlisted or self.altered)
 
     @property
     def tables(self) -> list[str]:
@@ -88,4 +90,8 @@ class StatementWrites:
                 if len(page) == _PAGE:
                     await turn()
             changes += of_table(table, *counts)
-        return summed(changes, self._unlisted)
+        changes = summed(changes, self._unlisted)
+        for table, rows in self.altered.items():
+            written = sum([one.updated + one.deleted for one in changes if one.table == table])
+            changes = summed(changes, of_table(table, updated=max(0, rows - written)))
+        return changes

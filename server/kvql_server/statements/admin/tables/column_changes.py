@@ -80,17 +80,21 @@ async def _convert_own_rows(schema: Schema, table: str, mapping: Mapping) -> Non
         await schema.call.work.turn()
         if isinstance(write, Put):
             transaction.put(table, key, mapping.convert(write.value), write.expires_at, effect=None)
+    if (counts := transaction.statement_writes) is None:
+        return
     if own:
         with transaction.looking():
-            schema.altered[table] = await transaction.count(table, schema.call.work.turn)
-    else:
-        schema.altered[table] = schema.call.engine.size(transaction.storage(table))[0]
+            counts.altered[table] = await transaction.count(table, schema.call.work.turn)
+    else:  # to count the snapshot of a busy table would read all its rows
+        counts.altered[table] = schema.call.engine.size(transaction.storage(table))[0]
 
 
 async def _forget_ended(schema: Schema, table: str) -> None:
     """Forget the changes that neither the history nor a row needs."""
     transaction = schema.transaction
     record = await schema.get(table)
+    if not record.layouts and (not record.changes or record.changes[0].keeps_rows):
+        return
     oldest, _ = await schema.call.engine.find_oldest(transaction.storage(table))
     kept = []
     for layout in record.layouts:

@@ -13,7 +13,6 @@ from typing import Any, Final, TypeVar
 from msgspec.structs import replace
 
 from kvql import errors
-from kvql.changes import of_table
 from kvql.errors import Error
 from kvql.names import exact, listed, nearest, quoted, short
 from kvql.result import Notice, Result
@@ -44,14 +43,8 @@ class Schema:
         self.zone = rules_of(call.statement).zone
         self.has_zone = bool(call.statement.time_zone)
         self.notices: list[Notice] = []
-        self.altered: dict[str, int] = {}
-        """The number of rows in each table whose columns the statement has changed without writing them."""
 
     def result(self) -> Result:
-        written = self.transaction.statement_writes
-        for table, rows in self.altered.items():
-            if written is not None and table not in written.tables:
-                self.transaction.count_unlisted(of_table(table, updated=rows))
         return Result(notices=self.notices)
 
     def skip(self, error: Error, *, allowed: bool) -> None:

@@ -1,0 +1,183 @@
+"""Columns that are added, renamed and dropped without writing rows, as each kind of reader sees them."""
+
+import shutil
+import time
+from datetime import UTC, datetime
+from decimal import Decimal
+
+import pytest
+from kvql_server.system.clock import SystemClock
+
+import kvql
+from tests.servers import WAIT_S
+from tests.stores.make import HERE
+
+TABLE = """
+CREATE TABLE posts (id text PRIMARY KEY, title text UNIQUE, secret text);
+INSERT INTO posts VALUES ('a', 'one', 'x'), ('b', 'two', 'y')
+"""
+MIGRATION = "ALTER TABLE posts ADD likes int NOT NULL DEFAULT 7, DROP secret; ALTER TABLE posts RENAME title TO heading"
+ROWS = [("a", "one", 7), ("b", "two", 7)]
+
+
+@pytest.fixture
+def con(tmp_path):
+    with kvql.connect(tmp_path / "store", autocommit=True) as con:
+        con.executescript(TABLE)
+        yield con
+
+
+def rows(con, query):
+    return con.execute(query).fetchall()
+
+
+def revision(con):
+    return rows(con, "SELECT max(key.revision) FROM posts")[0][0]
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        "ADD n int DEFAULT 0",
+        "ADD at date DEFAULT now()",
+        "RENAME id TO k",
+        "ADD n int DEFAULT 0, ALTER secret TYPE text",
+    ],
+)
+def test_rows_are_counted_but_not_written(con, change):
+    before = revision(con)
+    assert [(one.table, one.updated) for one in con.execute(f"ALTER TABLE posts {change}").changes] == [("posts", 2)]
+    assert revision(con) == before
+
+
+@pytest.mark.parametrize(
+    "reason",
+    [
+        "ALTER NAMESPACE posts SET (history = '0s')",
+        "ALTER NAMESPACE posts SET (public = TRUE)",
+        "ALTER NAMESPACE posts SET (max_bytes = 100000)",
+        "CREATE UNIQUE INDEX ON posts (value)",
+    ],
+)
+def test_rows_are_written_where_a_promise_needs_it(con, reason):
+    con.execute(reason)
+    with con.watch("WATCH posts", timeout=WAIT_S) as events:
+        con.execute("ALTER TABLE posts ADD n int DEFAULT 0")
+        assert next(events).revision == revision(con)
+
+
+def test_a_running_watch_learns_of_each_row(con):
+    with con.watch("WATCH posts WHERE key = 'b'", timeout=WAIT_S) as events:
+        con.execute("ALTER TABLE posts ADD n int DEFAULT 0")
+        event = next(events)
+        assert (event.event, event.key, event.value) == ("UPDATE", "b", event.old_value | {"n": 0})
+        con.execute("DELETE FROM posts")
+        assert next(events).old_value == event.value
+
+
+def test_constraints_read_converted_rows(con):
+    con.executescript(f"""
+        CREATE TABLE notes (post text REFERENCES posts (title) ON UPDATE CASCADE); INSERT INTO notes VALUES ('one');
+        ALTER TABLE notes RENAME post TO about; {MIGRATION}; UPDATE posts SET heading = 'first' WHERE id = 'a'""")
+    assert rows(con, "SELECT * FROM notes") == [("first",)]
+    for statement, code in [
+        ("INSERT INTO posts VALUES ('c', 'two')", "23505"),
+        ("ALTER TABLE posts ADD n int DEFAULT 1 UNIQUE", "23505"),
+        ("ALTER TABLE posts ADD n int DEFAULT 1 CHECK (n > likes)", "23514"),
+        ("ALTER TABLE notes ADD post text DEFAULT 'z' REFERENCES posts", "23503"),
+    ]:
+        with pytest.raises(kvql.Error, match=code):
+            con.execute(statement)
+
+
+def test_dry_run_shows_both_layouts(con):
+    con.executescript(MIGRATION)
+    _, _, old, new = rows(con, "DRY RUN ALTER TABLE posts DROP likes")[0]
+    assert (old, new) == ({"id": "a", "heading": "one", "likes": 7}, {"id": "a", "heading": "one"})
+    assert rows(con, "SELECT * FROM posts") == ROWS
+
+
+def test_an_older_transaction_keeps_its_columns(con, tmp_path):
+    with kvql.connect(tmp_path / "store", autocommit=True) as other:
+        other.execute("BEGIN")
+        before = rows(other, "SELECT * FROM posts WHERE title = 'one'")
+        con.executescript(MIGRATION)
+        assert rows(other, "SELECT * FROM posts WHERE title = 'one'") == before == [("a", "one", "x")]
+
+
+def test_a_table_that_is_altered_renamed_and_dropped_at_once_comes_back(con):
+    con.executescript(f"""
+        BEGIN; {MIGRATION}; UPDATE posts SET likes = 8 WHERE id = 'b'; ALTER TABLE posts RENAME TO old; DROP TABLE old;
+        COMMIT; RESTORE NAMESPACE old""")
+    assert rows(con, "SELECT * FROM old WHERE heading > 'a'") == [ROWS[0], ("b", "two", 8)]
+
+
+@pytest.mark.parametrize("in_memory", [False, True])
+def test_restore_and_history_use_the_new_names(tmp_path, in_memory):
+    with kvql.connect(":memory:" if in_memory else tmp_path, autocommit=True) as con:
+        con.executescript(TABLE)
+        before = revision(con)
+        con.executescript("""
+            DELETE FROM posts WHERE id = 'a'; ALTER TABLE posts RENAME title TO heading;
+            ALTER TABLE posts ADD title text DEFAULT 'new'""")
+        assert rows(con, "SELECT heading FROM HISTORY OF posts WHERE id = 'a'") == [("one",)]
+        con.execute(f"RESTORE FROM posts WHERE heading = 'one' AS OF REVISION {before}")
+        assert rows(con, "SELECT heading, title FROM posts") == [("one", "new"), ("two", "new")]
+
+
+def test_history_shows_values_of_earlier_types(con):
+    con.executescript("""
+        CREATE TABLE bills (due text, total numeric); INSERT INTO bills VALUES ('soon', 1.75);
+        UPDATE bills SET due = '2026-01-02';
+        ALTER TABLE bills ALTER due TYPE date USING due::date, ALTER total TYPE int""")
+    day, exact = datetime(2026, 1, 2, tzinfo=UTC), Decimal("1.75")
+    assert rows(con, "SELECT due, total FROM HISTORY OF bills") == [("soon", exact), (day, exact), (day, 2)]
+    assert rows(con, "SELECT count(*) FROM HISTORY OF bills WHERE due = DATE '2026-01-02'") == [(2,)]
+
+
+def test_the_past_is_read_by_the_primary_key_while_it_gave_the_keys(con):
+    before = revision(con)
+    con.execute("ALTER TABLE posts RENAME id TO k")
+    for source in ["HISTORY OF posts WHERE k = 'a'", f"posts AS OF REVISION {before} WHERE id = 'a'"]:
+        assert rows(con, f"SELECT title FROM {source}") == [("one",)]
+        assert "point 'a'" in rows(con, f"EXPLAIN SELECT title FROM {source}")[0][1]
+    con.executescript("DELETE FROM posts; ALTER TABLE posts DROP CONSTRAINT posts_pkey, ADD PRIMARY KEY (secret)")
+    for source in ["HISTORY OF posts", f"posts AS OF REVISION {before}"]:
+        assert rows(con, f"SELECT title FROM {source} WHERE secret = 'x'") == [("one",)]
+
+
+def shift_clock(monkeypatch, seconds):
+    def clock():
+        return SystemClock(lambda: time.time_ns() + seconds * 10**9)
+
+    monkeypatch.setattr("kvql_server.frontends.local.SystemClock", clock)
+
+
+def test_the_columns_of_an_older_store_get_numbers(tmp_path, monkeypatch):
+    shift_clock(monkeypatch, -int(time.time()))  # the store then keeps its own time, and its history
+    with kvql.connect(shutil.copytree(HERE / "format-10/store", tmp_path / "old"), autocommit=True) as con:
+        con.executescript("DROP VIEW roots; ALTER TABLE task_lists RENAME name TO label")
+        states = rows(con, "SELECT label, key.revision FROM HISTORY OF task_lists WHERE id = 1")
+        assert [label for label, _ in states] == ["home", "home"]
+        for name, (_, at) in zip(["title", "name"], states, strict=True):
+            assert rows(con, f"SELECT {name} FROM task_lists AS OF REVISION {at}") == [("home",), ("garden",)]
+
+
+FAMILY = "CREATE TABLE parent (id int PRIMARY KEY); CREATE TABLE child (up int REFERENCES parent)"
+
+
+@pytest.mark.parametrize(
+    ("meanwhile", "key"),
+    [
+        (f"{FAMILY}; RESTORE NAMESPACE parent AS old_parent", "REFERENCES old_parent"),
+        (FAMILY, "NOT VALID"),
+        ("CREATE TABLE parent (name text)", ""),
+    ],
+)
+def test_a_child_is_restored_beside_new_tables(con, meanwhile, key):
+    con.executescript(f"""
+        {FAMILY}; INSERT INTO parent VALUES (1); INSERT INTO child VALUES (1); DROP TABLE parent, child;
+        {meanwhile}; RESTORE NAMESPACE child AS old_child""")
+    assert rows(con, "SELECT * FROM old_child") == [(1,)]
+    definition = str(rows(con, "SHOW CREATE TABLE old_child"))
+    assert key in definition if key else "REFERENCES" not in definition
