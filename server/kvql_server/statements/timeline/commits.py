@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Mapping
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
 from kvql_server.catalog.auth import is_of_catalog
-from kvql_server.catalog.records import DROPPED, NAMESPACE, SEQUENCES, Dropped, Namespace, Sequence, decode
+from kvql_server.catalog.records import DROPPED, NAMESPACE, PUBLIC, SEQUENCES, Dropped, Namespace, Sequence, decode
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Change, Summary
 from kvql_server.engines.entries import Meta
 from kvql_server.model import statement_lines
 from kvql_server.statements.timeline.sight import Sight, Table
+
+_RANDOM_PART: Final = re.compile(r"\.[0-9a-f]{16}$")
+"""The part that ``Catalog.new`` adds to the name of a storage that is taken."""
 
 
 class Commit(NamedTuple):
@@ -44,6 +48,8 @@ async def described(sight: Sight, parts: Mapping[str, Summary], of: str) -> Comm
         changes.setdefault(name, {})["definition"] = event
     if not changes or (of and of not in changes):
         return None
+    for name in await _ended(sight, parts, definitions):
+        changes.setdefault(name, {})["history"] = "ended"
     return Commit(first.revision, first.meta, changes, await _statements(sight, first, definitions))
 
 
@@ -58,6 +64,19 @@ async def _counts(sight: Sight, table: Table, summary: Summary) -> Mapping[str, 
             if not table.reach.hides(change.key):
                 counts[removed if change.entry is None else "inserted" if change.previous is None else "updated"] += 1
     return counts
+
+
+async def _ended(sight: Sight, parts: Mapping[str, Summary], definitions: _Definitions) -> list[str]:
+    """Return the tables that a commit has changed, but whose history no longer has it."""
+    commit = next(iter(parts.values()))
+    names = [table.name for table in definitions.tables if not sight.is_kept(table, commit.meta.time)]
+    for storage in statement_lines.storages_in(commit.meta.statements):
+        table = sight.tables.get(storage)
+        if storage not in parts and table is not None and table.reach is None and table.since < commit.revision:
+            oldest, _ = await sight.call.engine.find_oldest(storage)
+            if oldest >= commit.revision:  # otherwise its writes changed nothing
+                names.append(table.name)
+    return names
 
 
 async def _statements(sight: Sight, summary: Summary, definitions: _Definitions) -> str:
@@ -93,6 +112,7 @@ class _Definitions:
         """A word such as ``created`` for each table, view or sequence."""
         self.created: dict[str, Table] = {}
         """The new tables by their first names. The commit may have renamed them."""
+        self.tables: list[Table] = []
         self.has_hidden = False
 
     async def read(self) -> None:
@@ -121,9 +141,10 @@ class _Definitions:
         if table is None:
             self.has_hidden = True
             return
+        self.tables.append(table)
         self.events[table.name] = "replaced" if table.name in self.events else event
         if event == "created":
-            self.created[table.storage.partition(".")[0]] = table
+            self.created[_RANDOM_PART.sub("", table.storage)] = table
 
     async def _add_sequence(self, change: Change) -> None:
         sequence = decode((change.entry or change.previous).value, Sequence)
@@ -158,5 +179,7 @@ def _event(old: _Named | None, new: _Named | None) -> str:
 
 
 def _own_parts(record: Namespace) -> Namespace:
-    """Return a record without grants, and without the references from other namespaces, which may be hidden."""
-    return replace(record, grants=(), children=(), readers=(), constrained=False)
+    """Return a record without its rights, and without the references from other namespaces, which may be hidden."""
+    options = {name: value for name, value in record.options.items() if name != PUBLIC}
+    record = replace(record, owner="", owner_id=0, grants=(), options=options, published=0)
+    return replace(record, children=(), readers=(), constrained=False)

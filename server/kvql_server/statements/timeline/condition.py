@@ -94,6 +94,9 @@ def _constant(builder: Builder, operand: Node, column: str) -> int | None:
         operand = Node(pb.Step(op=pb.OP_CAST), [operand], name="timestamptz")
     with suppress(Error):  # it reads a column
         item = builder.translate(operand)
-        if item.is_constant and type(item.value) is (datetime if column == "time" else int):
-            return to_micros(item.value) if column == "time" else int(item.value)
+        value = item.value if item.is_constant else None
+        if column == "time" and isinstance(value, datetime):
+            return to_micros(value)
+        if type(value) is int:
+            return value
     return None

@@ -81,7 +81,9 @@ class Sight:
 
     def shows_text(self, table: Table | None, time: int) -> bool:
         """Return whether the user may read a text from this time that names the namespace."""
-        if table is None or table.reach is not None:
-            return False
+        return table is not None and table.reach is None and self.is_kept(table, time)
+
+    def is_kept(self, table: Table, time: int) -> bool:
+        """Return whether the period of a namespace's history includes this time."""
         keep_us, bytes_max = retention.of(table.record)
         return bytes_max > 0 and time > self.snapshot.time - keep_us

@@ -1,0 +1,115 @@
+"""Each commit records its statements, without keys, values or comments."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any
+
+import pytest
+from kvql_server.model import statement_lines
+from kvql_server.sql.history.texts import writes
+
+import kvql
+from kvql import ast
+from kvql.commands import COMMANDS
+from kvql.compiler import compile_statement
+from kvql.node import found
+from kvql.parser import read_statements
+from kvql.v1 import kvql_pb2 as pb
+from tests.golden import harness
+
+SETUP = """CREATE TABLE t (id int PRIMARY KEY, s text, j jsonb); CREATE TABLE u (id int);
+INSERT INTO t VALUES (77, 'secret', '{}'); INSERT INTO u VALUES (77); PUT secret 77"""
+
+
+@pytest.fixture
+def con() -> Iterator[Any]:
+    with kvql.connect(":memory:", autocommit=True) as connection:
+        connection.executescript(SETUP)
+        yield connection
+
+
+def texts(connection: Any, count: int = 1) -> list[str]:
+    return [row[5] for row in connection.execute("SHOW HISTORY LIMIT ?", [count])]
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "UPDATE 'secret' 77",
+        "DELETE 'secret'",
+        "UPDATE t SET s = s || 'secret' WHERE id IN (77, 77) AND s LIKE 'secret'",
+        "UPDATE t AS a SET s = 'secret' FROM u WHERE a.id = u.id",
+        "UPDATE t SET j['secret'] = 77",
+        "DELETE FROM t WHERE EXISTS (SELECT 'secret' FROM u JOIN t AS b USING (id) LIMIT 77)",
+        "INSERT INTO t (id, s) VALUES (77, upper('secret')) ON CONFLICT (id) DO UPDATE SET s = excluded.s",
+        "WITH gone AS (DELETE FROM t WHERE id = 77) INSERT INTO u SELECT id FROM gone",
+        "MERGE INTO t USING u ON t.id = u.id WHEN MATCHED AND t.id = 77 THEN UPDATE SET s = 'secret'",
+        "TRUNCATE t, u RESTART IDENTITY CASCADE",
+        "CREATE TABLE v (s varchar(9) NOT NULL DEFAULT 'secret', CHECK (s <> 'secret'))",
+        "CREATE VIEW v AS SELECT 'secret' AS s FROM t WHERE id = 77 ORDER BY id DESC",
+        "CREATE UNIQUE INDEX i ON t (s DESC) WHERE id > 77",
+        "ALTER TABLE t DROP COLUMN j, ALTER COLUMN s TYPE int USING 77",
+        "COMMENT ON COLUMN t.s IS 'secret'",
+        "DROP TABLE t, u CASCADE",
+        "RESTORE REVISION 3 TO 4 ON CONFLICT DO NOTHING",
+    ],
+)
+def test_a_statement_is_recorded_without_its_values(con: Any, statement: str) -> None:
+    con.execute(statement.replace(") INSERT", " RETURNING id) INSERT") + " -- secret")
+    assert texts(con) == [statement.replace("'secret'", "?").replace("77", "?")]
+
+
+@pytest.mark.long
+def test_no_value_of_the_golden_scripts_gets_into_a_text() -> None:
+    def marked(node: Any) -> Any:
+        return ast.Literal("s3cret") if isinstance(node, ast.Literal) and isinstance(node.value, str) else node
+
+    lines = []
+    for path in harness.HERE.rglob("*.kvql"):
+        for parsed in read_statements(iter((path.read_text("utf-8"),))):
+            if parsed.statement is not None and found(parsed.statement, ast.Literal):
+                with suppress(kvql.Error):
+                    request = compile_statement(parsed.statement.transform(marked))
+                    if COMMANDS[request.WhichOneof("command") or ""].writes:
+                        lines.append(writes.line(request, "main"))
+    assert len(set(lines)) > 500
+    assert [line for line in lines if "s3cret" in line] == []
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize("statement", ["UPSERT ? ?", "UPDATE t SET s = ? WHERE id = ?"])
+def test_a_prepared_statement_is_recorded(con: Any, statement: str, in_transaction: bool) -> None:
+    con.autocommit = not in_transaction
+    for number in range(12):
+        con.execute(statement, [f"k{number}", 77])
+        con.commit()
+        assert con.last_revision == 6 + number
+    assert texts(con, 12) == [statement] * 12
+
+
+def test_a_transaction_has_each_statement_once_unless_it_was_rolled_back(con: Any) -> None:
+    con.executescript(
+        """BEGIN; PUT a 1; DRY RUN DELETE FROM u; EXPLAIN TRUNCATE u; SAVEPOINT s; DELETE FROM t; ROLLBACK TO s;
+        PUT b 2; SELECT * FROM t; UPDATE u SET id = 1; COMMIT"""
+    )
+    assert texts(con) == ["PUT ? ?; UPDATE u SET id = ?"]
+
+
+def test_long_texts_are_cut(con: Any) -> None:
+    with con.transaction():
+        for number in range(20):
+            con.execute(f"UPDATE t AS t{number} SET s = " + " || ".join(["coalesce(upper(''), '')::text"] * 40))
+    *first, last = texts(con)[0].split("; ")
+    assert [(len(text), text[-1]) for text in first] == [(statement_lines.TEXT_MAX, "…")] * 4
+    assert last == "…"
+
+
+def test_a_malformed_request_is_printed() -> None:
+    sources = [pb.Source(kind=kind, query=at) for kind in (pb.Source.INNER, pb.Source.QUERY) for at in (0, 9)]
+    where = pb.Expression(steps=[pb.Step(op=pb.OP_ADD)])
+    delete = pb.DeleteRowsCommand(namespace="a\tb\nc", sources=sources, where=where)
+    request = pb.Request(delete_rows=delete, queries=[pb.SelectCommand(sources=sources)])
+    (line,) = statement_lines.parsed(writes.line(request, ""))
+    assert line.names == ["a b c"] and line.text.endswith("WHERE …")
