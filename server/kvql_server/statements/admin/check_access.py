@@ -158,6 +158,9 @@ def needs_of(call: Call, request: pb.Request) -> list[Needs]:
     kind = request.WhichOneof("command")
     if kind is None or not COMMANDS[kind].explain:
         raise errors.error(errors.NOT_SUPPORTED, "CHECK ACCESS takes a statement that reads or writes data")
+    if kind == "restore_revision":
+        hint = "EXPLAIN and DRY RUN check your own rights, and list the namespaces"
+        raise errors.error(errors.NOT_SUPPORTED, "CHECK ACCESS does not take RESTORE REVISION", hint=hint)
     known, command = COMMANDS[kind], getattr(request, kind)
     if not known.right:
         return []

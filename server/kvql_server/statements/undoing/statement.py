@@ -1,59 +1,138 @@
-"""Carry out RESTORE REVISION for whole pairs."""
+"""Run the phases of RESTORE REVISION, also for DRY RUN and EXPLAIN."""
 
 from __future__ import annotations
 
-from contextlib import closing
-from typing import Any, Final
+import time
+from collections.abc import Hashable
 
-from kvql import errors
-from kvql.result import Result, ResultColumn
+from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog.auth import WRITE
+from kvql_server.catalog.auth import Subject
+from kvql_server.engines.base import Compacted
 from kvql_server.request.context import Call
+from kvql_server.sql.reading.explain import Stage, explained, with_totals
+from kvql_server.statements.admin.tables.schema import Schema
+from kvql_server.statements.undoing import definitions, rights, sequences
+from kvql_server.statements.undoing.catalogs import Id, open_table
+from kvql_server.statements.undoing.commits import Commits
+from kvql_server.statements.undoing.dependencies import Dependencies
+from kvql_server.statements.undoing.installing import Installation
+from kvql_server.statements.undoing.report import COLUMNS, Again, Conflict, Report
+from kvql_server.statements.undoing.rows import Undos
+from kvql_server.statements.undoing.validating import Validation
 from kvql_server.transaction import Transaction
-from kvql_server.transaction.statement_writes import INSERTED, UPDATED
-
-COLUMNS: Final = tuple(map(ResultColumn, ("change", "key", "old_value", "new_value", "namespace", "conflict")))
+from kvql_server.transaction.statement_writes import StatementWrites
+from kvql_server.transaction.write_set import Mark
 
 
 async def restore_revision(transaction: Transaction, call: Call) -> Result:
-    command = call.request.restore_revision
-    first, last = command.first, command.last or command.first
-    if call.request.mode not in (pb.MODE_RUN, pb.MODE_DRY_RUN):
-        raise errors.error(errors.NOT_SUPPORTED, "RESTORE REVISION has no plan")
-    if not 0 < first <= last <= transaction.revision:
-        raise errors.error(errors.INVALID, f"revision {last} does not exist")
-    rows: list[tuple[Any, ...]] = []
-    for name, record in await call.access.catalog.namespaces(transaction):
-        before, after = [await _pairs(call, record.storage_of(name), revision) for revision in (first - 1, last)]
-        for key in sorted(before.keys() | after.keys()):
-            old, written = before.get(key), after.get(key)
-            if _value(old) == _value(written):
-                continue
-            await call.access.existing(transaction, call.principal, name, WRITE)
-            now = await transaction.get(name, key)
-            conflict = None if _value(now) == _value(written) else "was changed later"
-            if conflict and command.on_conflict == command.FAIL:
-                raise errors.error(errors.NOT_READY, f"cannot undo revision {first}: a row of {name} {conflict}")
-            change = "INSERT" if now is None else "DELETE" if old is None else "UPDATE"
-            if conflict and command.on_conflict == command.DO_NOTHING:
-                change = "SKIP"
-            rows.append((change, key, _value(now), _value(old), name, conflict))
-            if call.request.mode or change == "SKIP":
-                continue
-            if old is None:
-                transaction.delete(name, key)
+    """Carry out ``RESTORE REVISION``. The row count is the number of pairs that were written or deleted."""
+    started = time.perf_counter()
+    user = await call.access.subject(transaction, call.principal)
+    undo = Undo(transaction, call, call.request.restore_revision, user)
+    try:
+        needs = await undo.prepare()
+        stages = [Stage("restore", f"{undo.commits.title} in {need.relation.title}") for need in needs]
+        if call.request.mode == pb.MODE_EXPLAIN:
+            return explained(stages)
+        result = await undo.run()
+    except Compacted:  # the engine's message may name a namespace that the user must not know
+        raise undo.commits.missing("the history does not reach back so far") from None
+    return with_totals(stages, result.row_count, started) if call.request.mode == pb.MODE_EXPLAIN_ANALYZE else result
+
+
+class Undo:
+    def __init__(self, transaction: Transaction, call: Call, command: pb.RestoreRevisionCommand, user: Subject) -> None:
+        self._transaction = transaction
+        self._call = call
+        self._schema = Schema(transaction, call)
+        self.commits = Commits(transaction, call, command, user)
+        self._changed: list[Id] = []
+        self._defines = False
+
+    async def prepare(self) -> list[rights.Need]:
+        """Find what the commits changed, and check the history and the user's rights."""
+        commits = self.commits
+        await commits.read()
+        self._changed = definitions.changed_by(commits)
+        self._defines = bool(self._changed) or any(
+            map(sequences.is_changed, sequences.matched(commits.catalogs).values())
+        )
+        if not self._defines and not commits.written:
+            raise commits.unknown()
+        return await rights.check(commits, self._changed)
+
+    async def run(self) -> Result:
+        transaction = self._transaction
+        is_dry = self._call.request.mode == pb.MODE_DRY_RUN
+        read_only, counted = transaction.read_only, transaction.statement_writes
+        if is_dry:  # its writes are taken back, so a read-only transaction may make them
+            transaction.read_only = False
+            transaction.statement_writes = StatementWrites()
+        mark = transaction.writes.mark()
+        try:
+            with transaction.unrestricted():
+                report = await self._attempts(mark)
+                if not is_dry:
+                    return Result(row_count=report.pairs, notices=report.notices)
+                assert transaction.statement_writes is not None
+                changes = await transaction.statement_writes.count({}, self._call.work.turn)
+                await self._take_back(mark)
+                return Result(COLUMNS, report.rows, len(report.rows), notices=report.notices, changes=changes)
+        finally:
+            transaction.read_only = read_only
+            transaction.statement_writes = counted
+            transaction.writes.forget()
+
+    async def _attempts(self, mark: Mark) -> Report:
+        withdrawn: dict[Hashable, Conflict] = {}
+        while True:
+            report = Report(self._call, self.commits.title, withdrawn)
+            try:
+                await self._attempt(report)
+            except Again:
+                await self._take_back(mark)
             else:
-                transaction.put(name, key, old.value, old.expires_at, effect=INSERTED if now is None else UPDATED)
-    if call.request.mode:
-        return Result(COLUMNS, rows, len(rows))
-    return Result(row_count=sum(row[0] != "SKIP" for row in rows))
+                report.finish()
+                return report
 
+    async def _take_back(self, mark: Mark) -> None:
+        transaction = self._transaction
+        for _ in transaction.writes.back_to(mark):
+            await self._call.work.pause()
+        if transaction.statement_writes is not None:
+            transaction.statement_writes.clear()
+        transaction.checks.forget()
+        for name, record, _ in self.commits.catalogs.now.live.values() if self._defines else ():
+            open_table(transaction, name, record)
 
-def _value(entry: Any) -> Any:
-    return None if entry is None else entry.value
-
-
-async def _pairs(call: Call, storage: str, revision: int) -> dict[str, Any]:
-    with closing(call.engine.snapshot(revision, pause=call.work.turn)) as snapshot:
-        return {key: entry async for page in snapshot.scan(storage) for key, entry in page}
+    async def _attempt(self, report: Report) -> None:
+        schema, commits = self._schema, self.commits
+        target = definitions.Target(commits, report)
+        installed = []
+        if self._defines:
+            await target.merge(self._changed)
+            installed = await Installation(schema, commits, target, report).run()
+        for id in commits.written:
+            if id in commits.catalogs.after.live and id in commits.catalogs.now.dropped and id not in report.withdrawn:
+                report.skip(Conflict(commits.catalogs.now.dropped[id].name, "it was dropped later"))
+        ids = [id for id in dict.fromkeys([*commits.written, *installed]) if id in target.relations]
+        names = {id: target.relations[id].name for id in ids}
+        undos = Undos(schema, commits, report)
+        tables = [undo for name in names.values() if (undo := await undos.named(name))]
+        for undo in tables:
+            await undo.run()
+        report.settle()
+        validations = {id: Validation(schema, commits, report, id, name) for id, name in names.items()}
+        for validation in validations.values():
+            await validation.build()
+        report.settle()
+        for undo in tables:
+            if undo.written:
+                await Dependencies(commits, report, undos, undo).check()
+        report.settle()
+        for id in installed:
+            await validations[id].check()
+        report.settle()
+        if (installed or self._transaction.builds_indexes) and not self._transaction.is_block:  # or COMMIT does this
+            self._transaction.keep_indexes({id[0]: (await schema.get(name)).indexes for id, name in names.items()})

@@ -1,0 +1,87 @@
+"""Read the definitions of one revision, by identities that a change of name does not affect."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from typing import Generic, NamedTuple, TypeAlias, TypeVar
+
+from kvql_server.catalog.records import DROPPED, NAMESPACE, SEQUENCES, Dropped, Namespace, Sequence, decode_entry
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Page, Pause
+from kvql_server.model.key_ranges import prefix_end
+from kvql_server.transaction import Transaction
+
+T = TypeVar("T")
+Id: TypeAlias = tuple[str, int]
+"""The storage of a table, view or namespace, and the revision before its creation."""
+Scan: TypeAlias = Callable[[str, str, str | None], AsyncIterator[Page]]
+
+
+class Sides(NamedTuple, Generic[T]):
+    """The three inputs of a merge."""
+
+    before: T
+    after: T
+    now: T
+
+
+class Relation(NamedTuple):
+    """A table, view or namespace. ``key`` is that of its record, if it was dropped."""
+
+    name: str
+    record: Namespace
+    key: str = ""
+
+    @property
+    def storage(self) -> str:
+        return self.record.storage_of(self.name)
+
+    @property
+    def id(self) -> Id:
+        return self.record.identity(self.name)
+
+    @property
+    def title(self) -> str:
+        kind = "view" if self.record.view else "table" if self.record.fields else "namespace"
+        return f"{kind} {self.name}"
+
+
+class Definitions:
+    """The definitions at one revision. Sequences are listed by name."""
+
+    def __init__(self) -> None:
+        self.live: dict[Id, Relation] = {}
+        self.named: dict[str, Relation] = {}
+        self.dropped: dict[Id, Relation] = {}
+        """The namespaces that can still be restored."""
+        self.sequences: dict[str, Sequence] = {}
+
+    def stored(self, id: Id) -> Relation | None:
+        return self.live.get(id) or self.dropped.get(id)
+
+
+async def read(scan: Scan, now: int, turn: Pause) -> Definitions:
+    """Read the definitions with the ``scan`` of a snapshot or a transaction."""
+
+    async def records(prefix: str) -> AsyncIterator[tuple[str, Entry]]:
+        async for page in scan(SYSTEM_NAMESPACE, prefix, prefix_end(prefix)):
+            for key, entry in page:
+                await turn()
+                yield key.removeprefix(prefix), entry
+
+    found = Definitions()
+    async for name, entry in records(NAMESPACE):
+        relation = Relation(name, decode_entry(entry, Namespace))
+        found.live[relation.id] = found.named[name] = relation
+    async for key, entry in records(DROPPED):
+        dropped = decode_entry(entry, Dropped)
+        if dropped.until > now:
+            relation = Relation(key.rpartition("/")[0], dropped.namespace, DROPPED + key)
+            found.dropped[relation.id] = relation
+    async for name, entry in records(SEQUENCES):
+        found.sequences[name] = decode_entry(entry, Sequence)
+    return found
+
+
+def open_table(transaction: Transaction, name: str, record: Namespace) -> None:
+    """Let the transaction read and write all rows of a table, with the columns of this record."""
+    transaction.open(name, record.storage_of(name), None, record.conversion)

@@ -1,0 +1,122 @@
+"""Split values into their *cells*, the units that an undo merges: columns, or the top-level members of a document.
+
+A cell is kept as its JSON text, so no digit changes. A NULL column has no cell.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from decimal import Decimal
+from typing import Any, Final, NamedTuple, TypeAlias
+
+import msgspec
+from msgspec.structs import replace
+
+from kvql.errors import Error
+from kvql.names import short
+from kvql.v1 import kvql_pb2 as pb
+from kvql.values import Json, display
+from kvql.values.sql_types import named
+from kvql_server.catalog.layouts import Layouts
+from kvql_server.catalog.records import Field, Namespace
+from kvql_server.engines.base import Entry
+from kvql_server.sql.expressions import Scope
+from kvql_server.sql.expressions.fields import kvql
+from kvql_server.sql.expressions.library.assigning import is_assignable
+from kvql_server.sql.expressions.library.ordering import json_python
+from kvql_server.statements.admin.tables import formulas, rows
+from kvql_server.statements.admin.tables.schema import Schema
+
+Cell: TypeAlias = msgspec.Raw | None
+Cells: TypeAlias = dict[str, Cell]
+Cast: TypeAlias = Callable[[Cell], Cell]
+_NULL: Final = msgspec.Raw(b"null")
+
+
+def is_document(value: Any) -> bool:
+    return type(value) is Json and value.text.startswith("{")
+
+
+def is_same_value(a: Any, b: Any) -> bool:
+    """Return whether two values have the same type and spelling. 1, 1.0 and TRUE differ, and so do 0.10 and 0.1."""
+    if type(a) is not type(b):
+        return False
+    if type(a) is Json:
+        return bool(a.text == b.text)
+    return str(a) == str(b) if isinstance(a, Decimal | float) else bool(a == b)
+
+
+def of_document(value: Any) -> Cells:
+    return dict(rows.members_of(value.text))
+
+
+def of_row(value: Any) -> Cells:
+    return {name: cell for name, cell in rows.members_of(value.text).items() if cell != _NULL}
+
+
+def of_member(member: Any) -> Cell:
+    """Return the cell for a result of ``assigning.assigned``."""
+    return None if member is None else rows.member(member)
+
+
+def joined(cells: Mapping[str, Cell]) -> Json:
+    return Json.parse(msgspec.json.encode(cells).decode())
+
+
+def decoded(cell: Cell) -> Any:
+    return json_python(joined({"cell": cell}))["cell"]
+
+
+def row_title(record: Namespace, cells: Mapping[str, Cell]) -> str:
+    """Return the primary key of a row as errors show it, or "" if it has none."""
+    columns = record.primary_key.columns if record.primary_key else ()
+    if not columns or any(cells.get(name) is None for name in columns):
+        return ""
+    values = [short(display(kvql(decoded(cells[name])))) for name in columns]
+    return f"({', '.join(columns)})=({', '.join(values)})"
+
+
+class Shape:
+    """Reads the engine's entries as rows of one revision, and gives their cells the names of the ``target``."""
+
+    def __init__(self, layouts: Layouts, revision: int, then: Sequence[Field], target: Sequence[Field]) -> None:
+        self.conversion = layouts.conversion(revision)
+        names = {field.number: field.name for field in target}
+        self.fields = {names[field.number]: field for field in then if field.number in names}
+        """The columns of the target that existed then, with their earlier definitions."""
+        self._names = {field.name: name for name, field in self.fields.items()}
+
+    def cells(self, entry: Entry) -> Cells:
+        """Return the cells of a row. A member that spells NULL is listed with None."""
+        members = rows.members_of(self.conversion.value(entry.value, entry.revision).text)
+        names = self._names
+        return {names[name]: None if cell == _NULL else cell for name, cell in members.items() if name in names}
+
+
+class _Row(NamedTuple):
+    value: Json
+
+
+def has_type_of(field: Field, other: Field) -> bool:
+    return (field.type, field.arguments) == (other.type, other.arguments)
+
+
+async def cast(schema: Schema, table: str, source: Field, target: Field) -> Cast:
+    """Return the function that converts cells as ``ALTER COLUMN … TYPE`` with a plain cast does."""
+    if has_type_of(source, target):
+        return lambda cell: cell
+    old, new = named(source.type), named(target.type)
+    using = formulas.of_column(source)
+    if new.category == "S":
+        using = formulas.with_cast(using, "text")
+    elif not is_assignable(old, new):
+        try:
+            return await _computing(schema, table, source, formulas.with_cast(using, new.cast_name), target)
+        except Error:  # the types have no cast, so each value decides
+            using = formulas.with_cast(using, "text")
+    return await _computing(schema, table, source, using, target)
+
+
+async def _computing(schema: Schema, table: str, source: Field, using: pb.Expression, target: Field) -> Cast:
+    compute = await formulas.transform(schema, Scope(table, (source,)), using, replace(target, not_null=False))
+    return lambda cell: None if cell is None else of_member(compute("", _Row(joined({source.name: cell}))))

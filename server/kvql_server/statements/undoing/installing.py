@@ -1,0 +1,180 @@
+"""Write the merged catalog into the transaction, unless later data depends on what it removes."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from kvql.result import Notice
+from kvql.values import Json
+from kvql_server.catalog import layouts
+from kvql_server.catalog.records import NAMESPACE, PUBLIC, SEQUENCES, STORAGE, Field, Index, Namespace
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
+from kvql_server.model.key_ranges import prefix_end
+from kvql_server.statements.admin import dropped, grants
+from kvql_server.statements.admin.tables import column_changes, columns
+from kvql_server.statements.admin.tables.schema import Schema, named, token
+from kvql_server.statements.undoing import cells, differences, sequences, values
+from kvql_server.statements.undoing.catalogs import Id, Relation, open_table
+from kvql_server.statements.undoing.commits import Commits
+from kvql_server.statements.undoing.definitions import Target
+from kvql_server.statements.undoing.report import Conflict, Report
+
+
+class Installation:
+    def __init__(self, schema: Schema, commits: Commits, target: Target, report: Report) -> None:
+        self._schema = schema
+        self._transaction = schema.transaction
+        self._commits = commits
+        self._now = commits.catalogs.now
+        self._target = target
+        self._report = report
+
+    async def run(self) -> list[Id]:
+        """Return the namespaces whose records were written. Their new indexes are not built yet."""
+        transaction, live, target = self._transaction, self._now.live, self._target
+        self._schema.check_format()
+        for prefix in (NAMESPACE, SEQUENCES):
+            transaction.guard(SYSTEM_NAMESPACE, prefix, prefix_end(prefix))
+        for id, relation in live.items():
+            await self._check_later_data(relation, target.relations.get(id))
+        self._report.settle()
+        removed = [id for id in live if id not in target.relations]
+        for id in removed:
+            await self._remove(live[id])
+        records = {id: await self._placed(id, relation) for id, relation in target.relations.items()}
+        changed = {id: one for id, one in records.items() if one != live.get(id)}
+        for id in changed.keys() & live.keys():  # all names are freed first, because tables may exchange them
+            if live[id].name != changed[id].name:
+                transaction.delete(SYSTEM_NAMESPACE, NAMESPACE + live[id].name)
+        for id, relation in changed.items():
+            await self._put(id, relation)
+        await sequences.install(self._schema, self._commits, target.sequences, removed, self._report)
+        return list(changed)
+
+    # ── removing ──────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def _check_later_data(self, table: Relation, target: Relation | None) -> None:
+        """Find later writes to a table that the undo drops, or to such columns."""
+        kept = {field.number for field in target.record.fields} if target else set()
+        fields = [field for field in table.record.fields if field.number not in kept and not field.generated]
+        if table.record.view is not None or (target is not None and not fields):
+            return
+        commits, transaction = self._commits, self._transaction
+        open_table(transaction, table.name, table.record)
+        past = await layouts.of(transaction, table.record)
+        shape = cells.Shape(past, commits.last, past.fields_at(commits.last), table.record.fields)
+
+        def later_write(after: Entry | None, now: Entry) -> str:
+            if target is None and not table.record.fields:
+                is_same = after is not None and cells.is_same_value(after.value, now.value)
+                return "" if is_same else f"it was written later, and depends on {table.title}"
+            row = cells.of_row(now.value)
+            if after is None:
+                names = [one.name for one in fields if values.is_assigned(self._schema, past, one, row.get(one.name))]
+            else:
+                written = shape.cells(after)
+                names = [one.name for one in fields if row.get(one.name) != written.get(one.name)]
+            if target is None and (names or after is None):
+                return f"it was written later, and depends on {table.title}"
+            return f"column {names[0]} was written later" if names else ""
+
+        with commits.snapshot(commits.last) as earlier:
+            async for page in transaction.scan(table.name):
+                await commits.call.work.turn()
+                later = {key: entry for key, entry in page if not 0 < entry.revision <= commits.last}
+                entries = await earlier.get_many(table.storage, list(later)) if later else []
+                for (key, now), after in zip(later.items(), entries, strict=True):
+                    await commits.call.work.turn()
+                    if reason := later_write(after, now):
+                        row = cells.row_title(table.record, cells.of_row(now.value)) if table.record.fields else ""
+                        record = self._report.withdraw if target is None else self._report.overwrite_or_withdraw
+                        record(table.id, Conflict(table.name, reason, key, row))
+
+    async def _remove(self, relation: Relation) -> None:
+        """Drop a namespace with its rows, as DROP does."""
+        name, record, _ = relation
+        self._report.defined("DROP", name, f"{relation.title} is dropped")
+        if record.view is not None:
+            self._transaction.delete(SYSTEM_NAMESPACE, NAMESPACE + name)
+            return
+        self._schema.put(name, replace(record, children=(), readers=()))
+        owned = {one: sequence for one, sequence in self._now.sequences.items() if sequence.table == name}
+        await dropped.put_away(self._transaction, self._schema.call, name, owned, purge=False)
+
+    # ── writing ───────────────────────────────────────────────────────────────────────────────────────────────
+
+    async def _placed(self, id: Id, target: Relation) -> Relation:
+        """Return a merged record with its storage, its owner and the ids of its indexes."""
+        await self._schema.call.work.turn()
+        name, record, _ = target
+        now = self._now.stored(id)
+        if id not in self._now.live:
+            record = await self._brought_back(name, record, now)
+        elif now is not None and now.name != name:
+            entry: Any = await self._transaction.get(SYSTEM_NAMESPACE, NAMESPACE + now.name)
+            record = replace(record, storage=now.storage, created_at=record.created_at or entry.created_at)
+            self._transaction.put(SYSTEM_NAMESPACE, STORAGE + now.storage, Json.dump({}), None)
+        if now is not None:
+            record = replace(record, indexes=_with_ids(name, record, now.record))
+            if record.keyed and not now.record.keyed:
+                record = replace(record, keyed_after=self._transaction.revision)
+        return Relation(name, record)
+
+    async def _brought_back(self, name: str, record: Namespace, kept: Relation | None) -> Namespace:
+        """Return the record of a dropped namespace without the rights of others. A view has no ``kept`` record."""
+        transaction, schema, user = self._transaction, self._schema, self._commits.user
+        if kept is not None:
+            await transaction.get(SYSTEM_NAMESPACE, kept.key)  # the commit fails if it is purged meanwhile
+            transaction.delete(SYSTEM_NAMESPACE, kept.key)
+            parts = "fields", "indexes", "constraints", "keyed", "options", "comment", "children", "readers"
+            record = replace(kept.record, **{part: getattr(record, part) for part in parts})
+        elif record.view is None:
+            raise self._commits.missing("a namespace was removed permanently")
+        elif not record.storage:
+            record = replace(record, storage=(await schema.catalog.new(transaction, name, "", {})).storage)
+        owner = await schema.catalog.user(transaction, record.owner)
+        if not schema.call.principal.local and (owner is None or owner.id != record.owner_id):
+            record = replace(record, owner=user.name, owner_id=user.id)
+        lost = [grants.written(grant, name, record, "") for grant in record.grants]
+        if PUBLIC in record.options:
+            lost.append(f"ALTER NAMESPACE {name} SET (public = TRUE)")
+        if lost:
+            self._report.notices.append(Notice(f"the rights of others on {name} do not come back", "; ".join(lost)))
+        options = {option: value for option, value in record.options.items() if option != PUBLIC}
+        return replace(record, options=options, grants=(), published=0)
+
+    async def _put(self, id: Id, relation: Relation) -> None:
+        name, record, _ = relation
+        self._schema.put(name, record)
+        now = self._now.stored(id)
+        if id not in self._now.live:
+            self._report.defined("CREATE", name, f"{relation.title} comes back")
+        elif now is not None and (parts := differences.described(now, relation)):
+            self._report.defined("ALTER", name, f"{now.title}: {', '.join(parts)}")
+        if now is None or record.view is not None:
+            return
+        commits = self._commits
+        past = await layouts.of(self._transaction, now.record)
+        undone = [one for one in past.since(commits.before) if one.is_retyped and one.step.revision <= commits.last]
+        retyped = [] if id in self._report.withdrawn else [one.step.number for one in undone]
+        open_table(self._transaction, name, record)
+        await column_changes.follow(self._schema, name, now.record.fields, retyped)
+
+
+def reshaped(target: Namespace, now: Namespace) -> list[Field]:
+    """Return the columns of the target that the table does not have now with this name and type."""
+    present = {(field.number, field.name, field.type, field.arguments) for field in now.fields}
+    return [one for one in target.fields if (one.number, one.name, one.type, one.arguments) not in present]
+
+
+def _with_ids(name: str, target: Namespace, now: Namespace) -> tuple[Index, ...]:
+    """Return the indexes of the target. Those that the engine must build get new ids."""
+    stale = {index for field in reshaped(target, now) for index in columns.indexes_on(name, target, field.name)}
+    indexes = []
+    for index in target.indexes:
+        old = named(now.indexes, index.name)
+        is_built = old is not None and replace(old, id="") == index and index not in stale
+        indexes.append(old if old and is_built else replace(index, id=token()))
+    return tuple(indexes)
