@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from kvql_server import transaction
 from kvql_server.engines.hashtable.layers import sorting
-from kvql_server.transaction import batches, bulk_writes, spilled, write_set
+from kvql_server.transaction import batches, bulk_writes, index_use, spilled, write_set
 
 
 def spill_early(monkeypatch: pytest.MonkeyPatch, size: int) -> list[int]:
@@ -25,6 +25,7 @@ def spill_early(monkeypatch: pytest.MonkeyPatch, size: int) -> list[int]:
     monkeypatch.setattr(bulk_writes, "SMALL_WRITES", 2)
     monkeypatch.setattr(write_set, "SPILL_BYTES", size)
     monkeypatch.setattr(transaction, "SCRATCH_KEYS", 20)
+    monkeypatch.setattr(index_use, "UNBUILT_WRITES", 50)
     monkeypatch.setattr(spilled, "BATCH_KEYS", 50)
     monkeypatch.setattr(batches, "BLOCK_KEYS", 7)
     monkeypatch.setattr(sorting, "RUN_TEXTS", 40)

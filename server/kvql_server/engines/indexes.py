@@ -85,8 +85,7 @@ class Indexes:
 
         Call ``release`` when the transaction that creates the index has ended.
         """
-        index = self._add(namespace, definition)
-        index.users += 1
+        index = self.reserve(namespace, definition)
         try:
             for number, fetch in enumerate(self._fill(namespace, index), 1):
                 if fetch is not None:
@@ -96,6 +95,12 @@ class Indexes:
         except BaseException:
             self.release(index)
             raise
+        return index
+
+    def reserve(self, namespace: str, definition: Definition) -> Index:
+        """Do the same as ``build``, but add no pairs. A bulk commit does this."""
+        index = self._add(namespace, definition)
+        index.users += 1
         return index
 
     def _add(self, namespace: str, definition: Definition) -> Index:

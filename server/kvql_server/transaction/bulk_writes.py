@@ -36,13 +36,15 @@ async def commit(
         namespaces.append(SortedWrites(name, partial(_pages, own), is_cleared, is_small))
     head = replace(head, writes=list(writes.of(SYSTEM_NAMESPACE).values()))
     bulk = Bulk(head, revision, namespaces, writes.new_file, built, work.check, work.pause)
+    checked = {guard.index for guard in head.guards if isinstance(guard, base.NoDuplicates)}
+    has_choice = all(index.name in checked for index in built if index.unique)  # only a bulk commit checks the others
     try:
         outcome = await cast(BulkEngine, engine).commit_bulk(bulk) if names else None
     except (base.StoreFull, base.DamagedLayer):
-        if writes.take_back():
+        if has_choice and writes.take_back():
             return None
         raise
-    if outcome is None and names and not writes.take_back():
+    if outcome is None and names and not (has_choice and writes.take_back()):
         largest = max(names, key=lambda name: len(writes.of(name)))
         return base.Conflict(base.RangeUnchanged(largest, "", None, revision), 0)
     return _with_value(outcome, writes) if isinstance(outcome, base.Duplicate) else outcome

@@ -16,7 +16,7 @@ from collections.abc import (
     Sequence,
 )
 from contextlib import AbstractContextManager
-from itertools import islice
+from itertools import islice, pairwise
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql_server.engines import base, peers
@@ -52,6 +52,8 @@ T = TypeVar("T")
 _OWN_FEW: Final = 8
 """The number of own writes up to which a look-up reads all of them."""
 _ALL: Final = 2**62
+UNBUILT_WRITES = 50_000
+"""A new index is left to the commit if its namespace has more own writes."""
 _MANY_TERMS: Final = 16
 _DENSE: Final = 4
 """If the range of some terms has at most so many entries for each, one search reads all of it."""
@@ -138,7 +140,7 @@ class IndexUse:
         if (own := self.uses.own.get((storage, definition.form))) is None:
             from kvql_server.transaction.own_index import OwnIndex
 
-            own = self.uses.own[storage, definition.form] = OwnIndex(self.writes, storage, definition.term)
+            own = self.uses.own[storage, definition.form] = OwnIndex(self.writes, storage, definition)
         return own
 
     def _own_for(self, storage: str, search: Search) -> OwnIndex | None:
@@ -167,14 +169,28 @@ class IndexUse:
         return keys
 
     async def duplicates(
-        self, storage: str, definition: Definition, pairs: AsyncIterator[list[tuple[str, Any]]], turn: base.Pause
+        self,
+        storage: str,
+        definition: Definition,
+        pairs: AsyncIterator[list[tuple[str, Any]]],
+        turn: base.Pause,
+        *,
+        are_all: bool = False,
     ) -> AsyncIterator[tuple[str, list[str]]]:
-        """Find those of some keys and values whose term several pairs have. Yield each key with the keys of these."""
+        """Find those of some keys and values whose term several pairs have. Yield each key with the keys of these.
+        ``are_all`` says that the namespace has no other pairs."""
         entries: MutableMapping[str, None] = {}
         async for page in pairs:
-            terms = [(definition.term(key, value), key) for key, value in page]
+            keys = [key for key, _ in page]
+            terms = zip(definition.terms(keys, [value for _, value in page]), keys, strict=True)
             entries.update({term + END + key: None for term, key in terms if term is not None and not is_null(term)})
             entries = self.lightened(entries)  # this also sorts them, so the index is read once
+        if are_all and not isinstance(entries, dict):
+            async for neighbours in pages_of(pairwise(entries), turn):
+                for first, second in neighbours:
+                    if term_of(first) == term_of(second):
+                        yield key_of(first), [key_of(first), key_of(second)]
+            return
         async for some in pages_of(entries, turn):
             if len(some) >= _MANY_TERMS and self._engine.abilities.is_only_server:
                 with self.looking():  # the commit checks unique indexes again
@@ -304,6 +320,10 @@ class IndexUse:
         """Create an index, and add all pairs of the namespace. It is removed again unless the transaction commits. A
         unique index must have no duplicates when the transaction commits."""
         storage = self.storage(namespace)
+        own = self.writes.of(storage)
+        if not isinstance(own, dict) and len(own) > UNBUILT_WRITES:  # the bulk commit builds it, in little memory
+            self.uses.built.append(self._engine.indexes.reserve(storage, definition))
+            return self.uses.built[-1]
         term, is_building = definition.term, True
 
         def of_unchanged(key: str, value: Any) -> str | None:

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from kvql_server.engines.base import Put
-from kvql_server.engines.index_entries import END, Found, Search, entries_of, key_of
+from kvql_server.engines.index_entries import END, Definition, Found, Search, entries_of, key_of
 from kvql_server.engines.sorted_texts import SortedTexts
 from kvql_server.transaction.write_set import PAGE_WRITES, WriteSet, in_memory
 
@@ -17,10 +16,10 @@ if TYPE_CHECKING:
 class OwnIndex:
     """The entries of one index for the pairs that a transaction has written. Call ``advance`` before each use."""
 
-    __slots__ = ("_at", "_entry_of", "_keys", "_spilled", "_storage", "_term", "_writes", "entries")
+    __slots__ = ("_at", "_entry_of", "_index", "_keys", "_spilled", "_storage", "_writes", "entries")
 
-    def __init__(self, writes: WriteSet, storage: str, term: Callable[[str, Any], str | None]) -> None:
-        self._writes, self._storage, self._term = writes, storage, term
+    def __init__(self, writes: WriteSet, storage: str, index: Definition) -> None:
+        self._writes, self._storage, self._index = writes, storage, index
         self._spilled: SpilledEntries | None = None
         self._begin()
 
@@ -32,7 +31,7 @@ class OwnIndex:
         if self._writes.is_spilled:
             from kvql_server.transaction.spilled_index import SpilledEntries
 
-            self.entries = self._spilled = SpilledEntries(self._writes, self._storage, self._term, self._spilled)
+            self.entries = self._spilled = SpilledEntries(self._writes, self._storage, self._index, self._spilled)
 
     def advance(self) -> bool:
         """Apply some of the writes that were made or undone since the last call. Return whether there are more."""
@@ -45,7 +44,7 @@ class OwnIndex:
         for key in keys:
             if key in entry_of:
                 entries.remove(entry_of[key])
-            if isinstance(write := own.get(key), Put) and (term := self._term(key, write.value)) is not None:
+            if isinstance(write := own.get(key), Put) and (term := self._index.term(key, write.value)) is not None:
                 entry_of[key] = entry = term + END + key
                 entries.add(entry)
         self._at += len(keys)

@@ -31,6 +31,10 @@ class SpilledDict(MutableMapping[str, V]):
         """The batches of this version by their numbers, the oldest first. Copies share the dict."""
         self.stored_keys = 0
         self.stored_bytes = 0
+        self._ascends = True
+        """Whether each batch has only keys after those of the batches before it."""
+        self._near: dict[str, V] = {}
+        """If so, the last block that a look-up has read."""
 
     def copy(self) -> SpilledDict[V]:
         twin = copy(self)
@@ -43,6 +47,8 @@ class SpilledDict(MutableMapping[str, V]):
         twin.recent = {}
         twin.batches = dict(self.batches)
         keys = sorted(self.recent)
+        twin._ascends = self._ascends and (not keys or keys[0] > self.stored.highest)
+        twin._near = {}
         for at in range(0, len(keys), BATCH_KEYS):
             some = keys[at : at + BATCH_KEYS]
             batch = self.stored.add(some, list(map(self.recent.__getitem__, some)))
@@ -54,8 +60,12 @@ class SpilledDict(MutableMapping[str, V]):
     def get(self, key: str, default: Any = None) -> Any:
         if key in self.recent:
             return self.recent[key]
+        if key in self._near:
+            return self._near[key]
         for number in self.stored.holding(key) if key <= self.stored.highest else ():
             if number in self.batches and key in (block := self.stored.block_for(self.batches[number], key)):
+                if self._ascends:
+                    self._near = block
                 return block[key]
         return default
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from itertools import islice
 from typing import Any
 
 from kvql_server.engines.base import Put
-from kvql_server.engines.index_entries import AFTER, END, PART, key_of, term_of
+from kvql_server.engines.index_entries import AFTER, END, PART, Definition, key_of, term_of
 from kvql_server.engines.sorted_texts import SortedTexts
 from kvql_server.transaction.batches import Batch, Batches
 from kvql_server.transaction.spilled import SpilledDict
@@ -22,15 +22,13 @@ class SpilledEntries(SortedTexts):
     """The entries of all own writes. Only those of the writes in memory are added and removed. An entry in the file
     counts while its write is the last one to its key."""
 
-    def __init__(
-        self, writes: WriteSet, storage: str, term: Callable[[str, Any], str | None], earlier: SpilledEntries | None
-    ) -> None:
+    def __init__(self, writes: WriteSet, storage: str, index: Definition, earlier: SpilledEntries | None) -> None:
         """Take over the batches of an ``earlier`` object."""
         super().__init__()
         assert writes.file is not None
         self._writes = writes
         self._storage = storage
-        self._term = term
+        self._index = index
         self._stored: Batches = Batches(writes.file, term_of) if earlier is None else earlier._stored
         self._made: dict[int, Batch | None] = {} if earlier is None else earlier._made
         """The entries for each batch of writes, by its offset."""
@@ -57,7 +55,9 @@ class SpilledEntries(SortedTexts):
             if batch.offsets[0] not in self._made:
                 entries: list[str] = []
                 for _, writes in own.stored.pages([batch]):
-                    terms = [(self._term(one.key, one.value), one.key) for one in writes if isinstance(one, Put)]
+                    puts = [one for one in writes if isinstance(one, Put)]
+                    keys = [put.key for put in puts]
+                    terms = zip(self._index.terms(keys, [put.value for put in puts]), keys, strict=True)
                     entries += [term + END + key for term, key in terms if term is not None]
                     yield True
                 entries.sort()

@@ -306,10 +306,13 @@ class _Checker:
                 keys = _changed(page, [path[0] for path in index.paths])
             yield [(key, own[key].value) for key in keys]
 
-    async def _unique(self, table: Table, index: Index, pairs: AsyncIterator[list[tuple[str, Any]]]) -> None:
+    async def _unique(
+        self, table: Table, index: Index, pairs: AsyncIterator[list[tuple[str, Any]]], *, are_all: bool = False
+    ) -> None:
         known, columns = table.definitions[index.name], [path[0] for path in index.paths if len(path) == 1]
         has_columns = len(columns) == len(index.paths)
-        async for given, holders in self._transaction.duplicates(table.storage, known, pairs, self._turn):
+        found = self._transaction.duplicates(table.storage, known, pairs, self._turn, are_all=are_all)
+        async for given, holders in found:
             key = given if given in holders else holders[0]
             entry: Any = (await self._transaction.look_up(table.name, [key]))[0]
             if not self._defers(table, table.constraints.get(index.name), (key, entry.value.text)):
@@ -365,7 +368,7 @@ class _Checker:
                 await self._parents(table, constraint, dict(zip(keys, table.rows(values), strict=True)), seen)
         else:
             for index in [one for one in table.record.indexes if one.name == name]:
-                await self._unique(table, index, self._all_values(table))
+                await self._unique(table, index, self._all_values(table), are_all=True)
 
     async def _all_values(self, table: Table) -> AsyncIterator[list[tuple[str, Any]]]:
         async for whole in self._transaction.scan(table.name):

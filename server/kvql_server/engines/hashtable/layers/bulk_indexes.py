@@ -78,7 +78,7 @@ class IndexChanges:
 
     def _add_entries(self, keys: Sequence[str], entries: Sequence[Any], terms: list[str | None]) -> None:
         texts = self._counted(keys, terms, 1)
-        if self.index.enforced and set(map(type, entries)) != {Entry}:
+        if self.index.unique and set(map(type, entries)) != {Entry}:
             pairs = zip(texts, compress(entries, terms), strict=True)
             texts = [text + _EXPIRED if self._has_expired(entry) else text for text, entry in pairs]
         self._sorter.add(texts)
@@ -98,7 +98,7 @@ class IndexChanges:
         """Yield the sorted entries as pairs for a layer. Raises :class:`Twins`."""
         waiting: list[str] = []
         for page in self._sorter.pages():
-            if self.index.enforced:
+            if self.index.unique:
                 waiting += page
                 # the next page may have more entries of the last term
                 last = term_of(waiting[-1])

@@ -127,7 +127,9 @@ async def set_all(schema: Schema, table: str, columns: Sequence[Computed]) -> bo
 
     key = record.primary_key if record.keyed else None
     moves = key is not None and any(one.field.name in key.columns for one in columns)
-    return await rows.rewrite(schema, table, change, steps=sum(one.cost for one in columns), moves=moves)
+    is_checked = not any(index.unique for one in columns for index in indexes_on(table, record, one.field.name))
+    steps = sum(one.cost for one in columns)
+    return await rows.rewrite(schema, table, change, steps=steps, moves=moves, is_checked=is_checked)
 
 
 def indexes_on(table: str, record: Namespace, column: str) -> list[Index]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, MutableMapping
 from functools import partial
 from typing import Any, Final
 
@@ -22,6 +22,8 @@ from kvql_server.statements.write.admission import Admission
 
 _BYTES_PER_STEP: Final = 20
 """Converting this much JSON is estimated to cost as much as one operator of an expression."""
+_ROW_STEPS: Final = 20
+_PIECE_STEPS: Final = 2500
 members_of: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 Members = dict[str, msgspec.Raw]
 """The columns of a row as JSON texts, so that those which stay keep every digit."""
@@ -63,42 +65,73 @@ async def require(schema: Schema, table: str, column: str) -> None:
 
 def member(piece: Any) -> msgspec.Raw:
     """Return a result of ``assigning.assigned`` as one of ``Members``."""
+    if (type(piece) is int and abs(piece) < 2**63) or (type(piece) is str and piece.isascii() and piece.isprintable()):
+        return msgspec.Raw(msgspec.json.encode(piece))
     return msgspec.Raw(Json.dump([piece]).text[1:-1])
 
 
 async def rewrite(
-    schema: Schema, table: str, change: Callable[[str, Entry, Members], Members], *, steps: int = 0, moves: bool = False
+    schema: Schema,
+    table: str,
+    change: Callable[[str, Entry, Members], Members],
+    *,
+    steps: int = 0,
+    moves: bool = False,
+    is_checked: bool = False,
 ) -> bool:
     """Change each row, and keep the columns that the table has now. Return whether any row has changed. ``steps`` is
-    the cost of ``change``. With ``moves``, compute the keys again."""
-    transaction, record, admission = schema.transaction, await schema.get(table), Admission.anywhere()
-    names, has_changed = [field.name for field in record.fields], False
-    moved: list[tuple[str, Json, int | None, int]] = []
-
-    def new_value(key: str, entry: Any) -> Json:
-        members = change(key, entry, members_of(entry.value.text))
-        row = Json.parse(msgspec.json.encode({name: members[name] for name in names if name in members}).decode())
-        return formats.check_row(schema.call.engine, record.fields, row)
-
-    async for key, entry in _each(schema, table):
-        try:
-            cost = steps + len(entry.value.text) // _BYTES_PER_STEP
-            value = admission.value(await aside(schema.call.work, cost, partial(new_value, key, entry)), 0)
-        except Error as e:
-            e.message, e.item, e.part = f"key {key}: {e.message}", 0, pb.PART_UNSPECIFIED
-            raise
-        if moves and (new_key := _key_of(record, value)) != key:
-            moved.append((new_key, value, entry.expires_at, transaction.move_from(table, key)))
-        elif value.text != entry.value.text:
-            transaction.put(table, key, value, entry.expires_at)
+    the cost of ``change``. With ``moves``, compute the keys again. ``is_checked`` is that of ``Transaction.put``."""
+    transaction, record = schema.transaction, await schema.get(table)
+    has_changed = False
+    moved: MutableMapping[str, tuple[str, Json, int | None, int]] = {}
+    async for piece, cost in _pieces(schema, table, steps):
+        values = await aside(schema.call.work, cost, partial(_new_values, schema, record, change, piece))
+        changed = []
+        for (key, entry), value in zip(piece, values, strict=True):
+            if moves and (new_key := _key_of(record, value)) != key:
+                moved[key] = new_key, value, entry.expires_at, transaction.move_from(table, key)
+            elif value.text != entry.value.text:
+                changed.append((key, value, entry.expires_at))
+        if changed:
+            keys, new, ends = zip(*changed, strict=True)
+            transaction.put_many(table, keys, new, ends, is_checked)
             has_changed = True
-    for key, value, expires_at, effect in moved:
+        moved = transaction.lightened(moved)
+    for key, value, expires_at, effect in moved.values():
         await schema.call.work.turn()
         if await transaction.get(table, key) is not None:
             message = f"several rows of table {table} would have the primary key {key}"
             raise errors.error(errors.KEY_EXISTS, message).about(table=table)
         transaction.move_to(table, key, value, expires_at, effect)
     return has_changed or bool(moved)
+
+
+async def _pieces(schema: Schema, table: str, steps: int) -> AsyncIterator[tuple[list[tuple[str, Any]], int]]:
+    """Yield the rows in pieces that take about a millisecond, each with the cost of its longest row."""
+    async for page in schema.transaction.scan(table):
+        await schema.call.work.turn()
+        cost = steps + max([len(entry.value.text) for entry in page.entries], default=0) // _BYTES_PER_STEP
+        async for piece in schema.call.work.pieces(list(page), 1 + _PIECE_STEPS // (cost + _ROW_STEPS)):
+            yield piece, cost
+
+
+def _new_values(
+    schema: Schema, record: Namespace, change: Callable[[str, Entry, Members], Members], rows: list[tuple[str, Any]]
+) -> list[Json]:
+    names = [field.name for field in record.fields]
+    admission = Admission.anywhere()
+    texts, values = [], []
+    try:
+        for key, entry in rows:
+            members = change(key, entry, members_of(entry.value.text))
+            texts.append(msgspec.json.encode({name: members[name] for name in names if name in members}).decode())
+        parsed = Json.parse_many(texts)
+        for key, _ in rows:  # noqa: B007 - an error names the key
+            values.append(admission.value(formats.check_row(schema.call.engine, record.fields, next(parsed)), 0))
+    except Error as e:
+        e.message, e.item, e.part = f"key {key}: {e.message}", 0, pb.PART_UNSPECIFIED
+        raise
+    return values
 
 
 def _key_of(record: Namespace, value: Json) -> str:

@@ -1,0 +1,197 @@
+"""A transaction whose writes are in a temporary file behaves as one that has them in memory."""
+
+import random
+from datetime import UTC, datetime
+from decimal import Decimal
+
+import pytest
+from kvql_server import transaction
+from kvql_server.engines.disk.os_files import OsReader
+from kvql_server.system.temporary import Quota, TemporaryFile
+from kvql_server.tools.examine import examine
+from kvql_server.transaction.spilled import spill
+
+import kvql
+from tests.spilling import spill_early
+
+SCHEMA = """
+CREATE TABLE shops (id int PRIMARY KEY, code text UNIQUE, boss int REFERENCES shops ON DELETE SET NULL);
+CREATE TABLE orders (
+    id int PRIMARY KEY, shop int REFERENCES shops ON DELETE CASCADE ON UPDATE CASCADE, ref text UNIQUE,
+    rank int UNIQUE DEFERRABLE INITIALLY DEFERRED, total int CHECK (total < 900), note text
+);
+CREATE TABLE items (id text PRIMARY KEY, ref text REFERENCES orders (ref) ON UPDATE CASCADE, n int);
+CREATE INDEX ON orders (total, note);
+CREATE NAMESPACE docs;
+CREATE UNIQUE INDEX ON docs (mail);
+INSERT INTO shops SELECT i, 'c' || i, NULL FROM generate_series(0, 39) i;
+INSERT INTO orders SELECT i, i % 40, md5(i::text), i, i % 50 FROM generate_series(0, 199) i;
+"""
+CHANGES = """
+INSERT INTO orders (id, shop, ref, rank) SELECT i, {n} + i % 20, md5(i::text), i FROM generate_series({k}, {k} + 90) i
+INSERT INTO orders (id, ref) SELECT i, 'r' || i % {k} FROM generate_series({k}, {k} + 60) i ON CONFLICT DO NOTHING
+INSERT INTO orders (id) SELECT id + {n} FROM orders WHERE id < 150 ON CONFLICT (id) DO UPDATE SET note = 'again'
+INSERT INTO shops SELECT i, 'c' || i, i - 1 FROM generate_series(1, 60) i ON CONFLICT DO NOTHING
+INSERT INTO items SELECT md5(id::text || '{k}'), ref, id FROM orders WHERE id % 3 = 0
+INSERT INTO docs SELECT md5(i::text), json_build_object('mail', i % 500) FROM generate_series({k}, {k} + 70) i
+UPDATE docs SET mail = mail + {n} WHERE mail > {n} * 9
+UPDATE orders SET total = coalesce(total, 0) + {n} WHERE id % 2 = {n} % 2
+UPDATE orders SET note = 'n' || id % {n}
+UPDATE orders SET ref = md5(ref) WHERE id > {n}
+UPDATE orders SET ref = md5((id + 1)::text) WHERE id < {k}
+UPDATE orders SET rank = rank + {n} WHERE id < {k}
+UPDATE orders SET rank = id
+UPDATE orders SET id = id + {n} WHERE id < {k}
+UPDATE orders SET shop = (shop + {n}) % 41
+UPDATE orders SET total = 7, note = NULL WHERE id = {n}
+UPDATE shops SET id = 39 - id, boss = NULL WHERE id < 40
+DELETE FROM shops WHERE id % 20 = {n}
+DELETE FROM orders WHERE id % 5 = {n} % 5
+DELETE FROM items WHERE n < {k}
+TRUNCATE items, docs
+ALTER TABLE orders ALTER total TYPE bigint USING total / 2
+ALTER TABLE orders ALTER rank TYPE bigint USING rank + {n}
+ALTER TABLE items ALTER id TYPE text USING reverse(id)
+ALTER TABLE items ADD c{k} int DEFAULT {n}
+CREATE UNIQUE INDEX once ON items (n)
+DROP INDEX IF EXISTS once ON items
+""".strip().splitlines()
+QUERIES = """
+SELECT *, key.version FROM orders ORDER BY key
+SELECT * FROM shops ORDER BY key DESC
+SELECT *, key.version FROM items ORDER BY key DESC
+SELECT key, mail FROM docs WHERE key BETWEEN '3' AND 'c' ORDER BY key
+SELECT (SELECT count(*) FROM orders), (SELECT count(*) FROM items), (SELECT max(rank) FROM orders)
+SELECT id FROM orders WHERE shop = 3 ORDER BY id
+SELECT id FROM orders WHERE total = 7 ORDER BY id
+SELECT ref FROM orders WHERE ref > '8' ORDER BY ref LIMIT 3
+""".strip().splitlines()
+
+
+def outcome(con, text):
+    try:
+        cursor = con.execute(text)
+        return cursor.fetchall() if cursor.description else (cursor.rowcount, cursor.changes)
+    except kvql.Error as e:
+        return e.sqlstate
+
+
+def play(stored, seed, rounds):
+    """Run random transactions on a connection and in memory, and compare all results."""
+    choices = random.Random(seed)
+    with kvql.connect(":memory:", autocommit=True) as plain:
+
+        def run(text):
+            print(text)
+            expected = outcome(plain, text)
+            assert outcome(stored, text) == expected, text
+            return not isinstance(expected, str)
+
+        def change():
+            return run(choices.choice(CHANGES).format(n=choices.randint(1, 25), k=choices.randint(30, 900)))
+
+        assert all(map(run, SCHEMA.split(";")[:-1]))
+        for _ in range(rounds):
+            change()
+            run("BEGIN")
+            for step in range(choices.randint(1, 6)):
+                run(f"SAVEPOINT s{step}")
+                if not change():
+                    run(f"ROLLBACK TO s{step}")
+                elif step:
+                    run(choices.choice([f"RELEASE s{step}"] * 4 + [f"ROLLBACK TO s{step}", "ROLLBACK TO s0"]))
+                assert all(map(run, choices.sample(QUERIES, 3)))
+            run("COMMIT")
+            assert all(map(run, QUERIES))
+
+
+@pytest.mark.quick(1)
+@pytest.mark.parametrize("seed", range(8))
+def test_random_transactions_in_a_program(tmp_path, monkeypatch, seed):
+    commits = spill_early(monkeypatch, 5000)
+    monkeypatch.setattr(transaction, "READS_MAX", 100)
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        play(con, seed, 6)
+    assert len(commits) > 3
+    assert not examine(OsReader(), str(tmp_path)).findings
+
+
+def test_each_version_of_a_spilled_dict_keeps_its_items(monkeypatch):
+    spill_early(monkeypatch, 1)
+    choices = random.Random(1)
+    versions = [(spill({}, TemporaryFile(Quota(2**62))), {})]
+    for number in range(40):
+        spilled, plain = choices.choice(versions[-3:])
+        low = choices.choice([0, 10 * number])
+        new = {f"{choices.randint(low, 10 * number + 9):03}": number for _ in range(70)}
+        spilled = spilled.flushed()
+        spilled.update(new)
+        versions.append((spilled, plain | new))
+    keys = [f"{number:03}" for number in range(410)]
+    for spilled, plain in versions:
+        assert list(map(spilled.get, keys)) == list(map(plain.get, keys))
+        assert list(spilled.items()) == sorted(plain.items())
+        start, end = sorted(choices.sample(keys, 2))
+        found = [item for page in spilled.pages(start, end, reverse=True) for item in zip(*page, strict=True)]
+        assert found == sorted([item for item in plain.items() if start <= item[0] < end], reverse=True)
+
+
+def test_values_of_all_types_come_back(tmp_path, monkeypatch):
+    commits = spill_early(monkeypatch, 1)
+    values = [None, True, -(2**63), 0.5, Decimal("1.50"), "é", b"\0", datetime(2020, 1, 2, tzinfo=UTC), {"a": [1]}]
+    found = []
+    for target in (tmp_path, ":memory:"):
+        with kvql.connect(target) as con:
+            con.executemany("INSERT INTO t VALUES (?, ?)", [(f"k{at}", one) for at, one in enumerate(values)])
+            for _ in range(2):
+                found.append(con.execute("SELECT key.type, value::text FROM t ORDER BY key").fetchall())
+                con.commit()
+    assert commits and found == [found[-1]] * 4
+
+
+LOAD = "INSERT INTO t SELECT md5(i::text), i FROM generate_series(?, ?) i"
+
+
+@pytest.mark.parametrize("limits", [{"transaction_writes_max": 250}, {"temp_bytes_max": 10_000}])
+def test_a_limit_fails_the_statement_and_keeps_the_savepoint(tmp_path, monkeypatch, limits):
+    spill_early(monkeypatch, 2000)
+    with kvql.connect(tmp_path, limits=limits) as con:
+        con.execute(LOAD, [1, 60])
+        con.execute("SAVEPOINT s")
+        with pytest.raises(kvql.Error) as raised:
+            con.execute(LOAD, [61, 280])
+        assert raised.value.sqlstate == "53400"
+        con.execute("ROLLBACK TO s")
+        con.commit()
+        assert con.execute("SELECT count(*) FROM t").fetchall() == [(60,)]
+
+
+def test_without_a_temporary_folder_the_writes_stay_in_memory(tmp_path, monkeypatch):
+    commits = spill_early(monkeypatch, 2000)
+    monkeypatch.setenv("TMPDIR", str(tmp_path / "missing"))
+    with kvql.connect(tmp_path / "store", autocommit=True) as con:
+        assert con.execute(LOAD, [1, 100]).rowcount == 100
+    assert not commits
+
+
+@pytest.mark.parametrize("reads_max", [10, 10_000])
+@pytest.mark.parametrize(
+    ("other", "sqlstate"),
+    [
+        ("INSERT INTO orders (id) VALUES (350)", "40001"),
+        ("DELETE FROM shops WHERE id = 1", "40001"),
+        ("INSERT INTO orders (id, ref) VALUES (900, 'r350')", "23505"),
+        ("INSERT INTO orders (id, ref) VALUES (900, 'free')", None),
+    ],
+)
+def test_a_commit_in_between_is_noticed(tmp_path, monkeypatch, reads_max, other, sqlstate):
+    with kvql.connect(tmp_path, autocommit=True) as con, kvql.connect(tmp_path) as loader:
+        con.executescript(SCHEMA)
+        commits = spill_early(monkeypatch, 5000)
+        monkeypatch.setattr(transaction, "READS_MAX", reads_max)
+        loader.execute("INSERT INTO orders (id, shop, ref) SELECT i, 1, 'r' || i FROM generate_series(300, 399) i")
+        con.execute(other)
+        ended = outcome(loader, "COMMIT")
+        assert ended == sqlstate if sqlstate else len(commits) == 1
+        loaded = con.execute("SELECT count(*) FROM orders WHERE id >= 300 AND shop = 1").fetchall()
+        assert loaded == [(0 if sqlstate else 100,)]
