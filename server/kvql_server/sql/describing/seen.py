@@ -127,7 +127,7 @@ async def members_of(
 ) -> Members:
     """Return the members in the pairs of an open namespace that the user may read. This adds no guards."""
     storage, writes = transaction.storage(namespace), transaction.writes
-    place = storage, record.since, tuple(transaction.readable(namespace)), parent, with_history
+    place = storage, record.since, tuple(transaction.readable(namespace)), parent, with_history, record.conversion
     members: Members
     known = writes.seen.get(place) or (await _committed(transaction, call, namespace, place), None, 0, 0)
     members, followed, done, offset = known
@@ -148,7 +148,7 @@ async def members_of(
 
 
 async def _committed(transaction: Transaction, call: Call, namespace: str, place: tuple[Any, ...]) -> Members:
-    storage, since, ranges, parent, with_history = place
+    storage, since, ranges, parent, with_history, _ = place
     revision, work = transaction.revision, call.work
     known = _kept.get(call.engine) or _kept.setdefault(call.engine, Recent(_KEPT_MAX))
     kept = known.get(place)

@@ -359,6 +359,8 @@ async def _revision_at(
         revision = min(await call.engine.find_revision(record.storage_of(namespace), time), transaction.revision)
     except Compacted as e:
         raise compacted(namespace, record, f"the state at {shown}", e.oldest) from None
+    # a change of columns need not be a commit of the namespace
+    revision = max([revision, *[change.revision for change in record.changes if change.time <= time]])
     return max(revision, record.since + 1) if record.since else revision, time
 
 

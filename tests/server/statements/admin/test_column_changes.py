@@ -97,6 +97,15 @@ def test_dry_run_shows_both_layouts(con):
     assert rows(con, "SELECT * FROM posts") == ROWS
 
 
+def test_a_time_has_the_columns_of_that_time(con):
+    [before] = rows(con, "SELECT now()")
+    con.executescript(MIGRATION)
+    [after] = rows(con, "SELECT now()")
+    con.execute("DELETE FROM posts")
+    assert con.execute("SELECT title FROM posts AS OF TIMESTAMP ?", before).fetchall() == [("one",), ("two",)]
+    assert con.execute("SELECT * FROM posts AS OF TIMESTAMP ?", after).fetchall() == ROWS
+
+
 def test_an_older_transaction_keeps_its_columns(con, tmp_path):
     with kvql.connect(tmp_path / "store", autocommit=True) as other:
         other.execute("BEGIN")
