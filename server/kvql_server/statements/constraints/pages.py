@@ -34,7 +34,7 @@ async def new_rows_pass(transaction: Transaction, name: str, values: Sequence[An
                 return False
             if not all({int, str, type(None)}.issuperset(map(type, column)) for column in columns):
                 return False
-            transaction.open(parent.name, parent.storage)
+            transaction.open(parent.name, parent.storage, None, parent.record.conversion)
             wanted = [one for one in dict.fromkeys(zip(*columns, strict=True)) if None not in one]
             if await parent.lacking(transaction, key.parent_columns, wanted, turn):
                 return False

@@ -56,7 +56,7 @@ class Sight:
                 table = Table(name, record, max(record.since, rights.published), rights.reach if hides_keys else None)
                 sight.tables[table.storage] = table
                 sight.existing.append((name, record))
-                transaction.open(name, table.storage, rights.reach)
+                transaction.open(name, table.storage, rights.reach, record.conversion)
         return sight
 
     def table_of(self, name: str, record: Namespace, revision: int) -> Table | None:
