@@ -66,6 +66,8 @@ HISTORY_US = 3_600_000_000
 """The default time for which replaced and removed pairs are kept: one hour, in microseconds."""
 HISTORY_BYTES = 64 << 20
 """The default limit for the replaced and removed pairs that one namespace keeps, in bytes."""
+BY_DISK = 1 << 61
+"""Takes the place of this limit in a folder, whose namespaces share a budget of disk space."""
 
 SYSTEM_NAMESPACE = "$system"
 """The namespace in which the server keeps users, grants and signing keys. Statements cannot use it."""
@@ -274,7 +276,8 @@ class Commit(msgspec.Struct, frozen=True, gc=False):
     """A commit, with its changes in the namespace that is watched. ``Engine.watch`` returns it.
 
     The changes are in no particular order. Read them once, before you ask for the next commit. Reading raises
-    :class:`Compacted` if the engine no longer keeps them.
+    :class:`Compacted` if the engine no longer keeps them. The changes of a large commit may also be an asynchronous
+    iterable of pages, in the order of the keys; only that way of reading lets other requests run.
     """
 
     revision: int

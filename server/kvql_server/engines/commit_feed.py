@@ -4,17 +4,27 @@ from __future__ import annotations
 
 import contextlib
 import threading
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from kvql_server.engines import base
 from kvql_server.engines.interests import Interest, Interests
-from kvql_server.engines.journal import Journal, Read
+from kvql_server.engines.journal import Journal
 from kvql_server.engines.journal_records import Record, changes_of
 
 if TYPE_CHECKING:
     import asyncio
+
+
+class Replay(Protocol):
+    """Reads those commits of a namespace whose changes are not in its journal."""
+
+    async def older(self, after: int) -> tuple[list[base.Commit], int]:
+        """Return the next commits after a revision that is before ``Journal.whole_after``, and where to go on."""
+
+    def large(self, revision: int) -> Iterable[base.Change]:
+        """Return the changes of one commit, which are read only when they are needed."""
 
 
 class _Waiting:
@@ -95,12 +105,11 @@ class Watchers:
         from_revision: int,
         check: Callable[[], None],
         interest: Interest | None = None,
-        read: Read | None = None,
+        replay: Replay | None = None,
     ) -> AsyncIterator[base.Commit]:
         """Return the commits after ``from_revision``, each as soon as it is on the disk.
 
-        ``check`` is called before each wait, and raises an error if the engine has stopped. ``read`` runs the
-        functions that read old changes from files.
+        ``check`` is called before each wait, and raises an error if the engine has stopped.
         """
         seen = from_revision
         waiting = self._enter(journal)
@@ -108,14 +117,19 @@ class Watchers:
             if interest is not None and interest.leave is None:
                 self._follow(journal, interest)
             while True:
-                if read is not None and journal.floor <= seen < journal.implied_until:
-                    await journal.recalled(seen, read)
                 check()
                 if self._closed:
                     raise base.Closed("the store was closed")
                 if interest is not None:
                     seen = interest.resume(seen, journal.shown(self._durable))
-                due = [] if interest is not None and interest.last <= seen else journal.commits(seen, self._durable)
+                if interest is not None and interest.last <= seen:
+                    due: list[base.Commit] = []
+                elif replay is not None and seen < journal.whole_after:
+                    due, seen = await replay.older(seen)
+                    if not due:
+                        continue
+                else:
+                    due = journal.commits(seen, self._durable, None if replay is None else replay.large)
                 if not due:
                     await self._wait(waiting, seen, interest)
                 for commit in due:
@@ -154,7 +168,7 @@ class Watchers:
             self._leave(waiting)
 
         with self._mutex:
-            interest.last, interest.leave = max(journal.newest, journal.floor, journal.implied_until), leave
+            interest.last, interest.leave = max(journal.newest, journal.whole_after), leave
             waiting.interests.add(interest)
 
     def _on_change(self, waiting: _Waiting, records: Sequence[Record]) -> None:

@@ -5,8 +5,8 @@ earlier state. To read a namespace as it was at a revision, undo all later steps
 size: the oldest commits are removed first. ``floor`` is the revision of the last one that was removed.
 
 Some changes have no step of their own. If a bulk load creates many pairs, they are one :class:`Puts` record. If a pair
-was created before the store was opened, ``implied`` finds its creation in the tables. If the oldest changes are in
-files, ``stored`` reads them when they are first needed.
+was created before the checkpoint that was read, ``implied`` finds its creation in the tables. In a folder, the changes
+up to ``archived`` are only in files (``hashtable.archive``).
 """
 
 from __future__ import annotations
@@ -55,8 +55,8 @@ class Journal:
     """The recent changes of one namespace. Call all methods from the engine's thread."""
 
     __slots__ = (
-        "_records", "_start", "bytes", "floor", "floor_time", "implied", "implied_until", "keep_us", "limit",
-        "namespace", "newest", "on_change", "pending", "stored", "stored_until", "sweeps", "trimmed",
+        "_records", "_start", "archived", "bytes", "floor", "floor_time", "implied", "implied_until", "keep_us",
+        "limit", "namespace", "newest", "on_change", "pending", "sweeps", "trimmed",
     )  # fmt: skip
 
     def __init__(self, namespace: str, floor: int = 0, floor_time: int | None = None) -> None:
@@ -72,9 +72,8 @@ class Journal:
         self.implied: Callable[[int, int], Iterable[tuple[str, Any]]] | None = None
         self.implied_until = 0
         """Pairs created up to this revision may be missing here. ``implied(after, until)`` finds them in the tables."""
-        self.stored: Callable[[int], tuple[int, int | None, list[Step]]] | None = None
-        self.stored_until = 0
-        """The changes up to this revision are in files. ``stored(after)`` returns their floor, its time, and them."""
+        self.archived = 0
+        """The changes up to this revision are not in memory."""
         self.on_change: Callable[[Sequence[Record]], None] | None = None
         """A function that is called with all new records, while somebody watches the namespace."""
         self.pending: Pending | None = None
@@ -86,6 +85,11 @@ class Journal:
         self._records: list[Record] = []
         self._start = 0  # records before this index were removed from the history, and their memory is free
         self.limit = base.HISTORY_BYTES
+
+    @property
+    def whole_after(self) -> int:
+        """The revision after which every change has a record."""
+        return max(self.floor, self.archived, self.implied_until)
 
     def figures(self, now: int, revision: int) -> dict[str, int | None]:
         """Return the size and age of the history, for operators. A bulk load of many pairs counts as one change."""
@@ -181,41 +185,21 @@ class Journal:
             self.add(step)
 
     def shed(self, revision: int, floor: int, floor_time: int | None) -> list[Record]:
-        """Drop the changes up to ``revision``, because files have those after ``floor``. Then set ``stored``. Return
-        the old records, so that the caller can free them a few at a time."""
+        """Drop the changes up to ``revision``, because files have those after ``floor``. Return the old records,
+        so that the caller can free them a few at a time."""
         old, end = self._records, bisect_right(self._records, revision, lo=self._start, key=_revision)
         # do not call ``Sweep.forget``, because a watcher may still read the removed pairs
         self.replace(old[end:])
-        self.stored = self.implied = None
-        if floor > self.floor:
-            self.floor, self.floor_time, self.newest = floor, floor_time, max(self.newest, floor)
+        self.archived, self.implied, self.implied_until = revision, None, 0
+        self.raise_floor(floor, floor_time)
         return old
 
-    def fetch(self, after: int) -> None:
-        """Read the changes after a revision that are only in files. This may raise ``floor``."""
-        after = max(after, self.floor)
-        if self.stored is not None and after < self.stored_until:
-            self._prepend(after, *_read_stored(self.stored, after, self.stored_until))
-
-    async def fetched(self, after: int, read: Read) -> None:
-        """Do the same as :meth:`fetch`, while other requests run."""
-        while self.stored is not None and (after := max(after, self.floor)) < (until := self.stored_until):
-            found = await read(partial(_read_stored, self.stored, after, until))
-            if self.stored is not None and self.stored_until == until and self.floor <= after:
-                self._prepend(after, *found)
-
-    def _prepend(self, after: int, floor: int, floor_time: int | None, steps: list[Step], size: int) -> None:
-        self._records, self._start = [*steps, *self._records[self._start :]], 0
-        self.bytes += size
-        if floor > self.floor:
-            self.floor, self.floor_time = floor, floor_time
-        self.newest = max(self.newest, self.floor, steps[-1].revision if steps else 0)
-        self.stored_until = after
-        if after <= self.floor:
-            self.stored = None
-        self._trim_bytes(len(steps) + 1)
-
     # ── forgetting ────────────────────────────────────────────────────────────────────────────────────────────
+
+    def raise_floor(self, floor: int, time: int | None) -> None:
+        """Let the history begin after a revision, unless it begins later. ``trim`` frees the memory."""
+        if floor > self.floor and (self.pending is None or floor < self.pending.revision):
+            self.floor, self.floor_time, self.newest = floor, time, max(self.newest, floor)
 
     def trim(self, now: int, limit: int = FREE_CHANGES) -> bool:
         """Remove the changes that are too old, or that need too much memory. One call frees the memory of at most about
@@ -271,8 +255,6 @@ class Journal:
         self.trimmed += 1
         if self.floor >= self.implied_until:
             self.implied = None
-        if self.floor >= self.stored_until:
-            self.stored = None
         return True
 
     def _free(self, limit: int) -> int:
@@ -298,7 +280,6 @@ class Journal:
         """Return the oldest revision that can be read in the namespace. ``revision`` is the newest one of the store."""
         if self.keep_us == 0:
             return revision
-        self.fetch(self.floor)
         self.trim(now)
         return self.floor
 
@@ -332,8 +313,6 @@ class Journal:
 
     def between(self, after: int, until: int) -> list[Record]:
         """Return the changes between two revisions, also those of a large commit that is not completely applied."""
-        if self.stored is not None:
-            self.fetch(after)
         records = self._records
         first = bisect_right(records, after, lo=self._start, key=_revision)
         last = len(records) if self.newest <= until else bisect_right(records, until, lo=first, key=_revision)
@@ -403,18 +382,17 @@ class Journal:
             return after < self.newest <= until
         return bool(self.between(after, self.shown(until)))
 
-    def commits(self, after: int, until: int) -> list[base.Commit]:
+    def commits(
+        self, after: int, until: int, large: Callable[[int], Iterable[base.Change]] | None = None
+    ) -> list[base.Commit]:
         """Return the next commits after the revision ``after`` and up to ``until``, oldest first.
 
         They have about ``WATCH_CHANGES`` changes. Raises :class:`base.Compacted` if some commits were removed.
+        ``large`` takes the revision of a commit that has removed all pairs, and returns its changes.
         """
-        if self.stored is not None:
-            self.fetch(after)
         self.check_kept(after)
         until = self.shown(until)
-        if self.implied is not None and after < self.implied_until:
-            start = self._recall_from(after)
-            self._recall(start, _created(self.implied(start, self.implied_until), self._implied_records()))
+        self.recall(after)
         records = self._records
         at = bisect_right(records, after, lo=self._start, key=_revision)
         out: list[base.Commit] = []
@@ -435,7 +413,8 @@ class Journal:
             if last < len(records) and records[last].revision == record.revision:
                 last = bisect_right(records, record.revision, lo=last, key=_revision)
             meta = record.meta
-            changes = _Changes(self, records[at:last])
+            is_sweep = self.sweeps and any(sweep.revision == record.revision for sweep in self.sweeps)
+            changes = large(record.revision) if large and is_sweep else _Changes(records[at:last])
             out.append(base.Commit(record.revision, meta.time, meta.user, meta.comment, changes))
             count += last - at
             at = last
@@ -447,44 +426,31 @@ class Journal:
             begins = f"the history of namespace {self.namespace} begins at revision {oldest}"
             raise base.Compacted(f"revision {after} has been compacted: {begins}", oldest)
 
+    def recall(self, after: int) -> None:
+        """Find the creations of pairs in the tables, if some after this revision have no record."""
+        if self.implied is not None and after < self.implied_until:
+            self._recall(_created(self.implied(self.floor, self.implied_until), self._implied_records()))
+
     async def recalled(self, after: int, read: Read) -> None:
-        """Read all that :meth:`commits` needs of files and tables, while other requests run."""
-        await self.fetched(after, read)
-        if self.implied is not None and self.floor <= after < self.implied_until:
-            start, state = self._recall_from(after), self._recall_state()
-            found = await read(partial(_created, self.implied(start, self.implied_until), self._implied_records()))
-            if state == self._recall_state():
-                self._recall(start, found)
-
-    def _recall_state(self) -> object:
-        return self.implied, self.implied_until, self.stored_until, self.floor, self._start
-
-    def _recall_from(self, after: int) -> int:
-        # files are read only as far as it is necessary, but the tables must be searched as a whole
-        return after if self.stored_until else self.floor
+        """Do the same while other requests run."""
+        while self.implied is not None and self.floor <= after < self.implied_until:
+            state = self.implied, self.floor, self._start
+            found = await read(partial(_created, self.implied(self.floor, self.implied_until), self._implied_records()))
+            if state == (self.implied, self.floor, self._start):
+                self._recall(found)
 
     def _implied_records(self) -> list[Record]:
         """Return the records between which the creation of pairs may be missing."""
         records = self._records
         return records[self._start : bisect_right(records, self.implied_until, lo=self._start, key=_revision)]
 
-    def _recall(self, after: int, records: list[Record]) -> None:
-        """Replace the implied records by these, which include the creation of all pairs after a revision."""
+    def _recall(self, records: list[Record]) -> None:
+        """Replace the implied records by these, which include the creation of all pairs."""
         end = bisect_right(self._records, self.implied_until, lo=self._start, key=_revision)
         self.bytes += STEP_BYTES * (len(records) - (end - self._start))
         self._records, self._start = records + self._records[end:], 0
         self.newest = max(self.newest, records[-1].revision if records else 0)
-        self.implied_until = after
-        if after <= self.floor:
-            self.implied = None
-
-
-def _read_stored(
-    stored: Callable[[int], tuple[int, int | None, list[Step]]], after: int, until: int
-) -> tuple[int, int | None, list[Step], int]:
-    floor, floor_time, steps = stored(after)
-    steps = [step for step in steps if step.revision <= until]
-    return floor, floor_time, steps, sum(map(step_bytes, steps))
+        self.implied, self.implied_until = None, 0
 
 
 def _created(pairs: Iterable[tuple[str, Any]], records: list[Record]) -> list[Record]:
@@ -552,18 +518,12 @@ class _Changes:
     """The changes of a commit, as a watcher receives them. To save memory, each change is created when the watcher
     reads it."""
 
-    __slots__ = ("_journal", "_records")
+    __slots__ = ("_records",)
 
-    def __init__(self, journal: Journal, records: Sequence[Record]) -> None:
-        self._journal = journal
+    def __init__(self, records: Sequence[Record]) -> None:
         self._records = records
 
     def __iter__(self) -> Iterator[base.Change]:
         for record in self._records:
             if type(record) is Step:
                 yield base.Change(record.key, record.entry, record.previous, record.expired)
-            elif type(record) is Sweep:
-                self._journal.check_kept(record.revision - 1)
-                # copy the list of removed pairs, because their table may be freed before the watcher has read them all
-                for key, state in list(record.states()):
-                    yield base.Change(key, None, state)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from itertools import repeat
 from typing import Any, Final, TypeAlias
 
@@ -87,6 +87,22 @@ class Pending(msgspec.Struct, frozen=True, eq=False):
 
 
 Record: TypeAlias = Step | Puts | Sweep | Pending
+
+
+def steps_in(record: Record) -> Iterable[Step]:
+    """Return a step for each change in a record."""
+    if type(record) is Puts:
+        return record.steps(0, record.revision)
+    if type(record) is Sweep:
+        return (Step(record.revision, record.meta, key, None, state) for key, state in record.states())
+    return (record,) if type(record) is Step else ()
+
+
+def replacing(steps: list[Step], written_by: int | None) -> list[Step]:
+    """Return the steps that replace or remove a state of at most this revision, or all if it is None."""
+    if written_by is None:
+        return steps
+    return [step for step in steps if step.previous is not None and step.previous.revision <= written_by]
 
 
 def page_of(steps: Sequence[Step]) -> Page:

@@ -50,17 +50,18 @@ def pace() -> None:
         _own.until_s = time.monotonic() + SLICE_S
 
 
-def sort(texts: list[str]) -> list[str]:
-    """Sort texts, perhaps in place. In a thread, do it in pieces: one call of ``sorted`` keeps Python's lock."""
+def sort(items: list[T], key: Callable[[T], Any] | None = None) -> list[T]:
+    """Sort a list, perhaps in place. In a thread, do it in pieces: one call of ``sorted`` keeps Python's lock."""
+    by: Any = key
     if _own.threads is None:
-        texts.sort()
-        return texts
-    runs, out = [], list[str]()
-    for at in range(0, len(texts), _SORT_TEXTS):
-        runs.append(sorted(texts[at : at + _SORT_TEXTS]))
+        items.sort(key=by)
+        return items
+    runs, out = [], list[T]()
+    for at in range(0, len(items), _SORT_TEXTS):
+        runs.append(sorted(items[at : at + _SORT_TEXTS], key=by))
         pace()
-    merged = heapq.merge(*runs)
-    while len(out) < len(texts):
+    merged = heapq.merge(*runs, key=by)
+    while len(out) < len(items):
         out += islice(merged, _SORT_TEXTS // 8)
         pace()
     return out

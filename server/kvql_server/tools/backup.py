@@ -18,16 +18,19 @@ import time
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from kvql_server.engines.base import HISTORY_BYTES
 from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.files import File, Files, Lock, Reader
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.manifest import Manifest, Segment
+from kvql_server.engines.disk.published import View
 from kvql_server.engines.disk.record import SEGMENT_HEADER_BYTES
 from kvql_server.engines.hashtable import checkpoint_file
+from kvql_server.engines.hashtable.archive.reading import Archive
 from kvql_server.engines.hashtable.checkpoint_job import Job
 from kvql_server.engines.hashtable.layers.file import Layer
 from kvql_server.engines.hashtable.layers.resident import Resident
@@ -71,6 +74,12 @@ class _Source(NamedTuple):
     def size(self) -> int:
         return sum(file.size() for file in self.opened.values())
 
+    def names(self, folder: str) -> list[str]:
+        return sorted(self.opened)
+
+    def open(self, path: str) -> Any:
+        return View(self.opened[os.path.basename(path)], 1 << 62)
+
     def close(self) -> None:
         for file in self.opened.values():
             file.close()
@@ -99,6 +108,8 @@ def copy_store(
         source.close()
     size = sum(line.size for line in done.lines())
     assert done.manifest is not None
+    if manifest.SPARE in done.names:
+        size += done.manifest_size
     return Backup(target.name, done.manifest.store, done.revision, size, left_out)
 
 
@@ -119,6 +130,7 @@ def _open_all(reader: Reader, folder: str) -> _Source:
     for _ in range(OPEN_AGAIN):
         found = _manifest(reader, folder)
         names = [segment.file for segment in found.segments] + [each.file for each in found.saved]
+        names += sorted(found.history_files)
         source = _Source(found, {})
         try:
             for name in names:
@@ -162,11 +174,18 @@ def _write(files: Files, folder: str, source: _Source, half: str, progress: _Pro
         _copy_checkpoint(files, source.opened[name], path, to, found.store, progress)
     layers = [Layer(source.opened[each.file], os.path.join(folder, each.file)) for each in found.layers]
     if layers and files.compresses:
-        _convert(layers, Folder(files, half, found, Lock()))
+        _convert(layers, Archive(source, folder), Folder(files, half, found, Lock()))
         return left_out
+    for name in sorted(found.history_files):
+        data = source.opened[name].read_at(size := source.opened[name].size(), 0)
+        # a writer may give the file up at any time
+        manifest.write_whole(files, os.path.join(half, name), data[: source.opened[name].size()])
+        progress.add(size)
     for layer in layers:
         _copy_layer(files, layer, os.path.join(half, layer.name), source.manifest.store, found.store)
         progress.add(layer.size)
+    if found.history is not None:
+        manifest.write_whole(files, os.path.join(half, manifest.SPARE), manifest.encode(found))
     manifest.write(files, half, found)
     return left_out
 
@@ -241,10 +260,12 @@ def _copy_layer(files: Files, layer: Layer, to: str, old_store: str, store: str)
     copy_file(layer.file, files, to, layer.size, layer.header._replace(store=bytes.fromhex(store)).encode())
 
 
-def _convert(layers: list[Layer], folder: Folder) -> None:
+def _convert(layers: list[Layer], archive: Archive, folder: Folder) -> None:
     """Write layers as one checkpoint, because stores in etcd have none. Then write MANIFEST."""
     store = Store()
     resident = Resident(store, 0)
-    resident.attach(Stack(layers))
-    resident.load_all()
+    store.archive = archive
+    archive.follow(folder.manifest, stack := Stack(layers))
+    resident.attach(stack)
+    resident.load_all(HISTORY_BYTES)
     Job(folder, store, layers[-1].directory.time).write(first_segment=0)

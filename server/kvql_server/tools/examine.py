@@ -15,6 +15,7 @@ from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.hashtable.checkpoint_file import checkpoint_name
 from kvql_server.engines.hashtable.recovery import OURS, why_unknown
 from kvql_server.tools.check_checkpoint import CheckpointCheck
+from kvql_server.tools.check_history import HistoryCheck
 from kvql_server.tools.check_layers import LayersCheck
 from kvql_server.tools.check_log import LogCheck
 from kvql_server.tools.findings import Effect, FileLine, Finding, refusal
@@ -34,6 +35,7 @@ class Examination:
     manifest_size: int = 0
     checkpoint: CheckpointCheck | None = None
     layers: LayersCheck | None = None
+    history: HistoryCheck | None = None
     log: LogCheck | None = None
     findings: list[Finding] = field(default_factory=list)
     leftovers: list[str] = field(default_factory=list)
@@ -77,6 +79,8 @@ class Examination:
             lines.append(self.checkpoint.line())
         if self.layers is not None:
             lines += self.layers.lines
+        if self.history is not None:
+            lines += self.history.lines
         if self.log is not None:
             lines += [segment.line() for segment in self.log.segments]
         return lines
@@ -104,6 +108,8 @@ def examine(files: Reader, folder: str, instead: Manifest | None = None) -> Exam
         done.checkpoint = _checkpoint(files, done, found, found.checkpoint)
     done.layers = LayersCheck(files, folder, found)
     done.findings += done.layers.findings
+    done.history = HistoryCheck(files, folder, found)
+    done.findings += done.history.findings
     done.log = LogCheck(files, folder, found)
     done.findings += done.log.findings
     _unlisted(files, done, found)

@@ -10,16 +10,21 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from kvql_server.engines import base
+from kvql_server.engines.definitions import journal_name
 from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.files import File, Reader
 from kvql_server.engines.disk.manifest import Checkpoint, Manifest, Segment
 from kvql_server.engines.hashtable import checkpoint_file
 from kvql_server.engines.hashtable.layers.file import Layer
+from kvql_server.engines.hashtable.layers.stack import Stack
 from kvql_server.engines.hashtable.recovery import OURS
+from kvql_server.tools.check_history import HistoryCheck, without_files
 from kvql_server.tools.examine import Examination, examine
 from kvql_server.tools.findings import Effect
 
@@ -43,7 +48,7 @@ def rebuilt(files: Reader, folder: str, store: str | None = None) -> Examination
     Return None if this is not possible. ``store`` is the id of the store, if it is known. If the log is damaged, choose
     the files with which a repair loses the fewest commits.
     """
-    names = [name for name in files.names(folder) if OURS.fullmatch(name) and not name.endswith(".tmp")]
+    names = [name for name in files.names(folder) if OURS.fullmatch(name) and not name.endswith((".tmp", ".kvh"))]
     described = [found for name in names if (found := _described(files, folder, name))]
     stores = {found.store for found in described}
     if store is None and len(stores) == 1:
@@ -55,12 +60,28 @@ def rebuilt(files: Reader, folder: str, store: str | None = None) -> Examination
     points = sorted((found for found in own if found not in segments), key=lambda found: -found.position)
     fallback: Examination | None = None
     for candidate in _candidates(files, folder, store, segments, points):
-        done = examine(files, folder, candidate)
+        done = examine(files, folder, _with_history(files, folder, candidate))
         if done.effect in (None, Effect.CUT):
             return done
         if done.only_the_log and (fallback is None or done.revision > fallback.revision):
             fallback = done
     return fallback
+
+
+def _with_history(files: Reader, folder: str, found: Manifest) -> Manifest:
+    """Add the history that the spare copy of MANIFEST lists, as far as it is sound. If the copy does not fit the
+    layers, all histories begin after these."""
+    with suppress(base.Corrupted, OSError):
+        spare = manifest.read(files, folder, manifest.SPARE)
+        if (spare.store, spare.revision) == (found.store, found.revision) and found.layers:
+            found = replace(found, history=spare.history)
+            return without_files(found, [finding.file for finding in HistoryCheck(files, folder, found).findings])
+    with suppress(base.Corrupted, OSError):
+        stack = Stack.open(files, folder, found)
+        if stack.layers and any(name == manifest.SPARE or name.endswith(".kvh") for name in files.names(folder)):
+            names, time = sorted(map(journal_name, stack.namespaces)), stack.layers[-1].directory.time
+            return replace(found, history=tuple(manifest.History(name, stack.revision, time) for name in names))
+    return found
 
 
 def _described(files: Reader, folder: str, name: str) -> _Found | None:

@@ -1,5 +1,5 @@
 """Repair a store if there is only one safe way: cut off a damaged log, write a missing MANIFEST (the list of files)
-again, rebuild the hash tables of a layer, or remove the files of an interrupted change.
+again, rebuild the hash tables of a layer, drop damaged history, or remove the files of an interrupted change.
 
 :func:`plan` changes nothing, so that users can read the plan and confirm it. :func:`carry_out` makes the changes. Each
 file that is changed or removed is first copied to a file whose name ends in ``.before-repair``. If a repair is
@@ -19,7 +19,7 @@ from kvql.names import counted
 from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.files import Files, Reader
 from kvql_server.engines.disk.manifest import Manifest, Segment
-from kvql_server.tools import check_layers
+from kvql_server.tools import check_history, check_layers
 from kvql_server.tools.check_log import LogCheck, SegmentCheck
 from kvql_server.tools.copying import copy_file
 from kvql_server.tools.examine import Examination
@@ -79,7 +79,8 @@ def plan(files: Reader, done: Examination) -> Plan:
         )
     mendable = [] if done.layers is None else done.layers.rebuildable
     layers = sorted({finding.file for finding in mendable})
-    chosen = done = replace(done, findings=[finding for finding in done.findings if finding not in mendable])
+    lost = [] if done.history is None else done.history.findings
+    chosen = done = replace(done, findings=[one for one in done.findings if one not in (*mendable, *lost)])
     said = [f"{name}: written again from its blocks; nothing is lost" for name in layers]
     if done.effect not in (None, Effect.CUT):
         found = rebuilt(files, done.folder, None if done.manifest is None else done.manifest.store)
@@ -87,6 +88,8 @@ def plan(files: Reader, done: Examination) -> Plan:
         if found is not None and (not fits or found.revision > done.revision):
             chosen = found
             said.append(_describe_manifest(chosen))
+            if any(name.endswith(".kvh") for name in chosen.leftovers):
+                said.append("some files of history cannot be listed again, so the history may begin later")
         elif not fits:
             raise Unrepairable(_why_unrepairable(done))
     assert chosen.manifest is not None and chosen.log is not None
@@ -101,8 +104,20 @@ def plan(files: Reader, done: Examination) -> Plan:
     if layers and chosen is done:
         made.layers, made.rewrite = layers, True
         made.aside += [*layers, *(merge.file for merge in made.manifest.merges if merge.file in done.names)]
+    if lost:
+        _shorten_history(made, done, [finding.file for finding in lost])
     _tidy(made, done, chosen)
     return made
+
+
+def _shorten_history(made: Plan, done: Examination, damaged: list[str]) -> None:
+    """Add to the plan that each history begins after its volumes in the damaged files."""
+    before = made.manifest
+    made.manifest, made.rewrite = check_history.without_files(before, damaged), True
+    made.aside += sorted((before.history_files - made.manifest.history_files).intersection(done.names))
+    for old, new in zip(before.history or (), made.manifest.history or (), strict=True):
+        if new.floor > old.floor:
+            made.said.append(f"the history of {new.namespace!r} begins at revision {new.floor}; no pair is lost")
 
 
 def _why_unrepairable(done: Examination) -> str:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -20,16 +20,20 @@ from msgspec.structs import replace
 from kvql_server.catalog import records as catalog
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.disk import manifest
-from kvql_server.engines.disk.files import Files, Reader
+from kvql_server.engines.disk.files import Files, Lock, Reader
+from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.entries import ChangedEntry, Entry
 from kvql_server.engines.hashtable import HashTableEngine, recovery
+from kvql_server.engines.hashtable.archive.keeper import Keeper
+from kvql_server.engines.hashtable.archive.reading import Archive
 from kvql_server.engines.hashtable.layers.file import Directory, Section
 from kvql_server.engines.hashtable.layers.saving import Changes
 from kvql_server.engines.hashtable.layers.stack import BEFORE_ALL, Stack
 from kvql_server.engines.hashtable.layers.writer import Writer
 from kvql_server.engines.hashtable.store import Store
-from kvql_server.engines.journal_records import Step
+from kvql_server.engines.journal import Journal
+from kvql_server.engines.journal_records import steps_in
 from kvql_server.system.clock import ManualClock
 from kvql_server.tools.repair import copy_all
 from kvql_server.tools.status import read_manifest
@@ -76,6 +80,7 @@ def _replace(files: Files, found: Found) -> list[str]:
     try:
         with contextlib.closing(writer.file):
             Changes(store, Stack(), found.now, 2**62).write(writer)
+        history = _save_history(Folder(files, folder, replace(before, history=()), Lock()), found, writer)
         copies = copy_all(files, folder, [manifest.NAME, *sorted(before.files)])
         files.sync_folder(folder)
     except BaseException:
@@ -83,11 +88,20 @@ def _replace(files: Files, found: Found) -> list[str]:
             files.remove(writer.path)
         raise
     layers = (manifest.Layer(os.path.basename(writer.path), found.revision),)
-    manifest.write(files, folder, replace(before, checkpoint=None, segments=(), layers=layers, merges=()))
+    new = replace(before, checkpoint=None, segments=(), layers=layers, merges=(), history=history)
+    Folder(files, folder, before, Lock()).write(new)
     for name in sorted(before.files):
         files.remove(os.path.join(folder, name))
     files.sync_folder(folder)
     return copies
+
+
+def _save_history(folder: Folder, found: Found, writer: _Writer) -> tuple[manifest.History, ...]:
+    for journal in found.store.journals.values():
+        writer.move_history(journal)
+    found.store.archive = Archive(folder.files, folder.path)
+    keeper = Keeper(folder, found.store, lambda: 2**62, 0)
+    return keeper.save(keeper.unsaved(0, found.now))
 
 
 def _times(store: Store) -> Iterator[int]:
@@ -127,10 +141,12 @@ class _Writer(Writer):
             entries = [replace(one, value=self._record(key, one.value)) for key, one in zip(keys, entries, strict=True)]
         super().add_pairs(section, keys, list(map(self._entry, entries)))
 
-    def add_history(self, section: Section, steps: Iterable[Step]) -> None:
-        section.floor_time = section.floor_time and self.moved(section.floor_time)
-        moved = (replace(one, meta=self._meta(one.meta), previous=self._entry(one.previous)) for one in steps)
-        super().add_history(section, moved)
+    def move_history(self, journal: Journal) -> None:
+        """Correct the times in a journal, before it is saved."""
+        journal.recall(journal.floor)
+        journal.floor_time = journal.floor_time and self.moved(journal.floor_time)
+        steps = [step for record in journal.records(journal.floor, journal.newest) for step in steps_in(record)]
+        journal.replace([replace(one, meta=self._meta(one.meta), previous=self._entry(one.previous)) for one in steps])
 
     def finish(self, directory: Directory) -> None:
         super().finish(replace(directory, expired=BEFORE_ALL))

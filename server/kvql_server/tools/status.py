@@ -8,6 +8,7 @@ import time
 from contextlib import closing
 from typing import Any, Final
 
+from kvql_server.engines.definitions import DEFINITIONS
 from kvql_server.engines.disk import manifest, record
 from kvql_server.engines.disk.files import Reader, missing
 from kvql_server.engines.disk.manifest import Manifest
@@ -31,6 +32,7 @@ def figures(reader: Reader, folder: str, now: float) -> dict[str, Any]:
         try:
             shown = {**_store(folder, found), **_log(reader, folder, found), **_checkpoint(reader, folder, found, now)}
             shown["time"] = max(shown["time"], shown.get("checkpoint_time", 0))
+            shown.get("history", {}).pop(DEFINITIONS, None)
             shown["erasure_waits"] = ERASURE_WAITS in reader.names(folder)
             return {**shown, "ahead_s": max(0, round(shown["time"] / 1_000_000 - now))}
         except FileNotFoundError as e:
@@ -83,12 +85,7 @@ def _log(reader: Reader, folder: str, found: Manifest) -> dict[str, Any]:
 
 def _layers(stack: Stack, now: float) -> dict[str, Any]:
     """Describe all layers together as one checkpoint."""
-    history, newest = dict[str, Any](), stack.layers[-1]
-    for namespace in stack.sections:
-        if blocks := [block for _, block in stack.blocks(namespace)]:
-            sizes = {"changes": sum(one.steps for one in blocks), "bytes": sum(one.bytes for one in blocks)}
-            floor, floor_time = stack.floor(namespace)
-            history[namespace] = {**sizes, "oldest_revision": floor, "oldest_time": floor_time}
+    newest = stack.layers[-1]
     return {
         "checkpoint": newest.name,
         "layers": len(stack.layers),
@@ -97,13 +94,15 @@ def _layers(stack: Stack, now: float) -> dict[str, Any]:
         "checkpoint_pairs": sum(stack.totals(name).pairs for name in stack.namespaces),
         "checkpoint_time": newest.directory.time,
         "checkpoint_age_s": max(0, round(now - newest.directory.time / 1_000_000)),
-        "history": history,
     }
 
 
 def _checkpoint(reader: Reader, folder: str, found: Manifest, now: float) -> dict[str, Any]:
     if found.layers:
-        return _layers(Stack.open(reader, folder, found), now)
+        kept = [history for history in found.history or () if history.volumes]
+        return _layers(Stack.open(reader, folder, found), now) | {
+            "history": {one.namespace: one.figures() for one in kept}
+        }
     if found.checkpoint is None:
         return {"checkpoint": None}
     path = os.path.join(folder, found.checkpoint.file)

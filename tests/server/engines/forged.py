@@ -166,6 +166,9 @@ def manifest_file(data: bytes, rng: random.Random) -> bytes:
 def forged(path: str, data: bytes, rng: random.Random) -> bytes:
     if path.endswith(".kvt"):
         return layer_file(path, data, rng)
+    if path.endswith(".kvh"):  # MANIFEST has its checksums
+        at = rng.randrange(len(data))
+        return data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]
     if path.endswith(".kvc"):
         return checkpoint_file(data, rng)
     return log_file(data, rng) if path.endswith(".kvl") else manifest_file(data, rng)

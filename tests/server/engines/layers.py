@@ -7,6 +7,7 @@ from functools import partial
 from typing import Any
 
 import pytest
+from kvql_server.engines.hashtable.archive import draft, encoding, reading
 from kvql_server.engines.hashtable.layers import merging, writer
 from kvql_server.engines.hashtable.layers.served import ServedEngine
 from kvql_server.system.budget import BUDGET_VARIABLE
@@ -21,6 +22,10 @@ def tiny_layers(patch: pytest.MonkeyPatch, pairs: int = 8, budget: int = 0) -> N
     patch.setattr(writer, "PART_PAIRS", pairs)
     patch.setattr(writer, "EXPIRY_PAIRS", 2)
     patch.setattr(writer, "COLUMN_PAIRS", pairs)
+    patch.setattr(encoding, "BLOCK_BYTES", 30 * pairs)
+    patch.setattr(encoding, "PAGE_STEPS", pairs // 2)
+    patch.setattr(draft, "VOLUME_BYTES", 200 * pairs)
+    patch.setattr(reading, "SCAN_BYTES", 30 * pairs)
     patch.setattr(merging, "PAGE_PAIRS", pairs // 2)
     patch.setattr(merging, "STEP_PAIRS", 3 * pairs)
 

@@ -271,7 +271,9 @@ def test_only_files_of_the_store_are_copied(store: Path, tmp_path: Path) -> None
     (store / "users.json").write_text("[]")
     (store / "log-00000001.kvl").write_text("left over")
     back_up(store, tmp_path / "copy")
-    assert {path.name for path in (tmp_path / "copy").iterdir()} == {"MANIFEST", saved_file(store).name, log.name}
+    (history,) = store.glob("*.kvh")
+    names = {"MANIFEST", "HISTORY", saved_file(store).name, history.name, log.name}
+    assert {path.name for path in (tmp_path / "copy").iterdir()} == names
     assert not (tmp_path / "copy" / log.name).is_symlink()
 
 

@@ -64,6 +64,7 @@ def test_a_sound_store(open_folder: Opener, store: Path) -> None:
     assert lines[0].startswith("MANIFEST") and "format 11, store " in lines[0] and "epoch 1, 1 segment" in lines[0]
     saved = "153 bytes 2 blocks, 1 pair" if open_folder is with_checkpoints else "207 bytes 1 key"
     assert " ".join(lines[1].split()) == f"{saved_file(store).name} {saved}, revision 1"
+    assert open_folder is with_checkpoints or lines.pop(2).endswith("1 step of history")
     assert lines[2].endswith("8 records, 16 changes, revisions 2 to 9")
     assert lines[3] == "sound, up to revision 9"
     assert lines[4].startswith("sha256:") and lines[4].endswith(" revision 9 pairs 10")
@@ -356,6 +357,7 @@ def test_status_of_a_stopped_store(open_folder: Opener, store: Path, monkeypatch
     del shown["checkpoint_age_s"]
     label, size = ("checkpoint", 153) if open_folder is with_checkpoints else ("1 layer", 207)
     assert open_folder is with_checkpoints or shown.pop("layers") == 1
+    assert open_folder is with_checkpoints or shown["history"].pop("a")["changes"] == 1
     assert shown == {
         "state": "stopped",
         "process": None,
@@ -406,13 +408,12 @@ def test_status_shows_the_size_of_history(open_folder: Opener, tmp_path: Path) -
     step(Executor(engine).start())
     engine.checkpoint()
     engine.close_now()
-    (kept,) = json.loads(run("status", tmp_path / "s", "--format", "json").output)["history"].items()
-    assert kept[0] == "shop"
-    assert (kept[1]["changes"], kept[1]["oldest_revision"], kept[1]["oldest_time"]) == (3, 0, None), (
-        "nothing is missing"
-    )
+    history = json.loads(run("status", tmp_path / "s", "--format", "json").output)["history"]
+    assert history.keys() == {"shop", "quiet"}
+    kept = history["shop"]
+    assert (kept["changes"], kept["oldest_revision"], kept["oldest_time"]) == (4, 0, None), "nothing is missing"
     assert (
-        f"history:    shop 3 changes, {kept[1]['bytes']:,} bytes, from revision 0 on"
+        f"history:    shop 4 changes, {kept['bytes']:,} bytes, from revision 0 on"
         in run("status", tmp_path / "s").output.splitlines()
     )
 

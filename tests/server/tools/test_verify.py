@@ -134,6 +134,7 @@ def test_the_printed_lines(open_folder: Opener, store: Path) -> None:
     saved = "2 blocks, 1 pair" if open_folder is with_checkpoints else "1 key"
     assert [(line.file, line.what) for line in done.lines()[1:]] == [
         (saved_file(store).name, f"{saved}, revision 1"),
+        *([] if open_folder is with_checkpoints else [(next(store.glob("*.kvh")).name, "1 step of history")]),
         ("log-00000002.kvl", "8 records, 16 changes, revisions 2 to 9"),
     ]
 

@@ -55,4 +55,6 @@ class Folder:
     def write(self, new: Manifest) -> None:
         self.lock.check()
         manifest.write(self.files, self.path, new)
-        self.manifest = new
+        old, self.manifest = self.manifest, new
+        if new.history is not None and (new.revision, new.history) != (old.revision, old.history):
+            manifest.write_spare(self.files, self.path, new)

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Sequence
-from typing import Annotated, Final, TypeAlias
+from bisect import bisect_right
+from collections.abc import Iterable, Sequence
+from operator import attrgetter
+from typing import Annotated, Any, Final, TypeAlias
 from zlib import crc32
 
 import msgspec
 
 from kvql_server.engines import base
 from kvql_server.engines.disk.files import SEE, File, Files, Reader, write_all
+from kvql_server.engines.entries import Meta
 
 FORMAT: Final = 11
 """The format of a store's files. It is increased when older releases would misread a new store. Since format 2, dropped
@@ -26,6 +29,8 @@ STATEMENTS: Final = 11
 COMPRESSED: Final = 5
 """The lowest format in etcd, where the log is compressed. It is otherwise the same as format 4."""
 NAME: Final = "MANIFEST"
+SPARE: Final = "HISTORY"
+"""A copy of MANIFEST from the last change of the history. Only a repair reads it: no other file lists the volumes."""
 
 
 _Number: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=10**8)]
@@ -70,6 +75,79 @@ class Merge(msgspec.Struct, frozen=True):
     length: _Offset
 
 
+_Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=2**62)]
+
+
+class Volume(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """The place of some successive steps of a namespace, from the revision ``first`` to ``last``."""
+
+    file: Annotated[str, msgspec.Meta(pattern=r"^history-[0-9a-f]{16}\.kvh$")]
+    offset: _Count
+    length: Annotated[int, msgspec.Meta(gt=0, lt=2**31)]
+    head: Annotated[int, msgspec.Meta(gt=0, lt=2**31)]
+    checksum: _Count
+    """The length and the checksum of its directory."""
+    steps: _Count
+    first: _Count
+    last: _Count
+    first_time: int
+    last_time: int
+    written: int
+    """The time at which ended steps were last removed from it."""
+    pair_bytes: _Count = 0
+    """The size of all pairs before its steps. So a large deletion does not shrink the budget for its own history."""
+    is_stamped: bool = False
+    """Whether it was written before its commit, which is then in ``History.stamps``."""
+
+
+class History(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The volumes with all steps of a namespace after the revision ``floor``. The first ones may have older steps, and
+    a commit may continue in the next volume."""
+
+    namespace: str
+    floor: _Count = 0
+    floor_time: int | None = None
+    volumes: tuple[Volume, ...] = ()
+    stamps: dict[int, Meta] = {}
+
+    @property
+    def bytes(self) -> int:
+        return sum([volume.length for volume in self.volumes])
+
+    def figures(self) -> dict[str, Any]:
+        """Return the size and the beginning of this history, for operators."""
+        steps = sum([volume.steps for volume in self.volumes])
+        return {"changes": steps, "bytes": self.bytes, "oldest_revision": self.floor, "oldest_time": self.floor_time}
+
+    def between(self, after: int, until: int) -> tuple[Volume, ...]:
+        """Return the volumes that may have steps after one revision, up to another."""
+        start = bisect_right(self.volumes, after, key=attrgetter("last"))
+        return self.volumes[start : bisect_right(self.volumes, until, key=attrgetter("first"))] if after < until else ()
+
+    def after(self, floor: int, time: int | None) -> History:
+        """Return this history without the steps up to a revision."""
+        if floor <= self.floor:
+            return self
+        return History(self.namespace, floor, time, self.between(floor, 2**63), self.stamps)
+
+    def plus(self, volumes: Iterable[Volume]) -> History:
+        kept = [volume for volume in (*self.volumes, *volumes) if volume.last > self.floor]
+        return msgspec.structs.replace(self, volumes=tuple(sorted(kept, key=attrgetter("first", "last"))))
+
+    def without_oldest(self) -> History:
+        return self.after(self.volumes[0].last, self.volumes[0].last_time)
+
+    def without(self, file: str) -> History:
+        """Return the part of this history that comes after its volumes in a file."""
+        lost = [(volume.last, volume.last_time) for volume in self.volumes if volume.file == file]
+        return self.after(*lost[-1]) if lost else self
+
+    def tidied(self) -> History:
+        """Return this history without the stamps that no volume needs."""
+        stamps = {volume.last: self.stamps[volume.last] for volume in self.volumes if volume.is_stamped}
+        return msgspec.structs.replace(self, stamps=stamps)
+
+
 class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     format: int = FORMAT
     store: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{16}$")]
@@ -83,6 +161,8 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     layers: tuple[Layer, ...] = ()
     """A store has either layers or a checkpoint. The oldest layer comes first."""
     merges: tuple[Merge, ...] = ()
+    history: tuple[History, ...] | None = None
+    """The history up to the newest layer. It is None if the checkpoint or older layers contain the history."""
 
     def __post_init__(self) -> None:
         names = "/".join(["", *(layer.file for layer in self.layers), ""])
@@ -102,8 +182,12 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
         return self.saved[-1].revision if self.saved else 0
 
     @property
+    def history_files(self) -> set[str]:
+        return {volume.file for history in self.history or () for volume in history.volumes}
+
+    @property
     def files(self) -> set[str]:
-        return {each.file for files in (self.segments, self.saved, self.merges) for each in files}
+        return {each.file for files in (self.segments, self.saved, self.merges) for each in files} | self.history_files
 
 
 class _Format(msgspec.Struct):
@@ -136,9 +220,9 @@ def decode(data: bytes, path: str) -> Manifest:
         raise base.Corrupted(f"{path} is damaged: {e}; {SEE}") from None
 
 
-def read(files: Reader, folder: str) -> Manifest:
+def read(files: Reader, folder: str, name: str = NAME) -> Manifest:
     """Read MANIFEST, the list of the store's files. Raises FileNotFoundError, or the errors of :func:`decode`."""
-    path = os.path.join(folder, NAME)
+    path = os.path.join(folder, name)
     with contextlib.closing(files.open(path)) as file:
         return decode(file.read_at(file.size(), 0), path)
 
@@ -175,6 +259,12 @@ def write(files: Files, folder: str, manifest: Manifest) -> None:
     write_whole(files, path + ".tmp", encode(msgspec.structs.replace(manifest, format=newest)))
     files.rename(path + ".tmp", path)
     files.sync_folder(folder)
+
+
+def write_spare(files: Files, folder: str, manifest: Manifest) -> None:
+    """Try to replace the spare copy. It is not synced, because a damaged or outdated one is ignored."""
+    with contextlib.suppress(OSError), contextlib.closing(files.create(os.path.join(folder, SPARE))) as file:
+        write_all(file, encode(manifest), 0)
 
 
 def write_whole(files: Files, path: str, data: bytes) -> None:

@@ -25,7 +25,7 @@ from kvql_server.engines.hashtable.checkpoint_columns import (
     numbers_of,
 )
 from kvql_server.engines.journal import Journal
-from kvql_server.engines.journal_records import LATER, Record, Step, Sweep, state_bytes
+from kvql_server.engines.journal_records import LATER, Record, Step, Sweep, state_bytes, steps_in
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.store import Store
@@ -133,8 +133,7 @@ def steps_of(records: list[Record], *, is_complete: bool = False) -> Iterator[St
             if record.previous is not None or type(record.entry) is not Entry or record.meta.statements or is_complete:
                 yield record
         elif type(record) is Sweep:
-            for key, state in record.states():
-                yield Step(record.revision, record.meta, key, None, state)
+            yield from steps_in(record)
 
 
 def encode_steps(namespace: str, steps: list[Step]) -> bytes:

@@ -167,11 +167,16 @@ class HashTableEngine:
 
     async def find_revision(self, namespace: str, time: int) -> int:
         self._check()
-        await self.find_oldest(namespace)  # this reads the history from the layers
         store = self._store
-        return await store.threads.read(
-            store.history_of(namespace).find_revision(time, self._clock.now(), store.revision)
-        )
+        await self.find_oldest(namespace)
+        journal = store.history_of(namespace)
+        archived = journal.archived
+        revision = await store.threads.read(journal.find_revision(time, self._clock.now(), store.revision))
+        if revision < archived:
+            found, _ = await store.read_archive(journal, lambda volumes: volumes.last_until(time))
+            journal.find_revision(time, self._clock.now(), store.revision)  # it raises if the floor has risen too far
+            revision = max(revision, min(found, archived))
+        return revision
 
     @property
     def store_id(self) -> str:
@@ -181,8 +186,11 @@ class HashTableEngine:
         return self._store.journal_of(namespace).shown(self._store.watchers.revision)
 
     def watch(self, namespace: str, from_revision: int, interest: Interest | None = None) -> AsyncIterator[base.Commit]:
+        from kvql_server.engines.hashtable.replay import Replay
+
         store = self._store
-        return store.watchers.watch(store.journal(namespace), from_revision, self._check, interest, store.threads.read)
+        replay = Replay(store, namespace)
+        return store.watchers.watch(store.journal(namespace), from_revision, self._check, interest, replay)
 
     @property
     def pair_bytes(self) -> int:

@@ -80,9 +80,9 @@ class Guards:
     def _is_known(self, journal: Journal, after: int) -> bool:
         """Return whether the journal has all changes of its namespace after the revision ``after``.
 
-        It may lack changes from before the store was opened, and those that it has left to layers.
+        It may lack changes from before the store was opened, and those that it has left to files.
         """
-        return after >= journal.floor and after >= self._store.opened and after >= journal.implied_until
+        return after >= journal.whole_after and after >= self._store.opened
 
     def _range_holds(self, table: Table | None, guard: RangeUnchanged, changed: _Changed) -> bool:
         since = guard.revision

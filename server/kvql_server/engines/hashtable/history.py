@@ -5,21 +5,23 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-from typing import TYPE_CHECKING, Any
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvql_server.engines import base
 from kvql_server.engines.base import Change, Page, Removed, Summary
-from kvql_server.engines.hashtable.past import PastSnapshot
+from kvql_server.engines.hashtable.archive.reading import Volumes
 from kvql_server.engines.hashtable.steps import PAGE_CHANGES, Steps, merged
 from kvql_server.engines.hashtable.table import REVISION_MAX
 from kvql_server.engines.journal_records import LATER, Puts, Record, Step, Sweep
 
 if TYPE_CHECKING:
-    from kvql_server.engines.hashtable.snapshots import Snapshot
     from kvql_server.engines.hashtable.store import Store
 
-_FIRST_COMMITS = 32
+Entries: TypeAlias = Callable[[Sequence[str]], Awaitable[Sequence[Any]]]
+_FIRST_COMMITS: Final = 32
 
 
 async def states(
@@ -45,27 +47,24 @@ async def _old_states(pages: AsyncIterator[Page]) -> AsyncIterator[Page]:
 # ── changes ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-async def changes(
-    store: Store, newest: Snapshot, namespace: str, after: int, until: int
-) -> AsyncIterator[list[Change]]:
-    """Return the changes between two revisions. The snapshot ``newest`` must also show expired pairs."""
+async def changes(store: Store, namespace: str, after: int, until: int, later: Entries) -> AsyncIterator[list[Change]]:
+    """Return the changes between two revisions. ``later`` finds entries at the second one, also expired ones."""
     await store.history_of(namespace).recalled(after, store.threads.read)
     await store.settled(namespace)
-    later = PastSnapshot(store, newest, until, None, base.at_once)
     found: list[Change] = []
     async for page in merged(Steps(store, namespace, after, until).scans("", None, "key")):
         for key, step in page:
             previous = found.pop().previous if found and found[-1].key == key else step.previous
             found.append(Change(key, step.entry, previous, step.expired))
         whole, found = found[:-1], found[-1:]  # the last key may have more steps
-        yield await _completed(later, namespace, whole)
-    yield await _completed(later, namespace, found)
+        yield await _completed(later, whole)
+    yield await _completed(later, found)
 
 
-async def _completed(later: PastSnapshot, namespace: str, found: list[Change]) -> list[Change]:
+async def _completed(later: Entries, found: list[Change]) -> list[Change]:
     """Add the new entries that files do not have, and leave out the pairs that came and went."""
     if keys := [change.key for change in found if change.entry is LATER]:
-        entries = iter(await later.get_many(namespace, keys))
+        entries = iter(await later(keys))
         found = [Change(one.key, next(entries), one.previous) if one.entry is LATER else one for one in found]
     return [change for change in found if change.entry is not None or change.previous is not None]
 
@@ -79,15 +78,24 @@ async def commits(store: Store, namespace: str, after: int, until: int) -> Async
         if until <= journal.implied_until:
             await journal.recalled(max(after, journal.floor), store.threads.read)
         await store.settled(namespace)
-        known = max(after, journal.floor, 0 if journal.implied is None else journal.implied_until)
-        records = journal.last_records(known, until, limit)
         found: list[Summary] = []
-        for end in range(len(records), 0, -PAGE_CHANGES):
-            _count(found, records[max(0, end - PAGE_CHANGES) : end], max(known, until - limit), until)
-            yield []
-        yield [_with_sweep(one, journal.sweeps) for one in found] if journal.sweeps else found
+        if until <= journal.archived:
+            known = max(after, journal.floor)
+            found = await store.read_archive(journal, partial(_last_commits, known, until, limit))
+        else:
+            known = max(after, journal.whole_after)
+            records, sweeps = journal.last_records(known, until, limit), list(journal.sweeps)
+            for end in range(len(records), 0, -PAGE_CHANGES):
+                _count(found, records[max(0, end - PAGE_CHANGES) : end], max(known, until - limit), until)
+                yield []
+            found = [_with_sweep(one, sweeps) for one in found]
         until = found[-1].revision - 1 if found else min(known, until)
         limit = PAGE_CHANGES
+        yield found
+
+
+def _last_commits(after: int, until: int, limit: int, volumes: Volumes) -> list[Summary]:
+    return list(islice(volumes.commits(after, until, reverse=True), limit))
 
 
 def _count(found: list[Summary], records: list[Record], after: int, until: int) -> None:

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
     from kvql_server.engines.hashtable.snapshots import Snapshot
     from kvql_server.engines.hashtable.store import Store
 
+_VIEW_BYTES: Final = 8 << 20
+"""A scan on columns holds all later changes in memory. So it reads at most so many bytes of the archive."""
 _MANY_KEYS: Final = 64
 _SCANNED_PER_KEY: Final = 8
 """Many ascending keys are found by a scan of the layers, until it has read so many pairs for each key."""
@@ -110,7 +112,11 @@ class PastSnapshot(base.Snapshot):
         namespace, states = frame.table.name, dict[str, Any]()
         await self._steps(namespace)
         journal = self._store.journal_of(namespace)
-        if not journal.has_few(self.revision, frame.table.live):
+        archive = self._store.archive
+        volumes = () if archive is None else archive.of(namespace).between(self.revision, journal.archived)
+        if sum(one.length for one in volumes) > _VIEW_BYTES:
+            return None
+        if not journal.has_few(self.revision, frame.table.live - sum(one.steps for one in volumes[1:])):
             return None
         lacks_creations = self.revision < journal.implied_until
         later = Steps(self._store, namespace, self.revision, self.newest.revision)

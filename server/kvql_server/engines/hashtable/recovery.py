@@ -25,6 +25,7 @@ from kvql_server.engines.disk.files import SEE, File, Files, Reader, missing, wr
 from kvql_server.engines.disk.manifest import Manifest, Segment
 from kvql_server.engines.entries import Meta
 from kvql_server.engines.hashtable import checkpoint_file
+from kvql_server.engines.hashtable.archive.reading import Archive
 from kvql_server.engines.hashtable.layers.resident import Resident
 from kvql_server.engines.hashtable.layers.stack import Stack
 from kvql_server.engines.hashtable.store import Store
@@ -32,7 +33,7 @@ from kvql_server.system.logs import logger
 
 OURS: Final = re.compile(
     r"log-([0-9]{8})\.kvl|(?:checkpoint-(?=[0-9]+\.kvc$)|layer-(?=.*\.kvt$))([0-9]{16})(?:\.kvc|-[0-9a-f]{8}\.kvt)"
-    r"|(?:MANIFEST|layer|checkpoint-[0-9]{16}\.kvc)\.tmp"
+    r"|(?:MANIFEST|layer|checkpoint-[0-9]{16}\.kvc)\.tmp|history-[0-9a-f]{16}\.kvh"
 )
 _AGAIN_BYTES: Final = 1 << 20
 _NONE_YET: Final = 1 << 63
@@ -109,8 +110,11 @@ def read_all(files: Reader, folder: str, state: Recovered, store: Store) -> None
 
 def _read_saved(files: Reader, folder: str, state: Recovered, store: Store) -> None:
     found = state.manifest
+    stack = Stack.open(files, folder, found)
+    if found.layers or store.resident is not None:
+        store.archive = Archive(files, folder)
+        store.archive.follow(found, stack)
     if found.layers:
-        stack = Stack.open(files, folder, found)
         resident = store.resident or Resident(store, 0)
         resident.attach(stack)
         if store.resident is None:

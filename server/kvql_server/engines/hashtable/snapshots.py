@@ -19,6 +19,7 @@ from kvql_server.engines.entries import Entry, Tombstone, part, visible
 from kvql_server.engines.hashtable import history
 from kvql_server.engines.hashtable.direct import Direct
 from kvql_server.engines.hashtable.layers.stored_index import StoredEntries
+from kvql_server.engines.hashtable.past import PastSnapshot
 from kvql_server.engines.hashtable.table import ALWAYS, REVISION_MAX, Table, seen
 from kvql_server.engines.index_entries import Found, Search
 
@@ -229,8 +230,9 @@ class Snapshot(base.Snapshot):
     async def changes(self, namespace: str, after: int, until: int) -> AsyncIterator[list[base.Change]]:
         store = self._store
         store.history_of(namespace).check_kept(after, await store.reach(namespace, self.time))
-        newest = Snapshot(store, self.revision, ALWAYS)
-        async for page in history.changes(store, newest, namespace, after, min(until, self.revision)):
+        until = min(until, self.revision)
+        later = PastSnapshot(store, Snapshot(store, self.revision, ALWAYS), until, None, base.at_once)
+        async for page in history.changes(store, namespace, after, until, partial(later.get_many, namespace)):
             yield page
 
     def close(self) -> None:

@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kvql_server.engines.base import Order, Page
 from kvql_server.engines.entries import Tombstone
+from kvql_server.engines.hashtable.archive.reading import Archived
 from kvql_server.engines.hashtable.order import KeyOrder
 from kvql_server.engines.hashtable.table import ALWAYS, REVISION_MAX
-from kvql_server.engines.journal_records import Puts, Record, Step, Sweep, page_of
+from kvql_server.engines.journal_records import Puts, Record, Step, Sweep, page_of, replacing
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.store import Store
@@ -44,7 +45,11 @@ class Steps:
         ``Store.reach`` first."""
         journal = store.history_of(namespace)
         journal.check_kept(after)
-        self._sources: list[Source] = [_Recent(journal.records(after, until), after, until, written_by)]
+        self._sources: list[Source] = []
+        archive, archived = store.archive, min(journal.archived, until)
+        if archive is not None and after < archived and journal.namespace in archive.histories:
+            self._sources.append(Archived(archive, store.threads, journal.namespace, after, archived, written_by))
+        self._sources.append(_Recent(journal.records(after, until), after, until, written_by))
         self._sources += [
             _Swept(store, sweep, written_by, journal.check_kept)
             for sweep in journal.sweeps
@@ -60,12 +65,6 @@ class Steps:
             if keys:
                 async for page in source.find(keys):
                     yield page
-
-
-def _replacing(steps: list[Step], written_by: int | None) -> list[Step]:
-    if written_by is None:
-        return steps
-    return [step for step in steps if step.previous is not None and step.previous.revision <= written_by]
 
 
 class _Recent:
@@ -87,7 +86,7 @@ class _Recent:
                 for run in records:
                     if type(run) is Puts:
                         yield run.steps(self._after, self._until)
-            yield _replacing(steps, self._written_by)
+            yield replacing(steps, self._written_by)
 
     async def scan(self, start: str, end: str | None, order: Order) -> AsyncIterator[Page]:
         by_key: dict[str, list[Step]] = {}
@@ -150,7 +149,7 @@ class _Swept:
             for step in map(Step, repeat(sweep.revision), repeat(sweep.meta), keys, repeat(None), states)
             if step.previous is not None and type(step.previous) is not Tombstone and step.key not in sweep.kept
         ]
-        return page_of(_replacing(steps, self._written_by))
+        return page_of(replacing(steps, self._written_by))
 
     async def scan(self, start: str, end: str | None, order: Order) -> AsyncIterator[Page]:
         table = self._sweep.table

@@ -9,7 +9,7 @@ import threading
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import chain, repeat
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvql.values import Json
 from kvql_server.engines import base
@@ -17,6 +17,7 @@ from kvql_server.engines.base import Put
 from kvql_server.engines.commit_feed import Watchers
 from kvql_server.engines.definitions import DEFINITIONS, SystemJournal, journal_name
 from kvql_server.engines.entries import ChangedEntry, Entry, Meta, Tombstone, part
+from kvql_server.engines.hashtable.archive.reading import Archive, Volumes
 from kvql_server.engines.hashtable.backlog import ALL, Backlog
 from kvql_server.engines.hashtable.expiry import ExpiryWheel
 from kvql_server.engines.hashtable.frame_cache import Frames
@@ -33,6 +34,11 @@ from kvql_server.engines.journal import Journal
 from kvql_server.engines.journal_records import Puts, Step, Sweep
 from kvql_server.engines.sizes import pair_bytes, run_bytes
 from kvql_server.engines.threads import Threads
+
+if TYPE_CHECKING:
+    from kvql_server.engines.row_layouts import Scrub
+
+T = TypeVar("T")
 
 EXPIRE_STEP: Final = 64
 """The maximum number of expired pairs that one commit removes. This takes about half a millisecond."""
@@ -81,6 +87,10 @@ class Store:
         self.readers = Readers(self._discard_table)
         self.wheel = ExpiryWheel()
         self.journals: dict[str, Journal] = {}
+        self.archive: Archive | None = None
+        """The files with the older history, if the store has layers."""
+        self.scrubs: dict[str, list[Scrub]] = {}
+        """For each namespace, the dropped columns whose values must leave the files."""
         self.watchers = Watchers(0)
         self.backlog: Backlog | None = None
         """The large commit that is being applied, or None. Some of its writes are not in the tables yet."""
@@ -255,10 +265,29 @@ class Store:
     async def reach(self, namespace: str, now: int) -> int:
         """Return the oldest revision at which the namespace can be read. Its large commits are then applied."""
         journal = self.history_of(namespace)
-        if journal.keep_us:
-            await journal.fetched(0, self.threads.read)
+        if journal.keep_us and self.archive is not None:
+            history, ended = self.archive.of(journal.namespace), now - journal.keep_us
+            floor = history.floor, history.floor_time
+            if self.archive.old is not None or (history.volumes and history.volumes[0].first_time <= ended):
+                floor = await self.read_archive(journal, lambda volumes: volumes.last_until(ended))
+            journal.raise_floor(min(floor[0], self.revision), floor[1])
         await self.settled(namespace)
+        self._end_scrubbed(journal, now)
         return journal.oldest(now, self.revision)
+
+    def _end_scrubbed(self, journal: Journal, now: int) -> None:
+        """End the history before each DROP COLUMN whose values are due. Such a commit has no step."""
+        for scrub in self.scrubs.get(journal.namespace, ()):
+            if scrub.due_us <= now:
+                journal.raise_floor(scrub.revision, scrub.due_us - journal.keep_us)
+
+    async def read_archive(self, journal: Journal, function: Callable[[Volumes], T]) -> T:
+        """Call a function with the volumes of a journal, while other requests run."""
+        assert self.archive is not None
+        result = await self.threads.read(partial(self.archive.read, journal.namespace, function))
+        history = self.archive.of(journal.namespace)
+        journal.raise_floor(min(history.floor, journal.archived), history.floor_time)
+        return result
 
     def keep_history(self, namespace: str, keep_us: int, bytes_max: int) -> None:
         """Set how long changes of the namespace are kept, in microseconds, and about how many bytes of them."""
@@ -302,8 +331,6 @@ class Store:
         """
         table = self.tables.get(namespace)
         found: list[Iterable[tuple[str, Entry | None]]] = [] if table is None else [table.entries.copy().items()]
-        if table is not None and table.in_layers is not None:
-            found.append(table.in_layers.newer_than(after))
         for record in self.journals[namespace].between(after, self.revision):
             if type(record) is Step:
                 found.append(((record.key, record.previous),))
@@ -591,10 +618,11 @@ class Store:
                 yield name, 0 if table is None else table.bytes, journal.bytes + columns
 
     def trim_history(self, namespace: str) -> None:
-        """Free memory: drop all columns, or else forget some hundred of the oldest changes of this namespace."""
+        """Free memory: drop all columns, or the saved changes of this namespace, or some hundred of its oldest ones."""
         with self.mutex:
-            if not self.frames.drop_all():
-                self.journals[namespace].give_up(FREE_STEP)
+            journal = self.journals[namespace]
+            if not (self.frames.drop_all() or (self.resident is not None and self.resident.shed(journal))):
+                journal.give_up(FREE_STEP)
 
     def newest(self, now: int) -> Snapshot:
         """Return a snapshot of the newest revision."""
@@ -637,6 +665,7 @@ class Store:
         self._settle()
         steps = FEW_STEPS if self.readers else UPKEEP_STEPS
         for journal in list(self.journals.values()):
+            self._end_scrubbed(journal, now)
             yield from self.in_steps(partial(journal.trim, now, FORGET_STEP), steps)
         yield from self.in_steps(self._free_unused)
         yield from self.frames.tidy(now)

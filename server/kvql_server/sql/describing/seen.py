@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Hashable, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterable, AsyncIterator, Hashable, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from decimal import Decimal
@@ -202,6 +202,8 @@ async def _caught_up(kept: _Kept, transaction: Transaction, call: Call, namespac
     size = engine.size(storage)[0]
     with suppress(Compacted), closing(Commits(engine, storage, kept.last, FULL)) as commits:
         while kept.last < goal and (commit := await commits.loaded() or await commits.settle()) is not None:
+            if isinstance(commit.changes, AsyncIterable):  # they would have to be read from files
+                return False
             changes = iter(commit.changes)
             while some := list(islice(changes, PIECE_ROWS)):
                 kept.changes += len(some)

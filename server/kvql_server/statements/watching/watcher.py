@@ -32,9 +32,9 @@ from kvql_server.model.key_ranges import Reach
 from kvql_server.request.context import Call, Pages
 from kvql_server.request.errors import engine_error
 from kvql_server.sql.expressions.execution import placed
-from kvql_server.sql.history.commits import Commits
 from kvql_server.sql.reading import pairs
 from kvql_server.statements.watching import altered_rows, events
+from kvql_server.statements.watching.commit_parts import CommitParts
 from kvql_server.statements.watching.positions import Progress
 from kvql_server.statements.watching.running_watches import Batch, may_rest
 from kvql_server.transaction import Transaction
@@ -97,7 +97,7 @@ class Watcher:
         self._position = position
         self._snapshot = snapshot
         self._pairs: AsyncIterator[Page] | None = None
-        self._commits: Commits | None = None
+        self._commits: CommitParts | None = None
         self._batch = _NONE
         self._at = 0
         """The index of the next change in ``_batch`` that the watch turns into an event."""
@@ -150,7 +150,7 @@ class Watcher:
         position = self._position
         if self._snapshot is None:
             inside = position.revision - 1 if position.after_key else position.revision
-            self._commits = Commits(self._call.engine, self._storage, inside, self._where.path)
+            self._commits = CommitParts(self._call.engine, self._storage, inside, self._where.path)
             await self._take(await self._commits.loaded())
             self._call.work.forever()
         self._reported_at = time.monotonic()
@@ -203,7 +203,7 @@ class Watcher:
         await self._check()
         self._snapshot.close()
         self._snapshot = self._pairs = None
-        self._commits = Commits(self._call.engine, self._storage, revision, self._where.path)
+        self._commits = CommitParts(self._call.engine, self._storage, revision, self._where.path)
         work.forever()
         now = self._known_until
         await self._take(await self._commits.settle())
@@ -233,8 +233,8 @@ class Watcher:
             if not changes:
                 break
             rows = await self._next_rows()
-            whole = self._altered is None and (self._at == len(changes) or changes[self._at][0].revision > self._seen)
-            if self._at == len(changes) < EVENTS and self._may_rest:
+            whole = changes[self._at][0].revision > self._seen if self._at < len(changes) else not self._has_more
+            if self._at == len(changes) < EVENTS and self._may_rest and whole:
                 self._rests_until = self._call.watches.rest_until(self.namespace, sent=bool(rows))
             if rows or (due and whole):
                 await self._check()
@@ -255,29 +255,38 @@ class Watcher:
         self._seen = commits.revision
         return Shown([], self._progress(self._seen, until=now))
 
+    @property
+    def _has_more(self) -> bool:
+        """Whether the last commit of the batch has further changes."""
+        return self._altered is not None or (self._commits is not None and self._commits.has_more)
+
     async def _gather(self) -> Batch:
         """Return the next changes of the namespace. If another watch has just read the same changes, use its list."""
         commits = self._commits
         assert commits is not None
+        if commits.has_more:
+            return Batch(await commits.next_part())
         watches, position = self._call.watches, (self._storage, commits.revision, commits.keys)
         shared: Batch | None = watches.batch(position) if self._call.work.yields else None
         if shared is not None:
             commits.skip(shared.changes[-1][0].revision)
             return shared
         changes: list[events.CommitChange] = []
-        while len(changes) < EVENTS and (commit := commits.next()) is not None:
-            changes += await events.in_order(commit, self._call.work)
+        while len(changes) < EVENTS and not commits.has_more and (commit := commits.next()) is not None:
+            changes += await commits.first_part(commit, self._call.work)
         batch = Batch(changes)
-        if self._call.work.yields:
+        if self._call.work.yields and not commits.has_more:
             watches.keep(position, batch)
         return batch
 
     async def _take(self, commit: base.Commit | None) -> None:
         """Take the commit during which the client's last connection broke, and skip those of its changes that the
         client has already received."""
-        changes = [] if commit is None else await events.in_order(commit, self._call.work)
-        if commit is not None and commit.revision == self._position.revision:
-            changes = events.behind(changes, self._position.after_key)
+        assert self._commits is not None
+        changes = []
+        if commit is not None:
+            after_key = self._position.after_key if commit.revision == self._position.revision else ""
+            changes = await self._commits.first_part(commit, self._call.work, after_key)
         await self._accept(Batch(changes))
 
     async def _accept(self, batch: Batch) -> None:
@@ -299,7 +308,7 @@ class Watcher:
         if not batch.changes:
             await self._call.engine.synced(revision)
             commit = await self._commits.settle()
-            batch = _NONE if commit is None else Batch(await events.in_order(commit, self._call.work))
+            batch = _NONE if commit is None else Batch(await self._commits.first_part(commit, self._call.work))
         if not batch.changes or batch.changes[-1][0].revision < revision:
             return batch
         self._read_after(revision - 1)
@@ -322,7 +331,7 @@ class Watcher:
     def _read_after(self, revision: int) -> None:
         if self._commits is not None:
             self._commits.close()
-        self._commits = Commits(self._call.engine, self._storage, revision, self._where.path)
+        self._commits = CommitParts(self._call.engine, self._storage, revision, self._where.path)
 
     async def _next_rows(self) -> list[events.Row]:
         """Return events for the next changes of pairs, and remember the revision of the last change."""

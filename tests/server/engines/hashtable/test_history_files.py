@@ -19,7 +19,7 @@ from kvql_server.system.clock import ManualClock
 from kvql_server.tools.examine import examine
 
 from kvql.values import Json
-from tests.folders import Opener, add_layer
+from tests.folders import Opener, add_layer, with_checkpoints
 from tests.openers import ALL, all_ways, both_formats, only_checkpoints, seeds
 from tests.server.engines.fake_disk import Disk
 from tests.server.engines.history_conformance import SECOND, RandomStore, history_of, state_at
@@ -290,7 +290,8 @@ async def test_verify_reads_history_too(open_folder: Opener, tmp_path: Path) -> 
     engine.checkpoint()
     engine.close_now()
     done = examine(OsFiles(), str(tmp_path))
-    assert not done.findings and ", 45 steps of history" in done.lines()[1].what
+    line, steps = (1, 45) if open_folder is with_checkpoints else (2, 50)  # a checkpoint leaves the creations out
+    assert not done.findings and f"{steps} steps of history" in done.lines()[line].what
 
 
 @only_checkpoints

@@ -1,6 +1,6 @@
 """Write one large commit as a layer of its own, without the log and the tables.
 
-The layer is the one that a save would write after the commit: pairs, history and entries of indexes. It has a temporary
+The layer is the one that a save would write after the commit: pairs and entries of indexes. It has a temporary
 name until it is complete. The commit happens when MANIFEST names it (``docs/format/layer.md``).
 """
 
@@ -10,7 +10,7 @@ import os
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from itertools import compress, repeat
+from itertools import compress
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvql_server.engines import base
@@ -19,7 +19,6 @@ from kvql_server.engines.bulk import Bulk, SortedWrites
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.log import FULL
 from kvql_server.engines.entries import ChangedEntry, Entry, Meta
-from kvql_server.engines.hashtable.checkpoint_history import BLOCK_BYTES, BLOCK_STEPS, steps_of
 from kvql_server.engines.hashtable.layers.bulk_indexes import IndexChanges, Twins, touched
 from kvql_server.engines.hashtable.layers.file import GONE, Directory, Section, Totals
 from kvql_server.engines.hashtable.layers.sorting import Sorter
@@ -28,16 +27,14 @@ from kvql_server.engines.hashtable.layers.stored_index import section_name
 from kvql_server.engines.hashtable.layers.writer import Writer
 from kvql_server.engines.index_entries import Index
 from kvql_server.engines.index_guards import dropping
-from kvql_server.engines.journal_records import STATE_BYTES, STEP_BYTES, VALUE_BYTES, Step
 from kvql_server.engines.sizes import run_bytes
 from kvql_server.engines.threads import pace
 
 if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.archive.editing import BulkHistory
     from kvql_server.engines.hashtable.store import Store
 
 TEMPORARY: Final = "layer.tmp"
-_STEP_BYTES: Final = STEP_BYTES + STATE_BYTES + VALUE_BYTES
-_WAITING_BYTES = 3 << 20
 _PAGE_PAIRS: Final = 768
 _DENSE: Final = 16
 """A scan reads so many pairs in the time of one look-up."""
@@ -68,7 +65,10 @@ def failure(folder: Folder, e: OSError) -> base.EngineError:
 class BulkLayer:
     """The layer of a bulk commit, on top of layers that have all earlier commits. Its methods raise ``OSError``."""
 
-    def __init__(self, folder: Folder, store: Store, stack: Stack, bulk: Bulk, meta: Meta) -> None:
+    def __init__(
+        self, folder: Folder, store: Store, stack: Stack, bulk: Bulk, meta: Meta, history: BulkHistory
+    ) -> None:
+        self.history = history
         self.store = store
         self.stack = stack
         self.bulk = bulk
@@ -118,19 +118,13 @@ class _Namespace:
 
     def __init__(self, layer: BulkLayer, writes: SortedWrites) -> None:
         name = writes.namespace
-        stack, journal = layer.stack, layer.store.journal_of(name)
+        stack = layer.stack
         self._layer = layer
         self._writes = writes
         self._stored = stack.parts(name)
-        self._history: list[tuple[list[Step], int]] = []
-        """Steps that wait for the end of a part, with the memory of their old pairs."""
         self._section = Section(name, stack.totals(name), False)
         self._untouched = self._section.totals.pairs
         """The number of old pairs that no write has replaced or removed."""
-        self._section.floor, self._section.floor_time = journal.floor, journal.floor_time
-        if not journal.keep_us:  # watches need the changes, until the next erasure
-            self._section.floor = layer.revision - (name != SYSTEM_NAMESPACE)
-            self._section.floor_time = layer.meta.time
         self._indexes = [
             IndexChanges(index, stack, Sorter(layer.temporary), layer.meta.time, is_cleared=writes.is_cleared)
             for index in layer.indexes_of(writes)
@@ -152,7 +146,7 @@ class _Namespace:
             if keys:
                 self._add(keys, olds, entries)
         self._section.is_whole = not self._untouched
-        self._write_history()
+        layer.writer.end_part(self._section)
         for index in self._indexes:
             for page in index.pages():
                 layer.bulk.check()
@@ -223,20 +217,16 @@ class _Namespace:
     def _add(self, keys: list[str], olds: list[Any], entries: list[Any]) -> None:
         """Write changes. None stands for a missing pair."""
         layer = self._layer
-        old_size = self._count_old(*_chosen(olds, keys, olds))
-        expires = self._count_new(*_chosen(entries, keys, entries))
-        if self._section.floor < layer.revision and (old_size or expires):
-            steps = list(map(Step, repeat(layer.revision), repeat(layer.meta), keys, entries, olds))
-            self._history.append((steps, old_size if all(olds) else 0))
+        self._count_old(*_chosen(olds, keys, olds))
+        self._count_new(*_chosen(entries, keys, entries))
+        layer.history.add(self._writes.namespace, keys, entries, olds)
         for index in touched(self._indexes, olds, entries):
             pace()
             index.add(keys, olds, entries)
         layer.writer.add_pairs(self._section, keys, entries if all(entries) else [one or GONE for one in entries])
-        if sum([size or _WAITING_BYTES // 16 for _, size in self._history]) >= _WAITING_BYTES:
-            self._write_history()
 
-    def _count_old(self, keys: list[str], olds: list[Entry]) -> int:
-        """Subtract pairs from the totals, and return their size."""
+    def _count_old(self, keys: list[str], olds: list[Entry]) -> None:
+        """Subtract pairs from the totals."""
         totals = self._section.totals
         size = run_bytes(keys, [old.value for old in olds])
         expiring = totals.expiring - len(keys) + [old.expires_at for old in olds].count(None)
@@ -244,26 +234,13 @@ class _Namespace:
             totals.pairs - len(keys), totals.bytes - size, expiring, totals.kinds, totals.longest
         )
         self._untouched -= len(keys)
-        return size
 
-    def _count_new(self, keys: list[str], entries: list[Entry]) -> bool:
-        """Add pairs to the totals, and return whether any expires."""
+    def _count_new(self, keys: list[str], entries: list[Entry]) -> None:
+        """Add pairs to the totals."""
         ends = [entry.expires_at for entry in entries]
         self._section.totals = self._section.totals.plus(keys, [entry.value for entry in entries], ends)
         if times := set(ends) - {None}:
             self._layer.expired = min(self._layer.expired, (min(times), "", ""))
-        return bool(times)
-
-    def _write_history(self) -> None:
-        writer, section = self._layer.writer, self._section
-        writer.end_part(section)
-        for steps, size in self._history:
-            if size and len(steps) <= BLOCK_STEPS and size <= BLOCK_BYTES:
-                values = size - run_bytes([step.key for step in steps], ())
-                writer.add_steps(section, steps, values + len(steps) * _STEP_BYTES)
-            else:
-                writer.add_history(section, steps_of(list(steps)))
-        self._history = []
 
 
 def _chosen(wanted: list[Any], *columns: list[Any]) -> Sequence[list[Any]]:

@@ -9,6 +9,7 @@ import os
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
+from functools import partial
 from typing import Any, Final, Self
 
 import msgspec
@@ -19,6 +20,8 @@ from kvql_server.engines.disk.files import Lock, SparingFiles
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.log import FULL, Log, SyncMode
 from kvql_server.engines.hashtable import recovery
+from kvql_server.engines.hashtable.archive import space
+from kvql_server.engines.hashtable.archive.keeper import Keeper, Unsaved
 from kvql_server.engines.hashtable.engine import RETRY_US, HashTableEngine
 from kvql_server.engines.hashtable.follower import Follower
 from kvql_server.engines.hashtable.layers import merging, room, saving, stored_index
@@ -47,6 +50,7 @@ MANY_LAYERS: Final = 16
 SPARE_BYTES = 16 << 20
 SPARE_FILES: Final = 64
 """How much of the log stays after layers have its commits, so that idle programs can still follow it."""
+_HISTORY_STEP_BYTES: Final = 1 << 20
 _MANY_WRITES: Final = 256
 _LOAD_COMMITS: Final = 1024
 _ALL: Final = 2**62
@@ -78,15 +82,17 @@ class LayeredEngine(HashTableEngine):
         self._damaged: set[str] = set()
         """The paths of layers that cannot be merged."""
         self._room = room.Room(folder, clock, self._interval_us)
+        self._keeper = Keeper(folder, store, self._room.allowed, self._interval_us)
 
     @classmethod
     def _recover(cls, source: Follower, lock: Lock, clock: Clock, sync: SyncMode, interval_s: float) -> Self:
+        files, path = source.files, source.folder
         try:
             return super()._recover(source, lock, clock, sync, interval_s)
         except (OSError, base.StoreFull) as e:
             # recovery writes only after it has found that the unlisted files have no newer commits
-            can_remove = room.is_full(e) and manifest.NAME in source.files.names(source.folder)
-            if not (can_remove and room.remove_unneeded(source.files, source.folder)):
+            can_remove = room.is_full(e) and manifest.NAME in files.names(path)
+            if not (can_remove and (room.remove_unneeded(files, path) or space.give_way_to_opening(files, path))):
                 raise
         return super()._recover(source, lock, clock, sync, interval_s)
 
@@ -153,7 +159,7 @@ class LayeredEngine(HashTableEngine):
         except base.StoreFull:
             with suppress(OSError):
                 self._give_way()
-            super()._reserve(size, revisions)
+            self._keeper.space.attempt(partial(super()._reserve, size, revisions), size)
         self._has_written = True
         self._note_growth(size)
 
@@ -181,6 +187,7 @@ class LayeredEngine(HashTableEngine):
         folder = self._folder
         if [layer.name for layer in self._stack.layers] != [layer.file for layer in folder.manifest.layers]:
             self._stack = Stack.open(folder.files, folder.path, folder.manifest, self._stack.layers)
+        self._keeper.archive.follow(folder.manifest, self._stack)
 
     # ── when ──────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -200,6 +207,8 @@ class LayeredEngine(HashTableEngine):
                 self._looked_at = self._clock.steady()
                 self._look()
             if self._clock.steady() >= self._retry_at and store.backlog is None:
+                if is_time and self._keeper.is_due(self._history_time()):
+                    self._tend_history(_HISTORY_STEP_BYTES)
                 if is_time and (self._owes_erasure or not self._folder.manifest.merges) and self._may_erase():
                     self._erase(steps=_ALL if self._owes_erasure else 1)
                 elif (has_written and self._is_log_long(*limits)) or self._has_new_index():
@@ -218,6 +227,8 @@ class LayeredEngine(HashTableEngine):
         with self._optional():
             self._look()
             with self._using_spare():
+                if self._keeper.is_due(self._history_time()):
+                    self._tend_history(_ALL)
                 erases = (self.has_purged or self._is_overdue()) and self._erasure_lack() is None
             if erases and self.has_purged:
                 self.shorten_log()
@@ -251,7 +262,7 @@ class LayeredEngine(HashTableEngine):
         logged = current.end + sum(self._earlier.get(one.number, 0) for one in segments if one.number < current.number)
         # a program must check again each time of expiry that has passed since the newest layer
         work = self._store.revision - self._saved + self._store.wheel.taken
-        return work >= commits or logged >= size or len(segments) > LOG_FILES
+        return work >= commits or logged >= size or len(segments) > LOG_FILES or self._keeper.has_large_sweep
 
     def _has_new_index(self) -> bool:
         """Return whether this program has built a large index that the layers lack."""
@@ -275,6 +286,10 @@ class LayeredEngine(HashTableEngine):
         for table in self._store.tables.values():
             table.journal.trim(now)
             if saving.is_stale(table, self._saved) or self._stack.has_ended(table.journal, now):
+                return True
+            history, layers = self._keeper.archive.of(table.name), self._stack.layers
+            ended = max([history.floor, *(volume.last for volume in self._keeper.ended(history, now, now))])
+            if len(layers) > 1 and ended > layers[0].directory.revision:
                 return True
         return False
 
@@ -323,6 +338,13 @@ class LayeredEngine(HashTableEngine):
             kind = base.StoreFull if e.errno in FULL else base.DiskFailed
             raise kind(f"cannot rewrite the files in {self._folder.path}: {e.strerror or e}") from None
         self._check()
+
+    def _tend_history(self, size: int) -> None:
+        """Remove history that has ended or exceeds its budget. Write about ``size`` bytes for it, or one volume."""
+        with self._changing(saves=False) as may_change:
+            if may_change:
+                history = self._keeper.tend(self._history_time(), size)
+                self._publish_files(msgspec.structs.replace(self._folder.manifest, history=history), keeps_log=False)
 
     def _make_room(self) -> None:
         """Remove the files that the store does not need: spare log files, and unfinished merges."""
@@ -405,26 +427,29 @@ class LayeredEngine(HashTableEngine):
             self._room.end_delay()
 
     def _save_changes(self, *, erases: bool) -> None:
-        while True:
-            self._check_whole()
-            changes = self._changes()
-            try:
-                with suppress(saving.HistoryCut), self._writer(None, changes.revision) as writer:
-                    changes.write(writer)
-                    break
-            finally:
-                self._store.threads.inside(changes.close)
+        self._check_whole()
+        changes, unsaved = self._changes()
+        try:
+            with self._writer(None, changes.revision) as writer:
+                changes.write(writer)
+                history = self._keeper.save(unsaved, erases=erases)
+        finally:
+            self._store.threads.inside(changes.close)
         found = self._folder.manifest
         layers = (*found.layers, manifest.Layer(writer.name, changes.revision))
         segments = tuple(segment for segment in found.segments if segment.number >= self._log.segment.number)
         merges = () if erases else found.merges
-        new = msgspec.structs.replace(found, checkpoint=None, layers=layers, merges=merges, segments=segments)
+        new = msgspec.structs.replace(
+            found, checkpoint=None, layers=layers, merges=merges, segments=segments, history=history
+        )
         # the first layer is a full merge, so older log files must not outlive it
         self._publish_files(new, keeps_log=not erases and bool(found.layers))
         self._last_save = changes.now
 
-    def _changes(self) -> saving.Changes:
-        return saving.Changes(self._store, self._stack, self._history_time(), self._resident.budget)
+    def _changes(self) -> tuple[saving.Changes, Unsaved]:
+        now = self._history_time()
+        unsaved = self._keeper.unsaved(self._stack.revision, now)
+        return saving.Changes(self._store, self._stack, now, self._resident.budget), unsaved
 
     def _check_whole(self) -> None:
         """Raise :class:`Damaged` if a table lacks a commit, which must then stay in the log."""
@@ -459,6 +484,7 @@ class LayeredEngine(HashTableEngine):
         folder = self._folder
         stack = Stack.open(folder.files, folder.path, new, self._stack.layers)
         folder.write(new)
+        self._keeper.archive.follow(new, stack)
         # a step of a merge changes no layer, so the tables need not move
         self._stack, self._error = self._stack if stack.layers == self._stack.layers else stack, None
         self._remove_unlisted(keeps_log=keeps_log)

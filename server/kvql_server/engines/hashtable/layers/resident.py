@@ -18,8 +18,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvql.values import Json
 from kvql_server.engines import base
+from kvql_server.engines.definitions import table_name
 from kvql_server.engines.entries import Entry, Tombstone, part
 from kvql_server.engines.hashtable import heap
+from kvql_server.engines.hashtable.checkpoint_history import linked
 from kvql_server.engines.hashtable.layers.file import GONE, Damaged
 from kvql_server.engines.hashtable.layers.stack import LayerPairs, Stack, StoredExpiry, stored_pages
 from kvql_server.engines.hashtable.layers.stored_index import StoredEntries, entries_for, section_name
@@ -40,6 +42,8 @@ _SMALL_BYTES: Final = 64 << 10
 _CACHED_KEYS: Final = 4096
 """If at most this many changed keys move into a layer, they stay in the cache: they are often changed again. A
 server keeps all that were not part of a loaded table."""
+_JOURNAL_BYTES: Final = 16 << 20
+"""A journal up to this size also keeps the changes that are saved: they are read faster from memory."""
 _FREE_STEP: Final = 256
 
 
@@ -75,23 +79,33 @@ class Resident:
             table.expiring, table.longest = totals.expiring, totals.longest
             table.kinds = {KINDS[name] for name in totals.kinds if name in KINDS}
             store.grow(table, totals.bytes)
-            self._shed(table.journal)
+        assert store.archive is not None
+        for name in store.archive.histories:
+            store.journal(name)
+        for journal in store.journals.values():
+            self.shed(journal)
         store.wheel.follow(StoredExpiry(stack))
         # Code that cannot wait reads the catalog. If it is damaged, the start must fail before it changes any file.
         if store.threads.is_on and (system := store.tables.get(base.SYSTEM_NAMESPACE)) is not None:
             self.load(system)
 
-    def load_all(self) -> None:
-        """Read everything into memory, and close the layers."""
+    def load_all(self, history_bytes: int = 2**62) -> None:
+        """Read all pairs into memory, and about so many bytes of each history. Then close the layers."""
         store = self._store
         store.wheel.follow(None)
         for table in store.tables.values():
             self.load(table)
-            table.journal.fetch(0)
-            table.journal.stored = None
             for key, entry in table.entries.items() if table.expiring else ():
                 if entry.expires_at is not None:
                     store.wheel.add(table.name, key, entry.expires_at)
+        assert store.archive is not None
+        for name, journal in store.journals.items():
+            history, steps = store.archive.read(name, lambda volumes: volumes.newest(history_bytes))
+            journal.archived = 0
+            journal.raise_floor(history.floor, history.floor_time)
+            journal.replace([*linked(steps, partial(store.current, table_name(name)))])
+            journal.newest = max(journal.floor, steps[-1].revision if steps else 0)
+        store.archive = None
         for layer in self.stack.layers:
             layer.close()
 
@@ -213,8 +227,9 @@ class Resident:
             for index in table.indexes.values():
                 if index.is_stored and not self.use_stored(table, index):
                     store.grow(table, index.forget())
-            if table.journal.stored is not None:
-                table.journal.stored = partial(stack.history, table.journal)
+        for journal in store.journals.values():
+            if journal.implied is not None or (journal.keep_us and (journal.sweeps or journal.bytes > _JOURNAL_BYTES)):
+                self.shed(journal)
 
     def tidy(self, unwanted: Collection[Table] = ()) -> None:
         """Load the indexes that are much used. Free memory if the budget is exceeded: first caches and histories, then
@@ -242,7 +257,7 @@ class Resident:
                 assert table.in_layers is not None
                 self._free(*table.in_layers.forget())
                 table.in_layers.pinned_bytes = table.in_layers.read = 0
-                self._shed(table.journal)
+                self.shed(table.journal)
                 for index in table.indexes.values():
                     if not index.is_stored:
                         self.use_stored(table, index)
@@ -297,13 +312,17 @@ class Resident:
                 self._leaving.popleft()
             yield
 
-    def _shed(self, journal: Journal) -> None:
-        """Let a journal read its changes from the layers, instead of keeping them."""
-        stack, namespace = self.stack, journal.namespace
-        self._free(journal.shed(stack.revision, *stack.floor(namespace)))
-        if journal.floor < stack.revision:
-            journal.stored, journal.stored_until = partial(stack.history, journal), stack.revision
-            journal.implied, journal.implied_until = partial(self._store.first_puts, namespace), stack.revision
+    def shed(self, journal: Journal) -> bool:
+        """Leave the saved changes of a journal to the archive. Return False if it has done so already."""
+        archive, revision = self._store.archive, self.stack.revision
+        if archive is None or journal.archived >= revision:
+            return False
+        history = archive.of(journal.namespace)
+        floor = revision if journal.namespace == base.SYSTEM_NAMESPACE else min(history.floor, revision)
+        self._free(journal.shed(revision, floor, history.floor_time))
+        if history.volumes:
+            journal.newest = max(journal.newest, min(history.volumes[-1].last, revision))
+        return True
 
 
 def _unless_damaged(load: Callable[[], None]) -> None:

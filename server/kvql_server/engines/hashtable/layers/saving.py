@@ -9,23 +9,17 @@ from typing import TYPE_CHECKING, Final
 
 from kvql_server.engines import base, threads
 from kvql_server.engines.entries import Entry, visible
-from kvql_server.engines.hashtable.checkpoint_history import steps_of
 from kvql_server.engines.hashtable.layers import stored_index
-from kvql_server.engines.hashtable.layers.file import GONE, Damaged, Directory, Section, Totals
+from kvql_server.engines.hashtable.layers.file import GONE, Directory, Section, Totals
 from kvql_server.engines.hashtable.layers.stack import Stack, without_removed
 from kvql_server.engines.hashtable.layers.writer import Writer
 from kvql_server.engines.hashtable.table import ALWAYS
-from kvql_server.engines.journal_records import Record, Sweep
 
 if TYPE_CHECKING:
     from kvql_server.engines.hashtable.store import Store
     from kvql_server.engines.hashtable.table import Table
 
 _PAGE_PAIRS: Final = 768
-
-
-class HistoryCut(Exception):
-    """A TRUNCATE has removed damaged pairs. The history now begins after it; write the layer again."""
 
 
 class Changes:
@@ -73,11 +67,6 @@ class _TableChanges:
             self._new[name] = indexes[name].entries.page("", None, 2**62)
         journal.trim(changes.now)
         self._section = Section(table.name, totals_of(table), is_whole, bool(after) and is_stale(table, after))
-        self._section.floor, self._section.floor_time = changes.revision, changes.now
-        self._records: list[Record] = []
-        if journal.keep_us:
-            self._section.floor, self._section.floor_time = journal.floor, journal.floor_time
-            self._records = journal.records(max(after, journal.floor), changes.revision)
 
     def write(self, writer: Writer, changes: Changes) -> list[Section]:
         section, after = self._section, changes.stack.revision
@@ -89,7 +78,6 @@ class _TableChanges:
         for page in self._pages(keys, changes):
             writer.add_pairs(section, *(without_removed(*page) if section.is_whole else page))
         writer.end_part(section)
-        self._add_history(writer, changes)
         pairs = partial(self._pages, keys, changes)
         sections = stored_index.add_changes(writer, self._known, changes.stack, self._table, keys, pairs)
         return [section, *sections, *(stored_index.add_whole(writer, *index) for index in self._new.items())]
@@ -105,22 +93,6 @@ class _TableChanges:
                     entries = [visible(entry, revision, ALWAYS) or GONE for entry in entries]
             yield some, entries
             threads.pace()
-
-    def _add_history(self, writer: Writer, changes: Changes) -> None:
-        section, journal = self._section, self._table.journal
-        for record in self._records:
-            if type(record) is Sweep and record.bytes > max(changes.budget, journal.limit):  # nobody could read it
-                section.floor, section.floor_time = record.revision, record.meta.time
-                section.is_stale = bool(changes.stack.revision)
-        records = [record for record in self._records if record.revision > section.floor]
-        try:
-            writer.add_history(section, steps_of(records))
-        except Damaged:
-            sweep = next((record for record in records if type(record) is Sweep), None)
-            if sweep is None:
-                raise
-            changes.store.threads.inside(partial(journal.forget, sweep.revision))
-            raise HistoryCut from None
 
 
 def is_stale(table: Table, after: int) -> bool:

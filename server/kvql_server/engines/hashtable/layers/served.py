@@ -18,6 +18,7 @@ import msgspec
 
 from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
+from kvql_server.engines.hashtable.archive.keeper import Unsaved
 from kvql_server.engines.hashtable.engine import HashTableEngine
 from kvql_server.engines.hashtable.layers import saving
 from kvql_server.engines.hashtable.layers.engine import CLOSING, RUNNING, LayeredEngine
@@ -40,6 +41,7 @@ STEP_WAIT_S: Final = 2.0
 """How long a write without space waits for a step of a merge, in order to take the space of the merge."""
 RECORDS_BYTES: Final = 1 << 30
 """Old records of the server alone cause a merge of all layers after one interval for so many of their bytes."""
+_HISTORY_JOB_BYTES: Final = 16 << 20
 _ALL: Final = 2**62
 _LOOK_US: Final = 1_000_000
 _WAIT_S: Final = 0.01
@@ -61,6 +63,7 @@ class ServedEngine(LayeredEngine):
         self._erased: str | None = None
         """While all layers are being merged, the name of the oldest one."""
         self._is_overrun = False
+        self._tend_at = 0
         self._stepping = threading.Lock()
         """The worker holds it during each step of a merge."""
         self._waited = 0, 0
@@ -166,6 +169,10 @@ class ServedEngine(LayeredEngine):
         if steady >= self._retry_at:
             if self._is_erasure_due(steady):
                 return self._begin_erasure()
+            if steady >= self._tend_at:
+                self._tend_at = steady + min(self._interval_us, _LOOK_US)
+                if self._keeper.is_due(self._now):
+                    return partial(self._tend_history, _HISTORY_JOB_BYTES)
             if self._is_save_due(steady):
                 return self.save
         if (load := self._resident.next_load()) is not None:
@@ -243,7 +250,7 @@ class ServedEngine(LayeredEngine):
     def _changing(self, *, saves: bool, waits: bool = False) -> AbstractContextManager[bool]:
         return nullcontext(True)
 
-    def _changes(self) -> saving.Changes:
+    def _changes(self) -> tuple[saving.Changes, Unsaved]:
         old = self._log.segment
         changes = self._rotate(super()._changes)
         self._earlier[old.number] = old.end

@@ -35,9 +35,10 @@ class HalfFull:
         self.keys = []
         self.open()
         self.commit(base.Put("small", "a", SECRET))
-        self.commit(base.Put("small", "a", "new"))
         self.add(88)
         self.engine.checkpoint()
+        self.commit(base.Put("small", "a", "new"))
+        self.engine.save()
         self.clock.advance(7200)
         disk.size, disk.peak, disk.written = 20 * MIB, 0, 0
 

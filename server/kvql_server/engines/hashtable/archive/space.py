@@ -1,0 +1,109 @@
+"""Give history up when the disk is full, first in the namespace that has most of it.
+
+A file is given up by cutting it after its header. This needs neither free space nor a lock, so any writer can do it at
+any time. Readers take such a file for history that has ended, and upkeep removes it from MANIFEST.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections import Counter
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
+from typing import TYPE_CHECKING, Final
+
+from kvql_server.engines import base
+from kvql_server.engines.disk import manifest
+from kvql_server.engines.disk.files import Reader
+from kvql_server.engines.hashtable.archive.reading import Archive
+from kvql_server.engines.hashtable.archive.volume import MAGIC
+from kvql_server.system.logs import logger
+
+if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.archive.draft import Draft
+
+_OPENING_BYTES: Final = 2 << 20
+
+
+class Space:
+    """The disk space of an archive, and of the volumes that are being written. Any thread may use it."""
+
+    def __init__(self, archive: Archive, allowed: Callable[[], int]) -> None:
+        """``allowed`` returns the number of bytes that a new file may have."""
+        self.allowed = allowed
+        self.drafts: list[Draft] = []
+        self.lock = threading.RLock()
+        """Hold it to change the volumes of a draft."""
+        self._archive = archive
+        self._reported: set[str] = set()
+
+    def _volumes(self) -> dict[str, Sequence[manifest.Volume]]:
+        volumes: dict[str, Sequence[manifest.Volume]] = {
+            name: history.volumes for name, history in self._archive.histories.items()
+        }
+        for draft in self.drafts:
+            volumes |= {name: [*volumes.get(name, ()), *new] for name, new in draft.volumes.items()}
+        return volumes
+
+    def attempt(self, write: Callable[[], None], size: int) -> None:
+        """Call a function that needs ``size`` bytes, and give history up as long as it raises ``StoreFull``."""
+        while True:
+            try:
+                return write()
+            except base.StoreFull:
+                if not self.give_way(size):
+                    raise
+
+    def give_way(self, size: int) -> bool:
+        """Free about ``size`` bytes, and return whether any were freed. Give nothing up if a file of this size would
+        not fit even without all history."""
+        with self.lock:
+            if self.allowed() + sum(one.length for some in self._volumes().values() for one in some) < size:
+                return False
+            freed = 0
+            while freed < size and (chosen := _next_to_go(self._volumes())) is not None:
+                namespace, file = chosen
+                self.report(namespace)
+                freed += self._give_up(file)
+            return freed > 0
+
+    def report(self, namespace: str) -> None:
+        if namespace not in self._reported:
+            self._reported.add(namespace)
+            message = "the disk of %s is full, so the oldest history of namespace %s is removed early"
+            logger(__name__).warning(message, self._archive.folder, namespace)
+
+    def _files(self) -> set[str]:
+        return {one.file for some in self._volumes().values() for one in some}
+
+    def _give_up(self, file: str) -> int:
+        """Empty a file, and those that are useless without it. Return the number of freed bytes."""
+        before = self._files()
+        self._archive.give_up(file)
+        for draft in self.drafts:
+            draft.give_up(file)
+        return sum(map(self._empty, sorted(before - self._files())))
+
+    def _empty(self, name: str) -> int:
+        # another program may have removed the file
+        with suppress(OSError), closing(self._archive.files.open(os.path.join(self._archive.folder, name))) as file:
+            if (freed := file.size() - len(MAGIC)) > 0:
+                file.truncate(len(MAGIC))
+                return freed
+        return 0
+
+
+def give_way_to_opening(files: Reader, folder: str) -> bool:
+    """Free some space in a store that cannot be opened without it. Return whether this was possible."""
+    archive = Archive(files, folder)
+    archive.follow(manifest.read(files, folder))
+    return Space(archive, lambda: _OPENING_BYTES).give_way(_OPENING_BYTES)
+
+
+def _next_to_go(volumes: dict[str, Sequence[manifest.Volume]]) -> tuple[str, str] | None:
+    """Return the namespace with most history and its oldest file. Files that namespaces share come last."""
+    users = Counter(file for some in volumes.values() for file in {one.file for one in some})
+    largest = sorted(volumes, key=lambda name: -sum(one.length for one in volumes[name]))
+    files = [(name, one.file) for name in largest for one in volumes[name]]
+    return min(files, key=lambda chosen: users[chosen[1]] > 1, default=None)
