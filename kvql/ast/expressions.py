@@ -264,6 +264,8 @@ class Frame(Node):
     unit: str
     start: FrameEnd
     end: FrameEnd
+    exclude: str | None = None
+    """``CURRENT ROW``, ``GROUP`` or ``TIES``."""
 
 
 @node

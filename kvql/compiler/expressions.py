@@ -37,6 +37,7 @@ _CHAIN: Final = {
 """The operators that have a step of their own. Each other one is a call of the function that has its sign as name."""
 _OF_JSON: Final = frozenset({Json, str, int, Decimal, bool, type(None)})
 _FRAME_UNITS: Final = {"ROWS": 1, "RANGE": 2, "GROUPS": 3}
+_EXCLUSIONS: Final = {None: 0, "CURRENT ROW": 4, "GROUP": 8, "TIES": 12}
 _FRAME_ENDS: Final = {"PRECEDING": 0, "CURRENT ROW": 1, "FOLLOWING": 2}
 
 
@@ -202,6 +203,12 @@ def _expand(node: ast.Expression | ast.Order | ast.Window | ast.FrameEnd) -> tup
             return list(terms), _Step(pb.OP_AND, len(terms))
         case ast.Not(operand=operand):
             return [operand], _Step(pb.OP_NOT)
+        case ast.Compare(left=ast.Row() as row, right=ast.Subquery(select=select)):
+            compared = rewrites.compared_with_rows(node.operator, row, select)
+            return [], _Step(pb.OP_SUBQUERY, select=compared)
+        case ast.Quantified(left=ast.Row() as row, right=ast.Select() as select) if not rewrites.is_membership(node):
+            compared = rewrites.compared_with_rows(node.operator, row, select)
+            return _expand(ast.Quantified("=", ast.Literal(True), compared, node.every))
         case (
             ast.Compare(left=ast.Row())
             | ast.Compare(right=ast.Row())
@@ -277,7 +284,9 @@ def _expand(node: ast.Expression | ast.Order | ast.Window | ast.FrameEnd) -> tup
             if node.name is not None:
                 raise rewrites.unknown_window(node.name)
             work = [*node.partition_by, *node.order_by, *([frame.start, frame.end] if frame else [])]
-            return work, _Step(pb.OP_WINDOW, len(work), _FRAME_UNITS[frame.unit] if frame else 0)
+            return work, _Step(
+                pb.OP_WINDOW, len(work), _FRAME_UNITS[frame.unit] + _EXCLUSIONS[frame.exclude] if frame else 0
+            )
         case ast.FrameEnd(offset=offset):
             work = [] if offset is None else [offset]
             return work, _Step(pb.OP_FRAME_END, len(work), _FRAME_ENDS[node.kind])

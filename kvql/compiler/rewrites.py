@@ -47,6 +47,30 @@ def without_rows(node: ast.Compare | ast.In | ast.Between | ast.IsTest) -> ast.E
     return out
 
 
+def is_membership(node: ast.Quantified) -> bool:
+    return node.operator == ("<>" if node.every else "=")
+
+
+def compared_with_rows(operator: str, row: ast.Row, select: ast.Select) -> ast.Select:
+    """Return a query that compares a row with each row of another query."""
+    from kvql.functions import Kind, is_of
+
+    span = row.span
+    calls = [one for one in row.walk() if isinstance(one, ast.Call)]
+    if operator not in (*_STRICT, "=", "<>") or any(one.over or is_of(one.name, Kind.AGGREGATE) for one in calls):
+        message = "this comparison of a row with a subquery is not supported"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint="compare each value by itself", span=span)
+    names = [f"compared_{at}" for at in range(len(row.items))]
+    # the union adds no row, but makes the server check the number of columns
+    no_rows = ast.Select((ast.Item(ast.Literal(None)),) * len(names), where=ast.Literal(False))
+    checked = ast.Select(
+        (ast.Item(ast.Star()),), source=ast.Combined(select, (ast.SetStep("UNION", no_rows, all=True),))
+    )
+    source = ast.Derived(checked, ast.Name("compared_rows"), tuple(map(ast.Name, names)))
+    other = ast.Row(tuple([ast.Column(("compared_rows", name)) for name in names]))
+    return ast.Select((ast.Item(ast.Compare(operator, row, other, span=span)),), source=source, span=select.span)
+
+
 def items_of(node: ast.Expression) -> tuple[ast.Expression, ...]:
     """Return the values of a row. Refuse rows inside it: each level would double the length of a comparison."""
     if not isinstance(node, ast.Row):

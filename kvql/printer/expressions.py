@@ -230,6 +230,7 @@ def window(node: ast.Window) -> str:
         f"PARTITION BY {expressions(node.partition_by)}" if node.partition_by else "",
         order_by(node.order_by),
         f"{frame.unit} BETWEEN {_frame_end(frame.start)} AND {_frame_end(frame.end)}" if frame else "",
+        f"EXCLUDE {frame.exclude}" if frame and frame.exclude else "",
     ]
     return f"({' '.join(filter(None, parts))})"
 

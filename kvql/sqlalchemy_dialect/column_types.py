@@ -118,6 +118,7 @@ _DECLARED: Final[dict[str, Any]] = {
     "float4": types.REAL, "float8": types.DOUBLE_PRECISION, "text": types.TEXT, "varchar": types.VARCHAR,
     "bpchar": types.CHAR, "bytea": types.LargeBinary, "date": types.DATE, "time": types.TIME, "uuid": types.UUID,
     "timestamp": types.TIMESTAMP, "timestamptz": types.TIMESTAMP, "interval": postgresql.INTERVAL,
+    "cidr": postgresql.CIDR, "macaddr": postgresql.MACADDR,
     "inet": postgresql.INET, "json": types.JSON, "jsonb": postgresql.JSONB, "numeric": types.NUMERIC,
 }  # fmt: skip
 _GENERAL: Final[dict[str, Any]] = {

@@ -219,6 +219,7 @@ class _OpEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Op.ValueType], _bu
     OP_WINDOW: _Op.ValueType  # 43
     """The clause OVER. Its arity operands are the expressions of PARTITION BY, an OP_SORT for each of ORDER BY, and two
     OP_FRAME_END for the frame, if there is one. Then `argument` is its unit: 1 ROWS, 2 RANGE, 3 GROUPS.
+    Add 4 for EXCLUDE CURRENT ROW, 8 for EXCLUDE GROUP, or 12 for EXCLUDE TIES; older servers refuse these.
     """
     OP_FRAME_END: _Op.ValueType  # 44
     """The start or the end of a frame. `argument` is 0 for PRECEDING, 1 for CURRENT ROW, 2 for FOLLOWING. Its operand is
@@ -298,6 +299,7 @@ OP_SORT: Op.ValueType  # 42
 OP_WINDOW: Op.ValueType  # 43
 """The clause OVER. Its arity operands are the expressions of PARTITION BY, an OP_SORT for each of ORDER BY, and two
 OP_FRAME_END for the frame, if there is one. Then `argument` is its unit: 1 ROWS, 2 RANGE, 3 GROUPS.
+Add 4 for EXCLUDE CURRENT ROW, 8 for EXCLUDE GROUP, or 12 for EXCLUDE TIES; older servers refuse these.
 """
 OP_FRAME_END: Op.ValueType  # 44
 """The start or the end of a frame. `argument` is 0 for PRECEDING, 1 for CURRENT ROW, 2 for FOLLOWING. Its operand is

@@ -13,7 +13,7 @@ LATER = """
     kvql_server.sql.functions.session kvql_server.sql.functions.templates kvql_server.sql.functions.windows
     kvql_server.sql.operators.bounds kvql_server.sql.operators.grouping_sets kvql_server.sql.operators.inputs
     kvql_server.sql.operators.spilling kvql_server.sql.operators.summary kvql_server.sql.planning.extremes
-    kvql_server.sql.planning.exact_values
+    kvql_server.sql.functions.hashes kvql_server.sql.planning.exact_values
     kvql_server.sql.planning.literals kvql_server.sql.planning.narrowing kvql_server.sql.planning.records
     kvql_server.sql.planning.stars kvql_server.sql.reading.formulas kvql_server.sql.schemas
     kvql_server.statements.admin.access_lists kvql_server.statements.admin.check_access

@@ -108,8 +108,16 @@ def at_time_zone(time: Expression, zone: Expression, *, span: Span) -> Call:
 # ── windows ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def frame(unit: str, start: FrameEnd, end: FrameEnd | None = None, *, span: Span) -> Frame:
-    return Frame(unit, start, end or FrameEnd("CURRENT ROW", span=span), span=span)
+def frame_to_row(unit: str, start: FrameEnd, exclude: str | None, *, span: Span) -> Frame:
+    return Frame(unit, start, FrameEnd("CURRENT ROW", span=span), exclude, span=span)
+
+
+def exclude_row(*, span: Span) -> str:
+    return "CURRENT ROW"
+
+
+def exclude_nothing(*, span: Span) -> None:
+    return None
 
 
 BUILDERS: Final[dict[str, Any]] = {

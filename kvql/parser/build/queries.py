@@ -8,7 +8,7 @@ from typing import Any, Final
 from kvql import ast, errors
 from kvql.ast import Expression, FromItem, Item, Joined, JoinStep, Name, Order, Select, Source, Star
 from kvql.names import exact, in_quotes, is_data_file
-from kvql.node import changed, maker
+from kvql.node import changed, found, maker
 from kvql.parser.build.calls import with_arrays
 from kvql.parser.build.expressions import SCHEMAS, bare_word, fixed
 from kvql.span import Span
@@ -216,6 +216,10 @@ def source(tables: FromItem, as_of: ast.AsOf | None, *, span: Span) -> FromItem:
             return _source(first.namespace, as_of, False, first.alias, joins, span)
     if as_of is None:
         return tables
+    if any(one.select.span is None for one in found(tables, ast.Derived)):
+        message = "AS OF cannot follow a table with other names for its columns"
+        hint = "write (SELECT * FROM t AS OF …) AS x (a, b)"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint=hint, span=as_of.span)
     if type(tables) is Joined or (type(tables) is Source and not tables.history):
         with_time: FromItem = changed(tables, as_of=as_of, span=span)
         return with_time
@@ -250,6 +254,12 @@ def table(namespace: Name, alias: Name | None, *, history: bool = False, span: S
 def table_or_file(namespace: Name, alias: Name | None, *, span: Span) -> Source | ast.File:
     source = _file_or_name(namespace)
     return table(source, alias, span=span) if isinstance(source, Name) else changed(source, alias=alias, span=span)
+
+
+def renamed_table(namespace: Name, alias: Name, columns: tuple[Name, ...], *, span: Span) -> ast.Derived:
+    """Read ``t AS x (a, b)`` as ``(SELECT * FROM t) AS x (a, b)``. Unlike a written query, this one has no span."""
+    select = Select((ast.Item(ast.Star(span=span), span=span),), source=table_or_file(namespace, None, span=span))
+    return ast.Derived(select, alias, columns, span=span)
 
 
 def _file_or_name(name: Name) -> Name | ast.File:

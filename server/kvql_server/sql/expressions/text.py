@@ -199,10 +199,12 @@ def _clause(step: pb.Step, parts: list[_Part]) -> _Part:
         offset = parts[0][0] if parts else "UNBOUNDED"
         return (f"{offset} PRECEDING", "CURRENT ROW", f"{offset} FOLLOWING")[step.argument], _FRAME_END
     ends = " AND ".join([text for text, kind in parts if kind == _FRAME_END])
+    exclusion, unit = divmod(step.argument, 4)
     clauses = {
         "PARTITION BY": ", ".join([text for text, kind in parts if kind < _SORT]),
         "ORDER BY": ", ".join([text for text, kind in parts if kind == _SORT]),
-        ("", "ROWS", "RANGE", "GROUPS")[step.argument] + " BETWEEN": ends,
+        ("", "ROWS", "RANGE", "GROUPS")[unit] + " BETWEEN": ends,
+        "EXCLUDE": ("", "CURRENT ROW", "GROUP", "TIES")[exclusion],
     }
     return f" OVER ({' '.join([f'{words} {text}' for words, text in clauses.items() if text])})", _OVER
 

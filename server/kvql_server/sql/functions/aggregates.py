@@ -302,6 +302,24 @@ _define_covariance(
         ["covar_pop(value, ascii(key)) FILTER (WHERE key.type = 'INTEGER')"],
     ),
 )
+for _name, _text in {
+    "regr_slope": "The slope of the line of least squares. NULL if all x are equal.",
+    "regr_intercept": "The y of the line of least squares where x is 0.",
+    "regr_r2": "The square of the correlation coefficient.",
+    "regr_count": "The number of rows in which neither value is NULL. All `regr_` functions use only these.",
+    "regr_avgx": "The mean of x.",
+    "regr_avgy": "The mean of y.",
+    "regr_sxx": "The sum of the squared distances of x from its mean.",
+    "regr_syy": "The sum of the squared distances of y from its mean.",
+    "regr_sxy": "The sum of the products of both distances from the means.",
+}.items():
+    define_aggregate(
+        _name,
+        [Signature([FLOAT, FLOAT], Type.INTEGER)] if _name == "regr_count" else _OF_TWO,
+        _help(f"{_name}(y, x)", _text, [f"{_name}(value, ascii(key)) FILTER (WHERE key.type = 'INTEGER')"]),
+        accumulator=statistics.Regression,
+        kernel="Moments",
+    )
 _define_sorted(
     "mode",
     _CHOICE,

@@ -139,11 +139,21 @@ define_window(
 def _picked(rows: Partition, call: Call, frame: Frame, *, is_last: bool = False) -> Iterator[Any]:
     values, *more = [rows.batch[slot] for slot in call.arguments]
     for row, group in rows.rows():
-        start, end = rows.frame(frame, row, group)
-        other = end - 1 if is_last else start
-        if more:
-            other = end if more[0][row] is None else start + _whole(more[0][row], call.name, is_positive=True) - 1
-        yield values[other] if start <= other < end else None
+        parts = rows.parts(frame, row, group)
+        number = more[0][row] if more else 1
+        if is_last:
+            other = parts[-1][-1] if parts else None
+        else:
+            other = None if number is None else _row_at(parts, _whole(number, call.name, is_positive=True) - 1)
+        yield None if other is None else values[other]
+
+
+def _row_at(parts: list[range], position: int) -> int | None:
+    for part in parts:
+        if position < len(part):
+            return part[position]
+        position -= len(part)
+    return None
 
 
 define_window(

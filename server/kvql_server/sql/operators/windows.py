@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 ROWS, RANGE, GROUPS = 1, 2, 3
 PRECEDING, CURRENT_ROW, FOLLOWING = range(3)
+NO_OTHERS, THIS_ROW, GROUP, TIES = range(4)
 _PAUSE: Final = object()
 """A generator of results yields this instead of one if other requests should run."""
 
@@ -39,6 +40,7 @@ class Frame(NamedTuple):
     unit: int = RANGE
     start: End = End(PRECEDING)
     end: End = End(CURRENT_ROW)
+    exclusion: int = NO_OTHERS
 
 
 class Partition:
@@ -60,6 +62,16 @@ class Partition:
         """Return the first row of a frame, and the one after its last."""
         start = self._edge(frame.unit, frame.start, row, group, 0)
         return start, max(start, self._edge(frame.unit, frame.end, row, group, 1))
+
+    def parts(self, frame: Frame, row: int, group: int) -> list[range]:
+        """Return the rows of a frame that EXCLUDE leaves, as ranges that are not empty."""
+        start, end = self.frame(frame, row, group)
+        if not frame.exclusion:
+            return [range(start, end)] if start < end else []
+        low, high = (row, row + 1) if frame.exclusion == THIS_ROW else self.peers[group : group + 2]
+        own = [(row, row + 1)] if frame.exclusion == TIES else []
+        parts = [range(max(first, start), min(last, end)) for first, last in ((start, low), *own, (high, end))]
+        return [part for part in parts if part]
 
     def _edge(self, unit: int, end: End, row: int, group: int, after: int) -> int:
         kind, offset = end
@@ -240,6 +252,9 @@ class Window(Operator):
 
 def _folded(rows: Partition, call: Call, frame: Frame, memory: Memory, backwards: bool) -> Iterator[Any]:
     """Yield the results of an aggregate. If a frame contains the one before, only the new rows are added."""
+    if frame.exclusion:
+        yield from _folded_anew(rows, call, frame, memory, backwards)
+        return
     accumulator, low, high = None, 0, 0
     result = None
     for row, group in rows.rows(backwards=backwards):
@@ -248,17 +263,28 @@ def _folded(rows: Partition, call: Call, frame: Frame, memory: Memory, backwards
             if accumulator is None or (end != high or start > low if backwards else start != low or end < high):
                 memory.free()
                 accumulator, low, high = call.start(), *(2 * [end if backwards else start])
-            first, last = (start, low) if backwards else (high, end)
-            for at in range(first, last, PIECE_ROWS):
-                until = min(at + PIECE_ROWS, last)
-                columns = [rows.batch[slot][at:until] for slot in call.arguments] or [[True] * (until - at)]
-                values = list(columns[0] if len(columns) == 1 else zip(*columns, strict=True))
-                if call.condition is not None:
-                    values = [
-                        v for v, passes in zip(values, rows.batch[call.condition][at:until], strict=True) if passes
-                    ]
-                call.add(accumulator, values, memory)
-                if until - at > 16:
-                    yield _PAUSE
+            yield from _add(rows, call, accumulator, range(start, low) if backwards else range(high, end), memory)
             low, high, result = start, end, call.result_of(accumulator)
         yield result
+
+
+def _folded_anew(rows: Partition, call: Call, frame: Frame, memory: Memory, backwards: bool) -> Iterator[Any]:
+    for row, group in rows.rows(backwards=backwards):
+        memory.free()
+        accumulator = call.start()
+        for part in rows.parts(frame, row, group):
+            yield from _add(rows, call, accumulator, part, memory)
+        yield call.result_of(accumulator)
+
+
+def _add(rows: Partition, call: Call, accumulator: Any, part: range, memory: Memory) -> Iterator[Any]:
+    """Give some rows to an accumulator, and yield the pauses."""
+    for at in part[::PIECE_ROWS]:
+        until = min(at + PIECE_ROWS, part.stop)
+        columns = [rows.batch[slot][at:until] for slot in call.arguments] or [[True] * (until - at)]
+        values = list(columns[0] if len(columns) == 1 else zip(*columns, strict=True))
+        if call.condition is not None:
+            values = [v for v, passes in zip(values, rows.batch[call.condition][at:until], strict=True) if passes]
+        call.add(accumulator, values, memory)
+        if until - at > 16:
+            yield _PAUSE

@@ -451,10 +451,11 @@ def add_windows(flow: Flow, nodes: Sequence[Node], each: Sequence[Slot]) -> None
 
 
 def _frame(flow: Flow, window: Node, keys: int) -> Frame:
-    ends, unit = [one for one in window.children if one.op == pb.OP_FRAME_END], window.step.argument
+    ends = [one for one in window.children if one.op == pb.OP_FRAME_END]
+    exclusion, unit = divmod(window.step.argument, 4)
     if not ends:
         return Frame()
-    if len(ends) != 2 or not windows.ROWS <= unit <= windows.GROUPS or any(one.step.argument > 2 for one in ends):
+    if len(ends) != 2 or not unit or exclusion > windows.TIES or any(one.step.argument > 2 for one in ends):
         raise malformed("a frame needs a unit and two ends")
     start, end = (End(one.step.argument, _offset(flow, one, unit)) for one in ends)
     why = ""
@@ -464,7 +465,7 @@ def _frame(flow: Flow, window: Node, keys: int) -> Frame:
         why = "RANGE with an offset requires exactly one ORDER BY column"
     if why:
         raise blamed(errors.error(errors.WINDOWING, why), window)
-    return Frame(unit, start, end)
+    return Frame(unit, start, end, exclusion)
 
 
 def _offset(flow: Flow, end: Node, unit: int) -> Any:

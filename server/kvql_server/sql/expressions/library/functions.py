@@ -37,6 +37,7 @@ MODULES: Final = (
     "functions.windows",
     "functions.templates",
     "functions.encodings",
+    "functions.hashes",
     "functions.regexps",
     "functions.sequences",
     "functions.session",

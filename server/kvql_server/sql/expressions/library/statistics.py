@@ -122,6 +122,32 @@ class Covariance(Spread):
         return _float(_NEAR.divide(shared, divisor)) if divisor else None
 
 
+class Regression(Covariance):
+    """Computes a figure of the line of least squares. Its own moments are those of y, and the others those of x."""
+
+    __slots__ = ()
+
+    def result(self) -> float | None:
+        if self._name == "regr_count":
+            return self._count
+        count = Decimal(self._count)
+        xx = self._other.spread()
+        yy = self.spread()
+        with localcontext(_UNROUNDED):
+            xy = count * self._products - self._sum * self._other._sum
+            dividend, divisor = {
+                "regr_avgx": (self._other._sum, count),
+                "regr_avgy": (self._sum, count),
+                "regr_sxx": (xx, count),
+                "regr_syy": (yy, count),
+                "regr_sxy": (xy, count),
+                "regr_slope": (xy, xx),
+                "regr_intercept": (self._sum * xx - self._other._sum * xy, count * xx),
+                "regr_r2": (xy * xy, xx * yy) if yy else (xx, xx),  # a level line fits perfectly
+            }[self._name]
+        return _float(_NEAR.divide(dividend, divisor)) if divisor else None
+
+
 class Mode(Accumulator):
     """Finds the most frequent value. If several are equally frequent, the result is the first of them."""
 

@@ -190,7 +190,7 @@ async def _frames(
     frame: Frame, batch: Batch, order: Sequence[SortKey], layout: Layout, work: Work
 ) -> tuple[Array, Array] | None:
     """Return the result of ``Layout.frames``, or None if arrays cannot give it."""
-    offsets = [end.offset for end in frame[1:] if end.offset is not None]
+    offsets = [end.offset for end in (frame.start, frame.end) if end.offset is not None]
     if frame.unit != RANGE or not offsets:
         return await heavy(work, batch.size, layout.frames, frame)
     kinds, inputs = set(map(type, offsets)), [await documents.plain(batch[order[0].slot], work)]
@@ -211,7 +211,9 @@ async def _frames(
     data = -key.data if order[0].descending else key.data
     if (line := await heavy(work, batch.size, layout.line, data, key.empty, reach)) is None:
         return None
-    start, end = (one if one.offset is None else End(one.kind, steps[one.offset][0]) for one in frame[1:])
+    start, end = (
+        one if one.offset is None else End(one.kind, steps[one.offset][0]) for one in (frame.start, frame.end)
+    )
     return await heavy(work, 8 * batch.size, layout.frames, Frame(RANGE, start, end), line, key.empty)
 
 
@@ -252,7 +254,7 @@ async def column_of(
         return await _picked(
             columns[0], rows, (rows >= layout.start) & (rows < layout.end), [*columns[2:], nothing][0], work
         )
-    if (frames := await _frames(frame, batch, order, layout, work)) is None:
+    if frame.exclusion or (frames := await _frames(frame, batch, order, layout, work)) is None:
         return None
     start, end = frames
     if kernel in ("nth_value", "last_value"):

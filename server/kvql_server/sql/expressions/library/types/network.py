@@ -1,16 +1,22 @@
-"""Define the type ``inet``. The module ``ipaddress`` is imported late, because it is large."""
+"""Define the types ``inet``, ``cidr`` and ``macaddr``. The large module ``ipaddress`` is imported late."""
 
 from __future__ import annotations
 
-from typing import Any
+import re
+from collections.abc import Sequence
+from typing import Any, Final
 
-from kvql_server.sql.expressions.library.types.base import Conversion, Ordered, define
+from kvql_server.sql.expressions.library.types.base import Conversion, DataType, Ordered, Spelt, define
+
+_MAC: Final = re.compile(r"HH([:-])HH(?:\1HH){4}|H{6}[:-]?H{6}|H{4}([.-])H{4}\2H{4}".replace("H", "[0-9a-f]"))
 
 
 @define("inet", oid=869, array_oid=1041)
 class Inet(Ordered):
     category = "I"
     has_sortable_terms = False  # released stores have the texts in their indexes, and MongoDB keeps these entries
+
+    width = 2
 
     def spell(self, text: str) -> str:
         address = _interface(text)
@@ -30,12 +36,52 @@ class Inet(Ordered):
     def pack(self, value: str) -> bytes:
         address = _interface(value)
         family = 2 if address.version == 4 else 3
-        return bytes([family, address.network.prefixlen, 0, len(address.packed), *address.packed])
+        return bytes([family, address.network.prefixlen, isinstance(self, Cidr), len(address.packed), *address.packed])
 
     def unpack(self, data: bytes) -> str:
         from ipaddress import ip_address
 
         return self.spell(f"{ip_address(data[4:])}/{data[1]}")
+
+
+@define("cidr", oid=650, array_oid=651)
+class Cidr(Inet):
+    """A network. It is stored as an ``inet`` is, so that the two can be compared."""
+
+    has_sortable_terms = True
+    width = 1
+
+    def spell(self, text: str) -> str:
+        address, slash, length = text.partition("/")
+        if slash and ":" not in address:  # as in 10/8
+            address += ".0" * (3 - address.count("."))
+        given = _interface(address + slash + length)
+        if given.ip != given.network.network_address:
+            raise ValueError(text)
+        return super().spell(str(given))
+
+    def adapter(self, source: DataType) -> Conversion | None:
+        return (lambda value: str(_interface(value).network)) if isinstance(source, Inet) else None
+
+    def format(self, value: str) -> str:
+        return str(_interface(value))
+
+    def format_all(self, values: Sequence[str]) -> None:
+        return None
+
+
+@define("macaddr", oid=829, array_oid=1040, size=6)
+class MacAddress(Spelt):
+    def spell(self, text: str) -> str:
+        if not _MAC.fullmatch(text.strip().lower()):
+            raise ValueError(text)
+        return bytes.fromhex(re.sub("[-:.]", "", text)).hex(":")
+
+    def pack(self, value: str) -> bytes:
+        return bytes.fromhex(value.replace(":", ""))
+
+    def unpack(self, data: bytes) -> str:
+        return self.spell(data.hex())
 
 
 def _interface(text: str) -> Any:

@@ -33,6 +33,8 @@ TEXTS = {
     "interval": "1 year 2 mons 3 days 04:05:06",
     "uuid": "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11",
     "inet": "2001:db8::1/64",
+    "cidr": "10.1.0.0/16",
+    "macaddr": "08:00:2b:01:02:03",
     "jsonb": '{"b": [1], "aa": null}',
 }
 
