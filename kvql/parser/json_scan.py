@@ -12,7 +12,7 @@ from typing import Final
 
 from kvql.values import Json, NotJson
 
-_MARK: Final = re.compile(r'"[^"\\]*+(?:\\.[^"\\]*+|(?!))*+"|[\[\]{}NI]')
+_MARK: Final = re.compile(r'"[^"\\]*+(?:\\.[^"\\]*+|(?!))*+"?|[\[\]{}NI]')
 """Matches a text in quotes, a bracket, or the beginning of NaN and Infinity. JSON does not allow NaN and Infinity, but
 Python's decoder accepts them."""
 

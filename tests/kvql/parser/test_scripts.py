@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
+import kvql
 from kvql.parser import parse, parse_script, read_statements
 from kvql.parser.scripts import STATEMENT_MAX
 from tests.kvql.parser import corpus, derived
@@ -111,3 +112,8 @@ def test_a_statement_that_never_ends_is_refused_once() -> None:
     assert [p.error.sqlstate if p.error else "" for p in read][:2] == ["", "54001"]
     assert read[-1].text == "PUT c 3"
     assert sum(p.error is not None for p in read) <= 2
+
+
+def test_brackets_in_a_json_text_that_never_ends_are_a_syntax_error() -> None:
+    with pytest.raises(kvql.ProgrammingError):
+        kvql.parse('PUT k {" 2]};\nGET k')
