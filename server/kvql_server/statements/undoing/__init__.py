@@ -1,4 +1,4 @@
-"""Carry out RESTORE REVISION, which undoes commits (ADR 52).
+"""Carry out RESTORE REVISION, which undoes commits (ADR 56).
 
 An undo is a three-way merge of the store *before* the first commit, *after* the last one, and *now*. A value that the
 commits changed goes back if it is still as they left it. The result of the merge is the *target*.

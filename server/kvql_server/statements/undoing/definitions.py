@@ -68,6 +68,7 @@ class Target:
         self._names = Names()
         self.relations = dict(commits.catalogs.now.live)
         self.sequences: list[tuple[Sides[Found | None], Found | None]] = []
+        self.undone_rules: dict[Id, set[str]] = {}
         self._sources: dict[Id, Sides[Definitions]] = {}
         """The catalogs whose records are merged, for each namespace of the target."""
 
@@ -147,6 +148,7 @@ class Target:
         parts = Sides(*[Translation(self._names, catalog, catalog.live[id]) for catalog in self._sources[id]])
         merge = tables.TableMerge(sides, parts, self._commits.title_of(sides.now), self._report)
         merge.is_restored = is_restored
+        self.undone_rules[id] = merge.undone_rules
         return merge.record(self._names.columns[id])
 
     def _view(self, sides: Sides[Relation], is_restored: bool) -> Namespace:

@@ -35,6 +35,8 @@ class Dependencies:
         self._own = own
 
     async def check(self) -> None:
+        if not self._own.written and self._own.id in self._commits.catalogs.now.live:
+            return
         table = self._table = await self._table_of(self._own)
         for index in table.uniques:
             await self._check_unique(index)
@@ -42,6 +44,8 @@ class Dependencies:
             if (parent := await self._undos.named(key.parent)) is not None:
                 async for page in self._pages():
                     await self._check_parents(parent, key, page)
+                if self._own.id not in self._commits.catalogs.now.live:
+                    await self._check_restored_table(parent, key)
         for child in filter(None, [await self._undos.named(name) for name in table.record.children]):
             for key in child.target.foreign_keys:
                 if key.parent == table.name:
@@ -94,20 +98,35 @@ class Dependencies:
     async def _check_parents(self, parent: PairUndo, key: Constraint, page: list[tuple[str, Written]]) -> None:
         """Check that restored references lead to the rows to which they led before."""
         changes = self._changes(page, key.columns)
-        wanted = list(dict.fromkeys(new for _, _, new in changes if None not in new))
+        strangers = await self._strangers(parent, key, [new for _, _, new in changes])
+        for row, _, new in changes:
+            if new in strangers:
+                self._withdraw(row, strangers[new] or f"the row that it references by {key.name} no longer exists")
+            elif key.match_full and 0 < new.count(None) < len(new):
+                self._withdraw(row, f"{key.name} would be partly NULL")
+
+    async def _check_restored_table(self, parent: PairUndo, key: Constraint) -> None:
+        """Check that no parent was replaced while the table was dropped. ``validating`` finds the missing ones."""
+        own = self._own
+        async for whole in self._transaction.scan(own.name):
+            async for page in pages_of(whole.entries, self._turn):
+                found = values_of(self._table.rows([entry.value for entry in page]), key.columns)
+                for reason in filter(None, (await self._strangers(parent, key, found)).values()):
+                    self._report.withdraw(own.id, Conflict(own.name, reason))
+
+    async def _strangers(self, parent: PairUndo, key: Constraint, references: list[Values]) -> dict[Values, str]:
+        """Return the references that do not lead to their earlier rows: with the reason, or "" if they lead to none."""
+        wanted = [values for values in dict.fromkeys(references) if None not in values]
         holders = await self._holders(parent, key.parent_columns, wanted)
         entries = await self._transaction.get_many(parent.name, list(holders.values()))
-        reasons = dict.fromkeys(wanted, f"the row that it references by {key.name} no longer exists")
+        reasons = dict.fromkeys(wanted, "")
         for (values, holder), entry in zip(holders.items(), entries, strict=True):
             if entry is not None and await parent.is_as_before(holder, entry, key.parent_columns):
                 del reasons[values]
             elif entry is not None:
                 reasons[values] = f"{await self._title(parent, holder)} is not the row that it referenced"
-        for row, _, new in changes:
-            if new in reasons:
-                self._withdraw(row, reasons[new])
-            elif key.match_full and 0 < new.count(None) < len(new):
-                self._withdraw(row, f"{key.name} would be partly NULL")
+        self._transaction.widen_guards()
+        return reasons
 
     async def _holders(self, undo: PairUndo, columns: tuple[str, ...], wanted: list[Values]) -> dict[Values, str]:
         """Return the key that a row must have to hold each of these values in some unique columns."""
@@ -127,6 +146,7 @@ class Dependencies:
     async def _check_children(self, child: PairUndo, key: Constraint, page: list[tuple[str, Written]]) -> None:
         """Check that only restored rows reference the values that vanish, or that pass to another row."""
         transaction, table = self._transaction, await self._table_of(child)
+        transaction.widen_guards()
         for row, old, _ in self._changes(page, key.parent_columns):
             found = [] if None in old else await table.referring(transaction, key, old, self._turn)
             is_gone = bool(found and await self._table.lacking(transaction, key.parent_columns, [old], self._turn))

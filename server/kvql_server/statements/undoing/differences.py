@@ -7,7 +7,7 @@ from kvql_server.statements.undoing.catalogs import Relation
 from kvql_server.statements.undoing.tables import PROPERTIES, property_of
 
 
-def described(now: Relation, target: Relation) -> list[str]:
+def described(now: Relation, target: Relation, undone_rules: set[str]) -> list[str]:
     old, new = now.record, target.record
     parts = [f"it is called {target.name} again"] if now.name != target.name else []
     if old.view is None or new.view is None:
@@ -21,7 +21,7 @@ def described(now: Relation, target: Relation) -> list[str]:
     for title in before | after:
         if title not in before or title not in after:
             parts.append(f"{title} {'comes back' if title in after else 'is dropped'}")
-        elif before[title] != after[title]:
+        elif title in undone_rules or before[title] != after[title]:
             parts.append(f"{title} goes back")
     return parts
 
@@ -35,7 +35,8 @@ def _of_column(now: Field | None, target: Field) -> list[str]:
 
 
 def _named_parts(record: Namespace) -> dict[str, object]:
-    parts: dict[str, object] = {f"constraint {one.name}": one for one in record.constraints}
-    parts |= {f"index {one.name}": one for one in record.indexes if not one.constraint}
+    """Return the settings with their values, and the titles of the rules."""
+    parts: dict[str, object] = {f"constraint {one.name}": None for one in record.constraints}
+    parts |= {f"index {one.name}": None for one in record.indexes if not one.constraint}
     parts |= {f"option {name}": value for name, value in record.options.items()}
     return parts | ({"the comment": record.comment} if record.comment else {})

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from kvql.result import Notice
 from kvql.values import Json
 from kvql_server.catalog import layouts
+from kvql_server.catalog.auth import rights_on
 from kvql_server.catalog.records import NAMESPACE, PUBLIC, SEQUENCES, STORAGE, Field, Index, Namespace
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry
 from kvql_server.model.key_ranges import prefix_end
@@ -149,9 +150,11 @@ class Installation:
         name, record, _ = relation
         self._schema.put(name, record)
         now = self._now.stored(id)
+        is_known = rights_on(self._commits.user, record).right > 0  # others only follow a change of names
+        undone_rules = self._target.undone_rules.get(id, set())
         if id not in self._now.live:
             self._report.defined("CREATE", name, f"{relation.title} comes back")
-        elif now is not None and (parts := differences.described(now, relation)):
+        elif now is not None and is_known and (parts := differences.described(now, relation, undone_rules)):
             self._report.defined("ALTER", name, f"{now.title}: {', '.join(parts)}")
         if now is None or record.view is not None:
             return
@@ -163,7 +166,7 @@ class Installation:
         await column_changes.follow(self._schema, name, now.record.fields, retyped)
 
 
-def reshaped(target: Namespace, now: Namespace) -> list[Field]:
+def _reshaped(target: Namespace, now: Namespace) -> list[Field]:
     """Return the columns of the target that the table does not have now with this name and type."""
     present = {(field.number, field.name, field.type, field.arguments) for field in now.fields}
     return [one for one in target.fields if (one.number, one.name, one.type, one.arguments) not in present]
@@ -171,7 +174,7 @@ def reshaped(target: Namespace, now: Namespace) -> list[Field]:
 
 def _with_ids(name: str, target: Namespace, now: Namespace) -> tuple[Index, ...]:
     """Return the indexes of the target. Those that the engine must build get new ids."""
-    stale = {index for field in reshaped(target, now) for index in columns.indexes_on(name, target, field.name)}
+    stale = {index for field in _reshaped(target, now) for index in columns.indexes_on(name, target, field.name)}
     indexes = []
     for index in target.indexes:
         old = named(now.indexes, index.name)

@@ -65,6 +65,7 @@ class Report:
         self._work = call.work
         self._title = title
         self._action = call.request.restore_revision.on_conflict
+        self.skips = self._action == _ON.DO_NOTHING
         self.withdrawn = withdrawn
         self._newly_withdrawn: dict[Hashable, Conflict] = {}
         self._skipped = _Tally()
@@ -113,19 +114,19 @@ class Report:
             return
         self.skip(conflict)
         self._is_stuck |= part in self.withdrawn
-        if self._action == _ON.DO_NOTHING or len(self._newly_withdrawn) < NAMED_MAX:
+        if self.skips or len(self._newly_withdrawn) < NAMED_MAX:
             self._work.take(_CONFLICT_BYTES)
             self._newly_withdrawn[part] = conflict
 
     def overwrite_or_withdraw(self, part: Hashable, conflict: Conflict) -> None:
-        if self._action == _ON.DO_NOTHING:
+        if self.skips:
             self.withdraw(part, conflict)
         else:
             self.overwrites(conflict)
 
     def settle(self) -> None:
         """End a phase. Raise 55000 for conflicts that fail the statement, or ``Again``."""
-        if self._is_stuck or (self._skipped.count and self._action != _ON.DO_NOTHING):
+        if self._is_stuck or (self._skipped.count and not self.skips):
             raise self._error()
         if self._newly_withdrawn:
             self.withdrawn.update(self._newly_withdrawn)

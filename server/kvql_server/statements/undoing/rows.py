@@ -27,6 +27,7 @@ _REUSED: Final = "its key is in use again"
 _NEW_EXPIRY: Final = "its time to live was changed later"
 _GONE: Final = object()
 """The value of a pair that is deleted."""
+_KEY_BYTES: Final = 100
 _key: Final = attrgetter("key")
 
 
@@ -64,9 +65,13 @@ class PairUndo:
         self.values = Documents()
         self.written: MutableMapping[str, Written] = {}
         """The writes that may break a unique index or a foreign key."""
+        self.skipped: set[str] = set()
+        """The keys that DO NOTHING leaves to their present rows, for ``moves``."""
         self._key_rule = rule_of(schema.transaction, name, target)
         self._words_only = words_only(schema.call, target)
         self._is_verbatim = False
+        self._recent: dict[str, Written] = {}
+        """The writes of the current page."""
         self._links = Links(name, target)
 
     async def open(self) -> None:
@@ -87,6 +92,9 @@ class PairUndo:
             for key, before, after, now in self._write_plain(page):
                 await self._schema.call.work.turn()
                 await self._undo(key, before, after, now)
+            self.written.update(self._links.affected(self._recent))
+            self.written = self._transaction.lightened(self.written)
+            self._recent = {}
 
     # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -174,25 +182,39 @@ class PairUndo:
     # ── merging ───────────────────────────────────────────────────────────────────────────────────────────────
 
     async def _undo(self, key: str, before: Entry | None, after: Entry | None, now: Entry | None) -> None:
-        report, current = self._report, None if now is None else now.value
-        if (self.id, key) not in report.withdrawn and (before is not None or after is not None):
-            try:
-                outcome = await self._outcome(key, before, after, now)
-                if outcome is not None and outcome.value is not _GONE:
-                    self._admit(key, outcome.value, is_new=now is None)
-            except Error as e:
-                if not is_of_data(e):
-                    raise
-                if not (self.values.changes_all and now is not None and before is after):
-                    report.skip(self.conflict(key, e.message, now, before), current)
-                outcome = None
-            if outcome is not None and (
-                not outcome.conflict or report.overwrites(self.conflict(key, outcome.conflict, now, before), current)
-            ):
-                self._write(key, now, outcome)
-                return
-        if now is not None and self.values.changes_all:
+        outcome = None
+        if (self.id, key) in self._report.withdrawn:
+            self.skipped.add(key)
+        elif before is not after:
+            outcome = await self._resolved(key, before, after, now)
+        if outcome is not None:
+            self._write(key, now, outcome)
+        elif now is not None and self.values.changes_all:
             await self._keep(key, before, now)
+
+    async def _resolved(
+        self, key: str, before: Entry | None, after: Entry | None, now: Entry | None
+    ) -> _Outcome | None:
+        """Return what becomes of a pair, or None if it stays. Report its conflict."""
+        report = self._report
+        current = None if now is None else now.value
+        try:
+            outcome = await self._outcome(key, before, after, now)
+            if outcome is not None and outcome.value is not _GONE:
+                self._admit(key, outcome.value, is_new=now is None)
+        except Error as e:
+            if not is_of_data(e):
+                raise
+            report.skip(self._conflict(key, e.message, now, before or after), current)
+        else:
+            if outcome is None or not outcome.conflict:
+                return outcome
+            if report.overwrites(self._conflict(key, outcome.conflict, now, before or after), current):
+                return outcome
+        if report.skips and not (before and after and is_successor(before, after)):
+            self._schema.call.work.take(_KEY_BYTES + len(key))
+            self.skipped.add(key)
+        return None
 
     async def _keep(self, key: str, before: Entry | None, now: Entry) -> None:
         """Give a row that is not undone the columns of the target."""
@@ -203,12 +225,12 @@ class PairUndo:
         except Error as e:
             if not is_of_data(e):
                 raise
-            self._report.withdraw(self.id, self.conflict(key, e.message, now, None))
+            self._report.withdraw(self.id, self._conflict(key, e.message, now, None))
         else:
             self._write(key, now, _Outcome(value, now.expires_at))
 
-    def conflict(self, key: str, reason: str, now: Entry | None, before: Entry | None) -> Conflict:
-        return Conflict(self.name, reason, key, self.values.title(now, before))
+    def _conflict(self, key: str, reason: str, now: Entry | None, earlier: Entry | None) -> Conflict:
+        return Conflict(self.name, reason, key, self.values.title(now, earlier))
 
     async def _outcome(self, key: str, before: Entry | None, after: Entry | None, now: Entry | None) -> _Outcome | None:
         """Return what becomes of a pair, or None if there is nothing to undo."""
@@ -283,12 +305,8 @@ class PairUndo:
             values = [write[1] for write in writes.values()]
             self._transaction.put_many(self.name, list(writes), values, [None] * len(values), True, effect)
         report.pairs += len(inserts) + len(updates) + len(deletes)
-        self._note(inserts | updates | deletes)
+        self._recent = inserts | updates | deletes
         return others
-
-    def _note(self, writes: dict[str, Written]) -> None:
-        self.written.update(self._links.affected(writes))
-        self.written = self._transaction.lightened(self.written)
 
     def _write(self, key: str, now: Entry | None, outcome: _Outcome) -> None:
         transaction, report = self._transaction, self._report
@@ -311,7 +329,7 @@ class PairUndo:
             change = "INSERT" if now is None else "UPDATE"
         report.pairs += 1
         report.show(change, self.name, key, old, value, conflict)
-        self._note({key: (old, value, replaces)})
+        self._recent[key] = old, value, replaces
 
 
 class Undos:

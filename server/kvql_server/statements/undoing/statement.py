@@ -12,7 +12,7 @@ from kvql_server.engines.base import Compacted
 from kvql_server.request.context import Call
 from kvql_server.sql.reading.explain import Stage, explained, with_totals
 from kvql_server.statements.admin.tables.schema import Schema
-from kvql_server.statements.undoing import definitions, rights, sequences
+from kvql_server.statements.undoing import definitions, moves, rights, sequences
 from kvql_server.statements.undoing.catalogs import Id, open_table
 from kvql_server.statements.undoing.commits import Commits
 from kvql_server.statements.undoing.dependencies import Dependencies
@@ -122,17 +122,17 @@ class Undo:
         tables = [undo for name in names.values() if (undo := await undos.named(name))]
         for undo in tables:
             await undo.run()
+            await moves.skip_together(commits, report, undo)
         report.settle()
         validations = {id: Validation(schema, commits, report, id, name) for id, name in names.items()}
         for validation in validations.values():
             await validation.build()
         report.settle()
         for undo in tables:
-            if undo.written:
-                await Dependencies(commits, report, undos, undo).check()
+            await Dependencies(commits, report, undos, undo).check()
         report.settle()
         for id in installed:
-            await validations[id].check()
+            await validations[id].check(target.undone_rules.get(id, set()))
         report.settle()
         if (installed or self._transaction.builds_indexes) and not self._transaction.is_block:  # or COMMIT does this
             self._transaction.keep_indexes({id[0]: (await schema.get(name)).indexes for id, name in names.items()})

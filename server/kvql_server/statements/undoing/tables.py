@@ -61,6 +61,8 @@ class TableMerge:
         self._report = report
         self.is_restored = False
         """Whether the whole table comes back, so that none of its parts is a later one."""
+        self.undone_rules: set[str] = set()
+        """The titles of the rules that differ from the present ones in more than the names that they use."""
 
     def record(self, numbers: Iterable[int]) -> Namespace:
         """Return the target, with the columns that have these numbers. Its indexes have no ids."""
@@ -124,6 +126,8 @@ class TableMerge:
         for title in in_order(side.rules for side in self._parts):
             sides = [side.rules.get(title) for side in self._parts]
             rule = self._merged(sides, title)
+            if rule != sides[-1]:
+                self.undone_rules.add(title)
             if rule is None or (self.is_restored and (self._id, title) in self._report.withdrawn):
                 continue
             is_later = rule == sides[-1] and not self.is_restored

@@ -16,14 +16,13 @@ from kvql_server.model import content_types
 from kvql_server.sql.expressions import encoding
 from kvql_server.statements.admin import indexes
 from kvql_server.statements.admin.tables import constraints, rows, views
-from kvql_server.statements.admin.tables.schema import Schema, named, token
+from kvql_server.statements.admin.tables.schema import Schema, token
 from kvql_server.statements.constraints import checking
 from kvql_server.statements.constraints.rows import Table
 from kvql_server.statements.key_rule import KEYS, allows_text, change_rule
 from kvql_server.statements.undoing import cells
 from kvql_server.statements.undoing.catalogs import Id, Relation, open_table
 from kvql_server.statements.undoing.commits import Commits
-from kvql_server.statements.undoing.installing import reshaped
 from kvql_server.statements.undoing.report import Conflict, Report
 from kvql_server.statements.undoing.rows import is_of_data
 
@@ -87,31 +86,37 @@ class Validation:
                     await self._schema.change(self._name, keyed=False, indexes=tuple(own))
                     return
 
-    async def check(self) -> None:
+    async def check(self, undone_rules: set[str]) -> None:
         record = await self._target()
         await self._check_views(record)
         if record.view is not None:
             return
         await self._check_options(record)
         await self._check_not_null(record)
-        changed = {field.name for field in reshaped(record, self._now)}
-        self._transaction.constrain(self._name)  # errors may show its values, if the user may read them all
-        if rights_on(self._commits.user, record).reach is not None:
-            del self._transaction.checks.reaches[self._id[0]]
-        for index in record.indexes:
-            if record.fields and index.unique and index not in self._now.indexes:
-                with self._blaming(_title(index)):
-                    await checking.validate(self._transaction, self._schema.call, self._name, index.name)
-        for one in record.constraints:
-            is_new = one != named(self._now.constraints, one.name) or (self._is_restored and one.kind == FOREIGN_KEY)
-            if (one.check or one.parent) and (is_new or changed & {*one.columns}):
-                with self._blaming(f"constraint {one.name}"):
-                    await self._check_constraint(self._name, one)
+        if rights_on(self._commits.user, record).reach is None:
+            self._transaction.constrain(self._name)  # errors may show its values
+        present = {(field.number, field.type, field.arguments) for field in self._now.fields}
+        changed = {one.name for one in record.fields if (one.number, one.type, one.arguments) not in present}
+        await self._check_rules(record, undone_rules, changed)
         for child, key in await constraints.referencing(self._schema, self._name):
             is_older = child in self._now.children
             if is_older and (changed & {*key.parent_columns} or record.unique_index(key.parent_columns) is None):
                 with self._blaming(reason=f"a foreign key of {await self._title_of(child)} depends on its definition"):
                     await self._check_constraint(child, key)
+
+    async def _check_rules(self, record: Namespace, undone: set[str], changed: set[str]) -> None:
+        """Validate the rules that come back, and those on columns whose values have ``changed``."""
+        for index in record.indexes if record.fields else ():
+            is_due = changed or self._is_restored or _title(index) in undone
+            if index.unique and index not in self._now.indexes and is_due:
+                with self._blaming(_title(index)):
+                    await checking.validate(self._transaction, self._schema.call, self._name, index.name)
+        for one in record.constraints:
+            title = f"constraint {one.name}"
+            is_new = title in undone or (self._is_restored and (one.parent or one not in self._now.constraints))
+            if (one.check or one.parent) and (is_new or changed & {*one.columns}):
+                with self._blaming(title):
+                    await self._check_constraint(self._name, one)
 
     async def _title_of(self, name: str) -> str:
         return self._commits.title_of(Relation(name, await self._schema.get(name)))

@@ -17,7 +17,7 @@ from kvql.errors import Error
 from kvql.names import short
 from kvql.values import Json
 from kvql_server.catalog.layouts import Layouts
-from kvql_server.catalog.records import CHECK, Field, Namespace
+from kvql_server.catalog.records import CHECK, FOREIGN_KEY, PRIMARY_KEY, Field, Namespace
 from kvql_server.engines.base import Entry
 from kvql_server.engines.row_layouts import UNCOMMITTED
 from kvql_server.statements.admin.tables.schema import Schema
@@ -51,7 +51,8 @@ class Documents:
     def earlier(self, before: Entry) -> Any:
         return before.value
 
-    def title(self, now: Entry | None, before: Entry | None) -> str:
+    def title(self, now: Entry | None, earlier: Entry | None) -> str:
+        """Return the primary key of a pair, from its present state or else from one that the engine has kept."""
         return ""
 
     def content(self, entry: Entry, *, is_stored: bool) -> object:
@@ -180,8 +181,8 @@ class Rows(Documents):
     def earlier(self, before: Entry) -> Any:
         return self._before.conversion.value(before.value, before.revision)
 
-    def title(self, now: Entry | None, before: Entry | None) -> str:
-        row = cells.of_row(now.value) if now else self._before.cells(before) if before else {}
+    def title(self, now: Entry | None, earlier: Entry | None) -> str:
+        row = cells.of_row(now.value) if now else self._now.cells(earlier) if earlier else {}
         return cells.row_title(self._target, row)
 
     def content(self, entry: Entry, *, is_stored: bool) -> object:
@@ -209,6 +210,14 @@ class Rows(Documents):
         added = [field for field in self._target.fields if field.name not in self._after.fields]
         clashes += [one.name for one in added if is_assigned(self._schema, self._past, one, current.get(one.name))]
         return _changed_later("column", clashes)
+
+    def fingerprint(self, entry: Entry, *, is_before: bool) -> int:
+        """Return a hash of a row before or after the commits, without its primary and foreign keys."""
+        row = (self._before if is_before else self._after).cells(entry)
+        keys = {
+            name for one in self._target.constraints if one.kind in (PRIMARY_KEY, FOREIGN_KEY) for name in one.columns
+        }
+        return hash(msgspec.json.encode([row.get(name) for name in self._merged if name not in keys]))
 
     def _is_as_written(self, name: str, written: Cells, current: Cells) -> bool:
         if name not in self._retyped:

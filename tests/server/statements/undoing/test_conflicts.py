@@ -42,6 +42,7 @@ OF_DEPENDENCIES = [
     ("UPDATE orders SET total = 0", "ALTER TABLE orders ADD CHECK (total < 50)", "orders (id)=(3): new row for"),
     ("DELETE FROM lines", "ALTER TABLE lines ADD price int NOT NULL", "column price cannot be NULL"),
     ("DELETE FROM lines", "DROP TABLE lines", "lines: it was dropped later"),
+    ("DROP TABLE tickets", f"DELETE FROM customers WHERE id = 1; {STRANGER}", "tickets: customers (id)=(1) is not the"),
     ("DROP TABLE lines", "CREATE TABLE lines (n int)", "lines: the name is in use again"),
     ("DROP TABLE lines", "DELETE FROM orders WHERE id = 3", "key (ord)=(3) is not present"),
     ("DROP TABLE lines", "DROP TABLE orders CASCADE", "lines: constraint lines_ord_fkey needs table orders"),
@@ -117,6 +118,12 @@ def test_a_skipped_row_takes_its_children_with_it(store: Store) -> None:
     assert store("SELECT customer FROM orders UNION SELECT customer FROM tickets") == [(2,)]
     assert store("SELECT item FROM lines") == [("urn",)]
     assert result.row_count == sum(change.inserted for change in result.changes) == 5
+
+
+def test_skipping_neither_loses_nor_doubles_a_row_with_a_new_key(store: Store) -> None:
+    undo = store.happen("UPDATE lines SET n = n + 1")
+    store(f"UPDATE lines SET item = 'mug' WHERE item = 'cup'; {undo}{SKIP}")
+    assert store("SELECT * FROM lines") == [(1, 2, "mug"), (1, 3, "pot"), (2, 1, "tea"), (3, 1, "urn")]
 
 
 def test_an_overwritten_row_does_not_pass_its_children_on(store: Store) -> None:

@@ -1,0 +1,95 @@
+"""RESTORE REVISION needs the rights for all that it changes, gives none back, and names nothing that is hidden."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+
+import pytest
+
+from tests.rights.people import add_user, answer
+from tests.server.statements.undoing.twins import Store
+from tests.server.timed import Session
+
+
+@pytest.fixture
+def store() -> Iterator[Store]:
+    with closing(Store()) as made:
+        yield made
+
+
+@pytest.fixture
+def ann(store: Store) -> Session:
+    return store.session(add_user(store.engine, "ann"))
+
+
+@pytest.mark.parametrize(
+    ("accident", "rights"),
+    [
+        ("DELETE FROM orders", ["WRITE ON NAMESPACE orders", "WRITE ON NAMESPACE lines"]),
+        ("DELETE s2, doc", [f"WRITE ON NAMESPACE main WHERE KEY LIKE '{prefix}%'" for prefix in "sd"]),
+        ("ALTER TABLE customers RENAME id TO number", ["ADMIN ON NAMESPACE customers"]),
+        ("ALTER TABLE tickets DROP customer", ["ADMIN ON NAMESPACE tickets", "ADMIN ON NAMESPACE customers"]),
+        ("ALTER SEQUENCE tickets_id_seq INCREMENT 2", ["ADMIN ON NAMESPACE tickets"]),
+    ],
+)
+def test_each_right_is_needed(store: Store, ann: Session, accident: str, rights: list[str]) -> None:
+    state = store.state()
+    undo = store.happen(accident)
+    for right in rights:
+        store(f"GRANT {right} TO ann")
+    for right in rights:
+        lesser = right.replace("WRITE", "READ").replace("ADMIN", "WRITE")
+        store(f"REVOKE {right} FROM ann; GRANT {lesser} TO ann")
+        for text in (undo, f"{undo} ON CONFLICT DO NOTHING", f"DRY RUN {undo}", f"EXPLAIN {undo}"):
+            assert ann.refusal(text).sqlstate == "42501"
+        store(f"GRANT {right} TO ann")
+    ann(undo)
+    assert store.state() == state
+
+
+def test_only_the_owner_restores_a_dropped_object(store: Store, ann: Session) -> None:
+    store("GRANT ADMIN ON NAMESPACE main TO ann; GRANT ADMIN ON NAMESPACE unpaid TO ann")
+    for accident in ("DROP NAMESPACE main", "DROP VIEW unpaid", "DROP SEQUENCE receipts"):
+        assert ann.refusal(store.happen(accident)).sqlstate == "42501"
+    ann("CREATE TABLE own (n serial); CREATE VIEW seen AS SELECT n FROM own; INSERT INTO own DEFAULT VALUES")
+    assert ann(f"{store.happen('DROP TABLE own CASCADE')}; SELECT * FROM seen") == [(1,)]
+
+
+def test_rights_never_come_back(store: Store, ann: Session) -> None:
+    given = "GRANT READ ON NAMESPACE main TO ann; ALTER NAMESPACE main SET (public = TRUE)"
+    taken = "REVOKE READ ON NAMESPACE main FROM ann; ALTER NAMESPACE main SET (public = FALSE, max_keys = 9)"
+    for accident in (taken, "DROP NAMESPACE main"):
+        store(given)
+        result = store.first.result(store.happen(accident))
+        assert ann.refusal("GET s2").sqlstate == "3F000"
+        assert not {"public", "max_keys"} & {name for _, name, _ in store("DESCRIBE main")}
+    assert result.notices[0].hint == given
+
+
+def test_a_right_that_is_revoked_meanwhile_fails_the_commit(store: Store, ann: Session) -> None:
+    store("GRANT WRITE ON NAMESPACE main TO ann")
+    ann(f"BEGIN; {store.happen('DELETE s2')}")
+    store("REVOKE WRITE ON NAMESPACE main FROM ann")
+    assert ann.refusal("COMMIT").sqlstate == "40001"
+
+
+@pytest.mark.parametrize(
+    ("accident", "later", "sqlstate"),
+    [
+        ("INSERT INTO secret VALUES (NULL)", "SELECT 1", "42501"),
+        ("INSERT INTO secret VALUES (NULL); DELETE s2", "ALTER NAMESPACE secret SET (history = '0s')", "72000"),
+        ("INSERT INTO tickets (id) VALUES (7)", "INSERT INTO secret VALUES (7)", "55000"),
+        ("ALTER TABLE tickets ADD x int", "CREATE VIEW secret2 AS SELECT x FROM tickets", "55000"),
+        ("DELETE doc", 'CREATE UNIQUE INDEX one ON main (a); PUT secret {"a": 1}', "55000"),
+        ("ALTER TABLE tickets RENAME id TO number", "SELECT 1", "ALTER"),
+    ],
+)
+def test_hidden_names_stay_hidden(store: Store, ann: Session, accident: str, later: str, sqlstate: str) -> None:
+    store("CREATE TABLE secret (ticket int REFERENCES tickets)")
+    store("GRANT ADMIN ON NAMESPACE tickets TO ann; GRANT WRITE ON NAMESPACE main WHERE KEY LIKE 'd%' TO ann")
+    undo = store.happen(accident)
+    store(later)
+    seen = repr([answer(ann, text) for text in (f"DRY RUN {undo} ON CONFLICT DO NOTHING", f"EXPLAIN {undo}", undo)])
+    assert sqlstate in seen
+    assert "secret" not in seen
