@@ -12,7 +12,7 @@ import pickle
 from array import array
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from itertools import count, islice, repeat
 from operator import attrgetter
 from struct import Struct
@@ -56,10 +56,10 @@ class Batches:
         self._block_keys = BLOCK_KEYS
         self.highest = ""
         self._buckets: defaultdict[int, bytearray] = defaultdict(bytearray)
-        self._ascending: list[Batch] = []
-        """The batches whose keys were higher than all before them."""
-        self._unfiled: dict[int, array[int]] = {}
-        """Their hashes, until a look-up needs them in the buckets. Most statements never make one."""
+        self._unfiled: list[tuple[Batch, array[int]]] = []
+        """Hashes that go into the buckets when a look-up needs them. Most statements never make one."""
+        self._filed_between = "", ""
+        """None of their keys lies between these two."""
         self._cache: dict[int, tuple[int, dict[str, Any]]] = {}
         """The last block that was read of some batches. So ascending look-ups read each block once."""
 
@@ -82,11 +82,9 @@ class Batches:
             counts = Counter(map(self._group, keys))
             repeated = [group for group, times in counts.items() if times > 1]
             self._file_hashes(batch.number, map(hash, [*counts, *repeated]))
-        elif keys[0] > self.highest:
-            self._ascending.append(batch)
-            self._unfiled[batch.number] = array("q", list(map(hash, keys)))
         else:
-            self._file_hashes(batch.number, map(hash, keys))
+            self._filed_between = "", ""
+            self._unfiled.append((batch, array("q", list(map(hash, keys)))))
         self.highest = max(self.highest, keys[-1])
         return batch
 
@@ -104,13 +102,36 @@ class Batches:
         for hashed in hashes:
             buckets[hashed & _BUCKET_MASK] += _SLOT.pack(hashed & _HASH_MASK | number)
 
+    def _file_between(self, low: str, high: str) -> None:
+        """File the hashes of the batches that may have keys in this range."""
+        if not self._unfiled or self._filed_between[0] < low <= high < self._filed_between[1]:
+            return
+        rest = []
+        for batch, hashes in self._unfiled:
+            if batch.firsts[0] <= high and low <= batch.last:
+                self._file_hashes(batch.number, hashes)
+            else:
+                rest.append((batch, hashes))
+        self._unfiled = rest
+        before = max([batch.last for batch, _ in rest if batch.last < low], default="")
+        after = min([batch.firsts[0] for batch, _ in rest if batch.firsts[0] > high], default=self.highest + "\0")
+        self._filed_between = before, after
+
+    def suspects(self, keys: Collection[str]) -> list[str]:
+        """Return those of some keys that a batch may have."""
+        if not keys or min(keys) > self.highest:
+            return []
+        self._file_between(min(keys), max(keys))
+        bucket, pack = self._buckets.get, _SLOT.pack
+        pairs = zip(keys, map(hash, keys), strict=True)
+        return [
+            key for key, hashed in pairs if bucket(hashed & _BUCKET_MASK, b"").find(pack(hashed)[_NUMBER_BYTES:]) >= 0
+        ]
+
     def holding(self, key: str) -> list[int]:
         """Return the numbers of the batches that have a key or group, the newest first. Rarely, one lacks it. A batch
         with several keys of the group is named twice."""
-        if self._unfiled and (at := bisect_left(self._ascending, key, key=_last)) < len(self._ascending):
-            number = self._ascending[at].number
-            if number in self._unfiled:
-                self._file_hashes(number, self._unfiled.pop(number))
+        self._file_between(key, key)
         hashed = hash(key)
         bucket = self._buckets.get(hashed & _BUCKET_MASK, b"")
         wanted = _SLOT.pack(hashed)[_NUMBER_BYTES:]

@@ -79,9 +79,7 @@ class SpilledDict(MutableMapping[str, V]):
         return key in self.recent or any(key in self.stored.block_for(batch, key) for batch in later)
 
     def lacks(self, keys: Collection[str]) -> bool:
-        if min(keys, default="") > self.stored.highest:
-            return self.recent.keys().isdisjoint(keys)
-        return not any(map(self.__contains__, keys))
+        return self.recent.keys().isdisjoint(keys) and not any(map(self.__contains__, self.stored.suspects(keys)))
 
     def pages(self, start: str = "", end: str | None = None, reverse: bool = False) -> Iterator[Page]:
         """Return the items with keys in [start, end), as they are now."""

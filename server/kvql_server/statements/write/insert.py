@@ -225,7 +225,8 @@ async def write_rows(
     for at in range(0, len(keys), size):
         await call.work.turn()
         some, rows = keys[at : at + size], proposed[at : at + size]
-        seen = conflicts.seen = transaction.lightened(conflicts.seen)
+        # only DO UPDATE must tell the rows of earlier pages from older ones
+        seen = conflicts.seen = {} if conflicts.updates is None else transaction.lightened(conflicts.seen)
         distinct = dict.fromkeys(some)
         is_plain = len(some) == len(distinct) > 1 and not conflicts.indexes and has_none(seen, some)
         is_plain = is_plain and not any(row[3] for row in rows)
