@@ -7,8 +7,6 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
-from msgspec.structs import replace
-
 from kvql_server.catalog.auth import is_of_catalog
 from kvql_server.catalog.records import DROPPED, NAMESPACE, PUBLIC, SEQUENCES, Dropped, Namespace, Sequence, decode
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Change, Summary
@@ -178,8 +176,7 @@ def _event(old: _Named | None, new: _Named | None) -> str:
     return "" if _own_parts(old.record) == _own_parts(new.record) else "altered"
 
 
-def _own_parts(record: Namespace) -> Namespace:
-    """Return a record without its rights, and without the references from other namespaces, which may be hidden."""
+def _own_parts(record: Namespace) -> tuple[object, ...]:
+    """Return the definition in a record: no rights, and no references from other namespaces, which may be hidden."""
     options = {name: value for name, value in record.options.items() if name != PUBLIC}
-    record = replace(record, owner="", owner_id=0, grants=(), options=options, published=0)
-    return replace(record, children=(), readers=(), constrained=False)
+    return record.fields, record.constraints, record.indexes, record.view, record.comment, options

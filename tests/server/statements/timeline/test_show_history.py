@@ -45,7 +45,7 @@ def test_a_commit_is_one_row_with_all_its_tables(con: Any) -> None:
         ("CREATE TABLE t (firm int REFERENCES firms)", "t", "created"),
         ("CREATE INDEX i ON bills (firm); DROP INDEX i", "bills", "altered"),
         ("ALTER TABLE bills RENAME TO invoices", "invoices", "renamed"),
-        ("DROP TABLE bills", "bills", "dropped"),
+        ("ALTER TABLE firms ADD n int; ALTER TABLE firms DROP n; DROP TABLE bills", "bills", "dropped"),
         ("DROP TABLE bills; RESTORE NAMESPACE bills", "bills", "restored"),
         ("BEGIN; DROP TABLE bills; CREATE TABLE bills (n int); COMMIT", "bills", "replaced"),
         ("CREATE VIEW v AS SELECT * FROM bills; DROP VIEW v", "v", "dropped"),

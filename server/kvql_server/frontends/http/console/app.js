@@ -12,15 +12,17 @@ import { overviewOf } from "./views/profile.js";
 import { ask, editor, listNamespace, offer, run, stop } from "./views/query.js";
 import { startSidebar } from "./views/sidebar.js";
 import { showStatus } from "./views/status.js";
+import { showTimeline } from "./views/timeline.js";
 import { startUploads } from "./views/upload.js";
 
-const VIEWS = { query: () => editor.focus(), history: showHistory, status: showStatus };
+const VIEWS = { query: () => editor.focus(), history: showHistory, timeline: showTimeline, status: showStatus };
 const COMMAND = /Mac|iPhone|iPad/.test(navigator.platform) ? "⌘" : "Ctrl";
 /** What Alt does with each key. */
 const SHORTCUTS = {
   Digit1: ["Query, and the editor", () => showView("query")],
   Digit2: ["History", () => showView("history")],
   Digit3: ["Status", () => showView("status")],
+  KeyT: ["Timeline of all commits, and undo", () => showView("timeline")],
   KeyN: ["Find a namespace", () => byId("filter").select()],
   KeyQ: ["Earlier queries", () => (showView("query", false), byId("earlier").click())],
   KeyR: ["Go to the rows", focusRows],
@@ -142,7 +144,7 @@ startTheme();
 showView("query", false);
 startUploads(showOverview);
 startSidebar((text) => {
-  if (text || !byId("view-status").hidden) showView("query", false);
+  if (text || byId("view-history").hidden) showView("query", false);
   if (text) ask(text);
   else if (!byId("view-query").hidden) listNamespace(store.namespace);
 });

@@ -43,6 +43,11 @@ def test_hostile_data_stays_text(console, admin):
     console.answer("Escape")
     console.press("Alt+2")
     check("#view-history")
+    console.press("Alt+t")
+    check(".commit .changes")
+    console.click("Undo")
+    check("dialog")
+    console.press("Escape")
     console.drop(f"{MARKUP}.json", json.dumps([value]).encode())
     check("dialog .content")
 
@@ -154,14 +159,18 @@ def test_axe_finds_nothing_serious(open_console, admin, theme):
     look("dialog .list")
     console.press("Escape", "Alt+2")
     look("#view-history[aria-busy=false]")
-    console.press("Alt+3")
+    console.press("Alt+t")
+    look(".commit .changes")
+    console.click("Undo")
+    look("dialog .changes")
+    console.press("Escape", "Alt+3")
     look(".course svg")
     assert found == []
 
 
 def test_a_narrow_screen_needs_no_scrolling_sideways(open_console, admin):
     console = open_console(admin.port, viewport={"width": 400, "height": 800})
-    for key, shown in (("Alt+1", ".bars"), ("Alt+2", ".changes"), ("Alt+3", ".kinds")):
+    for key, shown in (("Alt+1", ".bars"), ("Alt+2", ".changes"), ("Alt+t", ".commit li"), ("Alt+3", ".kinds")):
         console.press(key)
         console[f"main {shown}"].first.wait_for()
         assert console.page.evaluate("document.documentElement.scrollWidth") == 400

@@ -124,7 +124,7 @@ function drawHistory(namespace, commits) {
 }
 
 /** Returns the differences between two revisions, for the first keys that have changed. `to` is null for now. */
-async function compare(namespace, from, to, { signal, isFirst, aside }) {
+export async function compare(namespace, from, to, { signal, isFirst, aside }) {
   const name = quoted(namespace);
   const changed = `FROM HISTORY OF ${name} WHERE key.revision > ${from}${to ? ` AND key.revision <= ${to}` : ""}`;
   try {

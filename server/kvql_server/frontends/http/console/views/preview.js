@@ -9,7 +9,7 @@ import { change } from "./changes.js";
 const SHOWN_MAX = 100;
 const PREFIX = "DRY RUN ";
 /** The errors that the statement itself may not have, such as a limit that BATCHES avoids. */
-const OF_DRY_RUN = /^(0A|53|54|57014)/;
+export const OF_DRY_RUN = /^(0A|53|54|57014)/;
 
 /**
  * Returns the text that previews statements, or null. Several run in a transaction that is rolled back, so that each
@@ -40,7 +40,7 @@ export async function confirmChanges(statements, options, { showsText, ifNone } 
     }
     failure = error;
   }
-  const previews = results.filter(({ columns }) => columns?.[0].name === "change" && columns.length === 4);
+  const previews = results.filter(({ columns }) => columns?.[0].name === "change" && columns.length >= 4);
   const tables = changesOf(previews);
   const count = pairsIn(previews);
   if (ifNone && !failure && !count) throw new Failure(ifNone);
@@ -68,7 +68,7 @@ export async function confirmChanges(statements, options, { showsText, ifNone } 
       shown.map((row) => change(...row)),
     ),
     count > shown.length && el("p.muted", `and ${number(count - shown.length)} more`),
-    previews.length > 0 && !count && el("p.muted", "The dry run has found no pair to change."),
+    previews.length > 0 && !count && !shown.length && el("p.muted", "The dry run has found no pair to change."),
   );
   const apply = el(
     isRisky ? "button.danger" : "button.primary",

@@ -1,0 +1,94 @@
+// Shows what RESTORE REVISION would change and its conflicts, and carries it out.
+
+import { query } from "../base/api.js";
+import { dialog, el, fill, latest, message, toast } from "../base/dom.js";
+import { store } from "../base/store.js";
+import { counted, number } from "../base/words.js";
+import { change } from "./changes.js";
+import { OF_DRY_RUN } from "./preview.js";
+
+const SHOWN_MAX = 100;
+const SKIP = " ON CONFLICT DO NOTHING";
+const CHOICES = { "Keep the later changes": SKIP, "Overwrite them": " ON CONFLICT DO UPDATE" };
+
+/** Opens the dialog for a commit. Calls `onDone` after it was undone. */
+export function undo(revision, onDone) {
+  const restart = latest();
+  const statement = `RESTORE REVISION ${revision}`;
+  const content = el("div.content", { tabindex: 0, role: "group", "aria-label": "Changes" });
+  const buttons = Object.entries(CHOICES).map(([name, value]) =>
+    el("button", { value, onclick: () => preview(value) }, name),
+  );
+  const choices = el("div.segments", { role: "group", "aria-label": "Conflicts", hidden: true }, buttons);
+  const apply = el("button.primary", { onclick: carryOut }, "Undo");
+  const cancel = el("button", { autofocus: true, onclick: () => made.close() }, "Cancel ", el("kbd", "Esc"));
+  const bar = el("div.bar", el("span.muted", "Nothing has changed yet."), choices, cancel, apply);
+  const made = dialog("dialog.wide.undo", `Undo revision ${revision}`, content, bar);
+  made.addEventListener("close", restart);
+  let conflicts = [];
+  let text = statement;
+  preview(SKIP);
+
+  async function preview(clause) {
+    const signal = restart();
+    apply.disabled = true;
+    for (const button of buttons) button.setAttribute("aria-pressed", button.value === clause);
+    fill(content, el("p.muted", "Looking for conflicts…"));
+    try {
+      const [result] = await query(`DRY RUN ${statement}${clause}`, { signal });
+      if (clause === SKIP) conflicts = result.rows.filter((row) => row[5] !== null);
+      // without the clause, a conflict that arises after the preview fails the statement
+      text = conflicts.length ? statement + clause : statement;
+      choices.hidden = !conflicts.length;
+      const changes = result.rows.filter(([event]) => event !== "SKIP");
+      fill(content, el("pre.statement", text), shownConflicts(conflicts), shownChanges(changes, result));
+      apply.disabled = !changes.length;
+    } catch (error) {
+      if (signal.aborted) return;
+      text = statement;
+      fill(content, message(error));
+      apply.disabled = !OF_DRY_RUN.test(error.sqlstate);
+    }
+  }
+
+  async function carryOut() {
+    apply.disabled = true;
+    try {
+      await query(text);
+    } catch (error) {
+      fill(content, message(error));
+      if (!made.open) toast(error.message);
+      return;
+    }
+    made.close();
+    toast(`Revision ${revision} undone`);
+    await store.written();
+    onDone();
+  }
+}
+
+function limited(rows, show, count = rows.length) {
+  const rest = count > SHOWN_MAX && el("li.muted", `and ${number(count - SHOWN_MAX)} more`);
+  return el("ol.changes", rows.slice(0, SHOWN_MAX).map(show), rest);
+}
+
+function inWords(badge, key, namespace, words) {
+  const place = [el("span.key.cut", key ?? namespace), key !== null && el("span.muted", namespace)];
+  return el("li", el("div.title", badge, place), el("div.difference", words));
+}
+
+function shownConflicts(conflicts) {
+  const show = ([, key, , , namespace, why]) => inWords(el("span.badge.defined", "CONFLICT"), key, namespace, why);
+  const title = el("h3", `${counted(conflicts.length, "conflict")} with later changes`);
+  return conflicts.length > 0 && el("div.conflicts", title, limited(conflicts, show));
+}
+
+function shownChanges(changes, result) {
+  const count = changes.length + result.row_count - result.rows.length;
+  const show = ([event, key, before, after, namespace]) =>
+    key === null
+      ? inWords(el("span.badge", event), key, namespace, after)
+      : change(event, key, before, after, el("span.muted", namespace));
+  if (!count) return el("p.muted", "There is nothing to change.");
+  return [el("h3", counted(count, "change")), limited(changes, show, count)];
+}
