@@ -75,9 +75,11 @@ def test_the_prompt_asks(shop: Prompt, change: str, question: str) -> None:
     assert "only statements that read" in shop.run(f"{change} \\watch 1")
 
 
-def test_a_dropped_column_can_still_be_read(shop: Prompt) -> None:
+def test_a_dropped_column_comes_back(shop: Prompt) -> None:
     shop.answer = True
-    assert "coach" in shop.run(shop.run("ALTER TABLE players DROP coach").partition("the old rows: ")[2])
+    before = shop.run("SELECT * FROM players")
+    shop.run(shop.run("ALTER TABLE players DROP coach").partition("to undo it: ")[2])
+    assert shop.run("SELECT * FROM players") == before
 
 
 @pytest.mark.long

@@ -34,7 +34,6 @@ from kvql_shell.session import Session
 
 if TYPE_CHECKING:
     from kvql_shell.display.waiting import Waiting
-    from kvql_shell.scripts.undo import Undo
 
 _LEAVING: Final = frozenset({"exit", "quit", ".exit", ".quit", "\\q", "\\quit"})
 _INSTEAD: Final = {
@@ -73,7 +72,7 @@ class Shell:
         """A function that opens a text in the user's own editor. None if the terminal cannot move the cursor."""
         self.pasted = ""
         """The texts that the user has pasted since the last entry."""
-        self.undo: Undo | None = None
+        self.undo: str | None = None
         """The statement that undoes the last change. The prompt suggests it."""
         self.waiting: Waiting | None = None
         """Shows that a long statement is still running. After that, the user also sees its time."""

@@ -137,8 +137,8 @@ class Suggestions(AutoSuggestFromHistory):
 
     def get_suggestion(self, buffer: Buffer, document: Document) -> Suggestion | None:
         typed, undo = document.text, self._shell.undo
-        if undo is not None and typed.strip() and undo.text.lower().startswith(typed.lower()):
-            return Suggestion(undo.text[len(typed) :])
+        if undo is not None and typed.strip() and undo.lower().startswith(typed.lower()):
+            return Suggestion(undo[len(typed) :])
         return super().get_suggestion(buffer, document)
 
 

@@ -5,6 +5,7 @@ Scripts, ``-c`` and pipes never ask.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from functools import lru_cache
@@ -197,8 +198,19 @@ def _of_changes(client: Client, write: ast.Statement, change: Change | None, cha
         is_many |= pairs is not None
         verb = "deletes" if one.deleted == count else "changes or deletes" if one.deleted else changes_verb
         parts.append(f"{verb} {pairs or counted(count, 'pair')} of {safe(one.table)}")
-    ending = " (ROLLBACK undoes it)" if client.transaction_state == "open" else ""
-    return f"this {', and '.join(parts)}{ending}{_GO_ON}" if is_many else None
+    if not is_many:
+        return None
+    return f"this {', and '.join(parts)}{_ending(client, {one.table: count for one, count in losses.items()})}{_GO_ON}"
+
+
+def _ending(client: Client, losses: Mapping[str, int]) -> str:
+    """Return the words that say whether a change of so many pairs in each table can be undone."""
+    is_open = client.transaction_state == "open"
+    with outside(client) as other:
+        reason = next(filter(None, [side_effects.why_final(other, *loss) for loss in losses.items()]), None)
+    if reason is None:
+        return " (ROLLBACK undoes it)" if is_open else ""
+    return f"; {'after COMMIT ' if is_open else ''}that cannot be undone, because {safe(reason)}"
 
 
 def _changes_all(write: ast.Statement, table: str) -> bool:
@@ -250,6 +262,8 @@ def _question(client: Client, statement: ast.Statement, source: str, host: Host)
     pairs = _many(count or 0, total or 0)
     if pairs is None:
         return None
+    if not isinstance(statement, ast.DropNamespace):
+        ending = _ending(client, {change.namespace.text: count or 0})
     if change.as_of is not None and change.where is None:
         earlier = ast.Select((COUNT,), source=ast.Source(change.namespace, change.as_of))
         then = _number(client, earlier, source, parameters)
@@ -268,7 +282,10 @@ def _of_several(client: Client, statement: ast.Drop | ast.Truncate) -> str | Non
     effect = f"drops {shown} and deletes {pairs}" if is_drop else f"deletes {pairs or 'all pairs'} of {shown}"
     if statement.cascade and not is_drop:
         effect += ", and empties the referencing tables"
-    return f"this {effect}{'; that is final' * getattr(statement, 'purge', False)}{_GO_ON}"
+    # a dropped table keeps its pairs outside of the history
+    losses = {name.text: 0 if is_drop else count for name, count in zip(names, counts, strict=True) if count}
+    ending = "; that is final" if getattr(statement, "purge", False) else _ending(client, losses)
+    return f"this {effect}{ending}{_GO_ON}"
 
 
 def _many(count: int, total: int) -> str | None:
@@ -293,12 +310,8 @@ def _tried(client: Client, write: ast.Write, source: str, parameters: dict[str, 
     return sum(row[0] != "INSERT" for row in trial.rows)
 
 
-def names_keys(where: ast.Expression | None) -> bool:
-    """Return whether a condition is only true for keys that it names, as in ``key = 'ann' AND age > 40``."""
-    return _named(where) is not None
-
-
 def _named(where: ast.Expression | None) -> int | None:
+    """Return the number of keys if a condition is only true for those that it names, as ``key = 'ann'`` is."""
     match where:
         case ast.And(terms):
             return min(filter(None, map(_named, terms)), default=None)
@@ -331,4 +344,4 @@ def _committed(client: Client, namespace: ast.Name) -> int | None:
 
 def _forgets(client: Client, namespace: ast.Name) -> bool:
     with outside(client) as other:
-        return ("setting", "history", "0 seconds") in other.run(ast.Describe(namespace)).rows
+        return side_effects.why_final(other, namespace.text, 0) is not None

@@ -30,7 +30,6 @@ from kvql_shell.render.screen import cell, is_dumb, safe
 if TYPE_CHECKING:
     from kvql.client import Client
     from kvql.parser import Parsed
-    from kvql_shell.scripts.undo import Undo
 
 ROLLED_BACK: Final = "the open transaction is rolled back"
 _HINTED: Final = (errors.NO_SUCH_KEY, errors.NO_SUCH_NAMESPACE, errors.SYNTAX)
@@ -68,7 +67,7 @@ class Runner(runner.Runner):
         *,
         ask: Ask | None = None,
         waiting: AbstractContextManager[Any] | None = None,
-        undo: Undo | None = None,
+        undo: str | None = None,
         folders: Sequence[str] = (),
         is_strict: bool = False,
     ) -> None:
@@ -164,7 +163,7 @@ class Runner(runner.Runner):
                     raise _Declined
         since = undo.revision_before(self.client, statement)
         if (result := super().carry_out(statement, source)) is not None:
-            self.undo = undo.advise(self.client, statement, result, since, self.undo, self.tell)
+            self.undo = undo.advise(self.client, statement, result, since, self.tell) or self.undo
         return result
 
     def result(self, statement: ast.Statement, source: str | None) -> Result:

@@ -1,4 +1,4 @@
-"""Find the changes that the text of a statement does not show: cascades, replaced rows and converted values."""
+"""Find what the text of a statement does not show: cascades, replaced rows, converted values, and a lack of undo."""
 
 from __future__ import annotations
 
@@ -6,7 +6,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvql import ast, errors
 from kvql.changes import Changes
+from kvql.compiler.statements import Prepared
 from kvql.node import changed
+from kvql.v1 import kvql_pb2 as pb
 
 if TYPE_CHECKING:
     from kvql.client import Client
@@ -34,6 +36,22 @@ def may_cascade(client: Client, table: ast.Name) -> bool:
             raise
         return False  # the statement creates the namespace, or reports the error itself
     return any(kind == "referenced by" and action in text for kind, _, text in rows for action in _ACTIONS)
+
+
+def why_final(client: Client, table: str, pairs: int) -> str | None:
+    """Return the reason why a change of so many pairs cannot be undone, if there is one."""
+    if client.foreign is not None:
+        return "a Redis keeps no history"
+    asked: Any = Prepared(lambda: pb.Request(describe=pb.DescribeCommand(namespace=table, history_room=True)))
+    try:
+        rooms = [int(row[2]) for row in client.run(asked).rows if row[:2] == ("history", "room")]
+    except errors.Error as e:
+        if e.sqlstate == errors.CANCELLED:
+            raise
+        return None  # the open transaction has created the table
+    if rooms == [0]:
+        return f"{table} keeps no history"
+    return f"it is too large for the history of {table}" if rooms and pairs > rooms[0] else None
 
 
 def tried(client: Client, write: Any, source: str, parameters: dict[str, Any]) -> Changes | None:

@@ -111,8 +111,8 @@ class _Namespace:
         self._use()
         if self._source.foreign is None:
             copy_definition.complete(self._target, self._definition, output, had_pairs=self._had_pairs)
-        if self._had_pairs and (found := undo.of_changes(self._target, self._names[1], self._since, self._changes)):
-            output.info(f"to undo it in the target: {found.text}")
+        if self._had_pairs and (found := undo.of_commits(self._target, self._names[1], self._since, self._changes)):
+            output.info(f"to undo it in the target: {found}")
 
     def add_foreign_keys(self, output: Output) -> None:
         self._use()

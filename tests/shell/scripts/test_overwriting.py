@@ -113,9 +113,12 @@ def test_a_question_and_an_undo_whatever_the_keyword(prompt: Prompt, statement: 
         f"IMPORT FROM 'n.csv' KEY n {UPDATE}",
     ],
 )
-def test_new_pairs_need_neither(prompt: Prompt, statement: str) -> None:
+def test_new_pairs_need_no_question(prompt: Prompt, statement: str) -> None:
+    before = prompt.pairs()
     shown = prompt.run(f"{statement};")
-    assert not prompt.asked and "undo" not in shown and "ERROR" not in shown
+    assert not prompt.asked and "ERROR" not in shown
+    prompt.run(shown.partition("to undo it: ")[2])
+    assert prompt.pairs() == before
 
 
 def test_an_import_inside_a_transaction(prompt: Prompt) -> None:

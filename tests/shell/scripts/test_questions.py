@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import re
 import subprocess
 from collections.abc import Callable
 from contextlib import AbstractContextManager
@@ -14,7 +15,7 @@ from kvql_shell.display.output import Output
 from kvql_shell.render import Format, Style
 from kvql_shell.scripts.questions import lacks_end
 from kvql_shell.scripts.script import Runner, Text
-from kvql_shell.scripts.undo import revision_before, undoing
+from kvql_shell.scripts.undo import of_commits, revision_before, undoing
 from kvql_shell.session import Access, Session
 
 from kvql.client import connect
@@ -80,7 +81,7 @@ def test_a_write_with_other_sources_can_be_undone() -> None:
         (statement,) = parse("DELETE FROM main m USING (SELECT 'b' AS id) s WHERE m.key <> s.id")
         undo = undoing(client, statement, client.run(statement))
         assert undo is not None
-        client.run(undo.text)
+        client.run(undo)
         assert list(client.run("SELECT key, value").rows) == [("a", 1), ("b", 2)]
 
 
@@ -195,24 +196,44 @@ def test_purge_after_drop(terminal: Open) -> None:
     t.wait_for("namespace main restored")
 
 
-def test_the_statement_that_undoes_a_change() -> None:
-    _, shown = typed("DELETE FROM main WHERE value > 1;")
-    assert "2 pairs deleted\nto undo it: RESTORE FROM main WHERE key.revision = 2 AS OF REVISION 1;\n" in shown
-    undo = shown.split("to undo it: ")[1]
-    _, shown = typed("DELETE FROM main WHERE value > 1;", undo)
-    assert "2 pairs restored\nto undo it: RESTORE FROM main WHERE key.revision = 3 AS OF REVISION 2;\n" in shown
-    _, shown = typed("DELETE b", "RESTORE b AS OF REVISION 1", "RESTORE b AS OF REVISION 2; HAS b")
-    again = "RESTORE FROM main WHERE key = 'b' AND key.revision = 3 AS OF REVISION 2;"
-    assert f"1 pair restored\nto undo it: {again}\n" in shown
-    assert " b   | false\n" in shown
-    _, shown = typed("UPDATE main SET value = 9 WHERE (key = 'a' OR key = 'b') AND key IN ('a', 'b') AND value < 2")
-    assert "to undo it: RESTORE FROM main WHERE key IN ('a', 'b') AND key.revision = 2 AS OF" in shown
+@pytest.mark.parametrize(
+    "change",
+    [
+        "DELETE FROM main WHERE value > 1",
+        "INSERT INTO main VALUES ('d', 4)",
+        "BEGIN; PUT d 4; DELETE a; COMMIT",
+        "UPDATE main SET value = 0 WHERE value = 1 RETURNING key",
+    ],
+)
+def test_the_statement_that_undoes_a_change(change: str) -> None:
+    _, shown = typed(change, "RESTORE REVISION 2", "SELECT value")
+    assert re.findall("to undo it: (.*)", shown) == ["RESTORE REVISION 2;", "RESTORE REVISION 3;"]
+    assert shown.endswith("\n     1\n     2\n     3\n(3 rows)\n")
+
+
+def test_no_undo_without_a_commit_in_the_history() -> None:
     _, shown = typed(
         "BEGIN; DELETE FROM main WHERE value > 1; ROLLBACK",
         "UPDATE main SET value = 1 WHERE value > 9",
         "ALTER NAMESPACE main SET (history = '0s'); UPDATE main SET value = 1 WHERE value = 2",
+        "BEGIN; DELETE a; INSERT INTO other VALUES ('a', 1); COMMIT",
     )
     assert "0 pairs updated" in shown and "1 pair updated" in shown and "to undo it" not in shown
+
+
+@pytest.mark.parametrize("change", ["DELETE FROM big", "UPDATE big SET value = 0", "TRUNCATE big, main"])
+@pytest.mark.parametrize(
+    ("option", "ending"),
+    [
+        ("history = '0s'", "; that cannot be undone, because big keeps no history"),
+        ("history_bytes = 1100000", "; that cannot be undone, because it is too large for the history of big"),
+        ("history_bytes = 3000000", ""),
+    ],
+)
+def test_the_question_says_if_there_is_no_undo(change: str, option: str, ending: str) -> None:
+    fill = "INSERT INTO big SELECT 'k' || n, repeat('x', 100000) FROM generate_series(1, 20) n"
+    [question], _ = typed(f"CREATE NAMESPACE big WITH ({option})", fill, change)
+    assert re.fullmatch(rf"this [^;]*{ending}\. Go on\? \[y/N\] ", question)
 
 
 def test_the_question_before_a_change_of_all_pairs_is_undone() -> None:
@@ -245,10 +266,13 @@ def test_the_undo_leaves_later_changes_of_others(
         shell.run("PUT a 1, b 2, c 3")
         shell.run(change)
         other.execute(later)
-        shell.run(out.getvalue().rpartition("to undo it: ")[2])
+        shell.run(undo := out.getvalue().rpartition("to undo it: ")[2])
+        assert ("ERROR 55000" in out.getvalue()) == bool(left)
+        if left:
+            shell.run(undo.replace(";", " ON CONFLICT DO NOTHING"))
         assert dict(other.execute("SELECT key, value").fetchall()) == restored
     shell.session.close()
-    told = "1 pair was not restored: " if left == 1 else f"{left} pairs were not restored: "
+    told = "1 conflict skipped: " if left == 1 else f"{left} conflicts skipped: "
     assert (told in out.getvalue()) == bool(left), out.getvalue()
     assert "no pair has changed since then" not in out.getvalue()
 
@@ -256,7 +280,7 @@ def test_the_undo_leaves_later_changes_of_others(
 @pytest.mark.parametrize("change", ["UPDATE main SET value = 0", "DELETE FROM main"])
 def test_the_statement_that_undoes_a_change_in_many_commits(change: str) -> None:
     entries = "USE other; PUT x 1; USE main", f"{change} WHERE value < 3 BATCHES OF 1;"
-    undo = "RESTORE FROM main WHERE key.revision BETWEEN 3 AND 4 AS OF REVISION 2;"
+    undo = "RESTORE REVISION 3 TO 4;"
     assert typed(*entries)[1].endswith(f"to undo it: {undo}\n")
     assert "\n     1\n     2\n     3\n(3 rows)\n" in typed(*entries, undo, "SELECT value")[1]
 
@@ -275,22 +299,22 @@ def test_no_undo_of_many_commits_if_others_have_written_meanwhile() -> None:
         assert undoing(client, statement, client.run(statement), since) is None
 
 
+def test_the_undo_of_many_commits_spares_other_namespaces() -> None:
+    with connect(":memory:") as client:
+        for statement in ("PUT a 1, b 2", "DELETE a", "INSERT INTO other VALUES ('x', 1)", "DELETE b"):
+            client.run(statement)
+        client.run(of_commits(client, "main", 1, 2) or "")
+        assert list(client.run("SELECT count(*) FROM main, other").rows) == [(2,)]
+
+
 @pytest.mark.parametrize(
-    ("change", "restored"),
-    [
-        ("UPDATE b 999", "= 'b'"),
-        ("UPSERT b 999", "= 'b'"),
-        ("UPSERT new 1, b 999", "IN ('new', 'b')"),
-        ("EXPIRE b 1h", "= 'b'"),
-        ("PERSIST c", "= 'c'"),
-        ("RENAME KEY b TO new", "IN ('b', 'new')"),
-    ],
+    "change", ["UPDATE b 999", "UPSERT b 999", "UPSERT new 1, b 999", "EXPIRE b 1h", "PERSIST c", "RENAME KEY b TO new"]
 )
-def test_the_statement_that_undoes_a_change_of_keys(change: str, restored: str) -> None:
+def test_the_statement_that_undoes_a_change_of_keys(change: str) -> None:
     look = "SELECT key, value, key.ttl IS NOT NULL AS expires"
     _, shown = typed("EXPIRE c 1h", look, change)
     undo = shown.rpartition("to undo it: ")[2]
-    assert undo.startswith(f"RESTORE FROM main WHERE key {restored} AND key.revision = ")
+    assert undo == "RESTORE REVISION 3;\n"
     _, again = typed("EXPIRE c 1h", look, change, undo, look)
     pairs = [table.partition("(3 rows)")[0] for table in again.split("\n key ")[1:]]
     assert len(pairs) == 2 and pairs[0] == pairs[1], again
@@ -302,9 +326,9 @@ def test_the_prompt_suggests_the_statement_that_undoes_the_last_change(terminal:
     for number, change in enumerate(("RESTORE a AS OF REVISION 1", "DELETE b"), 1):  # the history has another RESTORE
         t.keys(f"{change};\r")
         t.wait_for("pair", times=number + 1)
-    undo = "RESTORE FROM main WHERE key = 'b' AND key.revision = 2 AS OF REVISION 1;"
+    undo = "RESTORE REVISION 2;"
     t.wait_for(f"to undo it: {undo}")
-    t.keys("USE other\r")  # the statement names its namespace
+    t.keys("USE other\r")  # the statement works in any namespace
     t.wait_for("@other >")
     t.keys("rest")
     t.wait_for(f"rest{undo[4:]}")

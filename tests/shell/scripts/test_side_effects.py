@@ -56,7 +56,7 @@ def test_small_changes_need_no_question(prompt: Prompt, write: str) -> None:
 
 def test_replaced_rows_can_be_restored(prompt: Prompt) -> None:
     prompt.answer = True
-    prompt.run(prompt.run(FIRMS + REPLACE).partition("to undo it: ")[2])
+    prompt.run(prompt.run(FIRMS + REPLACE).rpartition("to undo it: ")[2])
     assert "(18 rows)" in prompt.run("SELECT firm FROM bills JOIN firms ON firm = id WHERE id = 1")
 
 
