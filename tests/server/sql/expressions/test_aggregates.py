@@ -182,10 +182,11 @@ def test_string_agg_keeps_the_order(
 
 @pytest.mark.parametrize("name", [one.name for one in functions.every() if isinstance(one, Aggregate) and one.least])
 def test_without_values_the_result_is_null(name: str) -> None:
-    assert make(name, False).result() is None
-    assert make(name, True).result() is None
+    nothing = 0 if name == "regr_count" else None
+    assert make(name, False).result() == nothing
+    assert make(name, True).result() == nothing
     nulls = [(None, ",")] if functions.get(name, Aggregate).least == 2 else [None, None]
-    assert "_agg" in name.removeprefix("string_agg") or aggregate(name, nulls) is None
+    assert "_agg" in name.removeprefix("string_agg") or aggregate(name, nulls) == nothing
 
 
 def test_count_of_rows() -> None:
