@@ -28,7 +28,7 @@ from kvql._async.watch import AsyncWatch
 from kvql.client.events import Event
 from kvql.client.lane import TransactionState, deadline_ms, ends_transaction, located
 from kvql.client.messages import Tally
-from kvql.client.opening import access_of, check_folder_options, folder_of, place_of
+from kvql.client.opening import access_of, check_folder_options, folder_of, is_read_committed, place_of
 from kvql.client.tasks import AsyncClient, Shared
 from kvql.compiler import Given
 from kvql.errors import Error
@@ -277,6 +277,7 @@ def connect(
     sync: str = "always",
     limits: Mapping[str, Any] | None = None,
     declared_types: bool = False,
+    isolation: str = "serializable",
 ) -> _Opening:
     """Connect with ``async with kvql.aio.connect(url) as con`` or ``con = await kvql.aio.connect(url)``.
 
@@ -287,6 +288,7 @@ def connect(
     async def opening() -> Connection:
         parsed, folder = parse_target(target), folder_of(files)
         check_folder_options(parsed, read_only, sync, limits)
+        reads_committed = is_read_committed(isolation)
         transport: Transport
         if parsed.remote:
             from kvql.transport.wire import WireTransport
@@ -305,6 +307,7 @@ def connect(
                 limits=limits,
             )
         shared = Shared(transport, folder, declared_types=declared_types)
+        shared.reads_committed = reads_committed
         return Connection(shared, transport.namespace, autocommit=autocommit)
 
     return _Opening(opening)

@@ -67,6 +67,7 @@ def connect(
     sync: str = "always",
     limits: Mapping[str, Any] | None = None,
     declared_types: bool = False,
+    isolation: str = "serializable",
 ) -> Connection:
     """Connect to a server (``kvql://ann@localhost:7443/shop``), or open a folder or ``:memory:`` in this process.
 
@@ -87,5 +88,6 @@ def connect(
         sync=sync,
         limits=limits,
         declared_types=declared_types,
+        isolation=isolation,
     )
     return Connection(client, autocommit=autocommit or parse_target(target).kind == "redis")

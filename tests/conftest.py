@@ -26,6 +26,8 @@ from tests.servers import Server, TwoServers
 
 # tests fork children while gRPC runs threads; gRPC's fork handlers could end such a child before it starts
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
+# many tests interleave two connections in one thread, and would wait a second for the idle one each time
+os.environ.setdefault("KVQL_SERVER_LOCK_IDLE_S", "0.02")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -21,7 +21,7 @@ T = TypeVar("T")
 C = TypeVar("C", bound="Connection", covariant=True)
 _DOUBLED_MAX: Final = 8
 """The maximum pause before the next attempt doubles this many times, up to half a second."""
-_REPEATED: Final = frozenset({errors.CONFLICT, errors.CONNECTION_LOST})
+_REPEATED: Final = frozenset({errors.CONFLICT, errors.DEADLOCK, errors.CONNECTION_LOST})
 """After these errors, nothing of the transaction was committed."""
 _LEFT: Final = (
     "the transaction was not committed: it met a conflict (40001) or lost the connection (08006), and return or break "

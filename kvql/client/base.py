@@ -48,6 +48,15 @@ class BaseClient:
         return self._transport.user
 
     @property
+    def reads_committed(self) -> bool:
+        """Whether new transactions ask for READ COMMITTED."""
+        return self._lane.reads_committed
+
+    @reads_committed.setter
+    def reads_committed(self, value: bool) -> None:
+        self._lane.reads_committed = value
+
+    @property
     def namespace(self) -> str:
         """The namespace in use, or an empty string."""
         return self._lane.namespace

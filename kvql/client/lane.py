@@ -46,6 +46,7 @@ class Lane:
         "lost",
         "namespace",
         "number",
+        "reads_committed",
         "tells_changed",
         "tells_expiry",
         "transaction",
@@ -62,6 +63,7 @@ class Lane:
         self.tells_expiry = False
         self.tells_changed = False
         self.exports = False
+        self.reads_committed = False
         self.dialect = KVQL
 
     def prepare(self, request: pb.Request, timeout: float | None = None) -> None:
@@ -84,6 +86,8 @@ class Lane:
         if self.dialect is not KVQL:
             request.postgres = self.dialect.postgres
             request.language = 3
+        if self.reads_committed and _leaves_isolation_open(request.transaction):
+            request.transaction.read_committed = True
         if self.exports:
             request.export = True
             request.exact_values = True
@@ -152,6 +156,10 @@ CONTROL: Final = (ast.Use, ast.Begin, ast.Commit, ast.Rollback)
 def ends_transaction(statement: ast.Statement) -> bool:
     """Return whether ``statement`` is COMMIT, or ROLLBACK without a savepoint."""
     return isinstance(statement, ast.Commit) or (isinstance(statement, ast.Rollback) and statement.savepoint is None)
+
+
+def _leaves_isolation_open(command: pb.TransactionCommand) -> bool:
+    return command.action == pb.TransactionCommand.BEGIN and not command.HasField("read_committed")
 
 
 def _is_end(request: pb.Request) -> bool:

@@ -29,6 +29,7 @@ def connect(
     sync: str = "always",
     limits: Mapping[str, Any] | None = None,
     declared_types: bool = False,
+    isolation: str = "serializable",
 ) -> Client:
     """Connect to a server, or open a folder or ``:memory:``. See ``kvql.transport.target`` for the forms of ``target``.
 
@@ -45,6 +46,8 @@ def connect(
     - ``limits``: for a store in this process, such as ``{"memory_bytes": "1GB", "statement_timeout_s": 30}``.
     - ``declared_types``: cursors return a ``date`` for a DATE column, and EXPORT writes ``2026-01-05``. Otherwise the
       value is its midnight in UTC. COPY of a table with a primary key leaves out the column ``key``.
+    - ``isolation``: with ``read committed``, each statement of a transaction sees the newest commits, and writers wait
+      for each other instead of failing with 40001. A store in MongoDB stays ``serializable``.
 
     Raises 08001 if it cannot connect or does not trust the certificate, 28P01 if the login fails, and 0A000 if the
     package for stores in this process is not installed. Opening a folder may raise further errors.
@@ -53,6 +56,7 @@ def connect(
 
     parsed, folder = parse_target(target), folder_of(files)
     check_folder_options(parsed, read_only, sync, limits)
+    reads_committed = is_read_committed(isolation)
     if parsed.remote:
         access = access_of(parsed, user=user, password=password, ca=ca, insecure=insecure, timeout=timeout)
         client = Client.over_network(access, namespace or parsed.namespace or "")
@@ -67,7 +71,17 @@ def connect(
         )
     client.files = folder
     client.declared_types = declared_types
+    client.reads_committed = reads_committed
     return client
+
+
+def is_read_committed(isolation: str) -> bool:
+    level = str(isolation).lower()
+    if level not in ("serializable", "repeatable read", "read committed"):
+        raise errors.error(
+            errors.INVALID, f"invalid isolation={isolation!r}", hint='pass "serializable" or "read committed"'
+        )
+    return level == "read committed"
 
 
 def check_folder_options(target: Target, read_only: bool, sync: str, limits: object = None) -> None:

@@ -90,6 +90,7 @@ class Client(BaseClient):
         made = Client(step(connect()), step) if self._drive is step else self._with_loop(connect)
         made.namespace, made.files = self.namespace, self.files
         made.declared_types = self.declared_types
+        made.reads_committed = self.reads_committed
         return made
 
     # ── statements ────────────────────────────────────────────────────────────────────────────────────────────────

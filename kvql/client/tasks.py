@@ -36,6 +36,7 @@ class Shared:
     def __init__(self, transport: Transport, files: str | None = None, *, declared_types: bool = False) -> None:
         self.files = files
         self.declared_types = declared_types
+        self.reads_committed = False
         self.transport = transport
         self.texts = Texts()
         self.last_commit = LastCommit()
@@ -75,6 +76,7 @@ class AsyncClient(BaseClient):
         self._shared = shared
         self._has_lane, self.files = True, shared.files
         self.declared_types = shared.declared_types
+        self.reads_committed = shared.reads_committed
 
     @property
     def is_ready(self) -> bool:

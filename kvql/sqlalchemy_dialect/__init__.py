@@ -100,13 +100,14 @@ class KvqlDialect(Reflecting):
         return connection is not None and bool(connection.closed)
 
     def get_isolation_level_values(self, dbapi_conn: Any) -> Any:
-        return ["SERIALIZABLE", "AUTOCOMMIT"]
+        return ["SERIALIZABLE", "READ COMMITTED", "AUTOCOMMIT"]
 
     def get_isolation_level(self, dbapi_connection: Any) -> Any:
-        return "SERIALIZABLE"
+        return "READ COMMITTED" if dbapi_connection._client.reads_committed else "SERIALIZABLE"
 
     def set_isolation_level(self, dbapi_connection: Any, level: str) -> None:
         dbapi_connection.autocommit = level == "AUTOCOMMIT"
+        dbapi_connection._client.reads_committed = level == "READ COMMITTED"
 
 
 def _target(url: URL) -> str:

@@ -53,6 +53,11 @@ def main() -> None:
     "--checkpoint-interval", "checkpoint_interval_s", type=float, metavar="SECONDS", help="Between checkpoints (300)."
 )
 @click.option("--plain-text", is_flag=True, default=None, help="Without TLS; on loopback only.")
+@click.option(
+    "--isolation",
+    type=click.Choice(["serializable", "postgres"]),
+    help="postgres starts the PostgreSQL port's transactions at READ COMMITTED.",
+)
 @click.option("--reflection", is_flag=True, default=None, help="Offer gRPC server reflection.")
 @click.option("--values", type=click.Choice(["any", "word"]), help="word refuses text with white space.")
 @click.option(

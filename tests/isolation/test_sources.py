@@ -11,9 +11,14 @@ from tests.server.nested_sources import EXTRA, STATEMENTS, filled, outcome
 def test_a_source_reads_the_snapshot_and_is_guarded(statement: str) -> None:
     store = filled()
     store("BEGIN; SELECT count(*) FROM near")
+    assert store(statement) == filled()(statement)
+    store.session()(EXTRA)
+    assert store.first.refusal("PUT mine 1; COMMIT").sqlstate == "40001"
+
+    store = filled()
+    store("BEGIN; SELECT count(*) FROM far")  # after this, a write cannot move the snapshot
     store.session()(EXTRA)
     assert store(statement) == filled()(statement)
-    assert store.first.refusal("PUT mine 1; COMMIT").sqlstate == "40001"
 
 
 @pytest.mark.parametrize("statement", STATEMENTS)

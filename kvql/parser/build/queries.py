@@ -141,7 +141,8 @@ def ordered(query: Select, order: tuple[Order, ...], limits: _Limits | None, *, 
         return query
     limit, offset, ties, locks = limits or _NO_LIMITS
     if not (order or limit or offset):
-        return changed(query, locks=query.locks + locks, span=span)
+        locked: Select = changed(query, locks=query.locks + locks, span=span)
+        return locked
     q = _all_of(ast.Derived(query, span=query.span), span) if has_outer_clauses(query) else query
     if ties and not order:
         raise errors.error(errors.SYNTAX, "WITH TIES cannot be specified without ORDER BY", span=span)

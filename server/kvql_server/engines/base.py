@@ -69,6 +69,8 @@ HISTORY_BYTES = 64 << 20
 BY_DISK = 1 << 61
 """Takes the place of this limit in a folder, whose namespaces share a budget of disk space."""
 
+ANY_REVISION = -1
+"""The revision in an ``Unchanged`` that only needs its pair to exist."""
 SYSTEM_NAMESPACE = "$system"
 """The namespace in which the server keeps users, grants and signing keys. Statements cannot use it."""
 

@@ -104,11 +104,17 @@ class Chain:
         run = runs.Run(runs.UPSERT, [put.key for put in puts], [put.value for put in puts], None, 0, stop=True)
         if puts and runs.check(self._transaction, call, run, self._name, self._record):
             raise NotCommitted
+        locks = call.sessions.locks
+        if locks.stops(call.lane, self._storage, self._entries):
+            raise NotCommitted
+        locks.unlocked.add(call)
         self._transaction.close()  # while its snapshot is open, the engine must keep all replaced values
         try:
             last = (await committing.commit(call, self._commits, self._guards))[-1]
         except (base.Outdated, base.StoreFull, Error):
             raise NotCommitted from None
+        finally:
+            locks.unlocked.discard(call)
         assert isinstance(last, int)  # these commits have no guards of their own
         call.work.saw(last)
         call.work.is_done = True  # after an error for CANCEL, the client could repeat the commands

@@ -122,7 +122,7 @@ class InProcess(Newest):
             if io.direct.revision != self._checked_at:
                 self._check_catalog(io)
             result: Result | None = statement.run(io, values)
-        elif self._inner is None or statement.counts:
+        elif self._inner is None or statement.counts or self._inner.direct.revision != transaction.revision:
             return None
         else:
             result = self._run_inside(transaction, self._inner, template, statement, values, shield)

@@ -3,6 +3,7 @@ conflict with another commit."""
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable
 from contextlib import closing
@@ -30,6 +31,7 @@ from kvql_server.executor.write_block import LOOK_S, Hold
 from kvql_server.model import rules
 from kvql_server.request.context import Call, Lane, Pages, Statement, Work
 from kvql_server.request.errors import engine_error, memory_error
+from kvql_server.request.locks import Restart
 from kvql_server.request.sessions import Sessions
 from kvql_server.sql.costing import uses_only
 from kvql_server.sql.history import retention
@@ -42,6 +44,7 @@ from kvql_server.transaction.conflicts import conflict_error
 from kvql_server.transaction.statement_writes import StatementWrites
 
 if TYPE_CHECKING:
+    from kvql_server.executor.blocks import Block
     from kvql_server.request.idempotency import Remembered
     from kvql_server.statements.prepared.kept import Kept
 
@@ -133,6 +136,8 @@ class Steps(NamedTuple):
     statements: int = 1
     """The number of statements for which they count, if the user may run only some in a second."""
     writes: bool = True
+    kind: str = "redis"
+    """Their name in the metrics, if the request has no command."""
 
 
 _PLANNED: Final = frozenset({"select", "insert", "update_rows", "delete_rows", "write"})
@@ -176,7 +181,8 @@ class Executor:
         self.catalog = Catalog()
         self.access = Access(self.catalog, self.settings, start_namespace)
         self.watches = Watches(self.settings)
-        self.sessions = Sessions(self.settings.user_bytes_max)
+        self.sessions = Sessions(self.settings.user_bytes_max, self.settings.lock_idle_s)
+        self.locks = self.sessions.locks
         self.space = Space(engine, self.catalog, self.settings.max_bytes)
         self.hold = Hold(engine)
         self.meter = Meter(self.sessions.figures, self.settings.slow_statement_s)
@@ -240,7 +246,9 @@ class Executor:
         if lane.account is not None and lane.account.pace is not None:
             await self.delay(call, 0 if steps is None else steps.statements)
         command, begun_s = request.WhichOneof("command"), time.monotonic()
-        kind = command or ("redis" if steps else "unknown")
+        kind = command or (steps.kind if steps else "unknown")
+        if lane.locker is not None:
+            lane.locker.idle_since_s = math.inf
         try:
             if self.peers is not None and lane.transaction is None:
                 await self.peers.current(work.begun_s)
@@ -267,6 +275,9 @@ class Executor:
         except MemoryError as e:
             self.meter.ended(kind, begun_s, call, errors.out_of_memory(e))
             raise memory_error(e) from None
+        finally:
+            if lane.locker is not None:
+                lane.locker.idle_since_s = time.monotonic()
         self.meter.succeeded(kind, begun_s, call, result)
         return result
 
@@ -288,11 +299,14 @@ class Executor:
         """Return whether a BEGIN, COMMIT, ROLLBACK or ROLLBACK TO may take so long that others must run in between.
 
         This is so if the transaction is large, or if many pairs have expired and must be removed first. The call itself
-        removes some of them.
+        removes some of them. Any request that may wait for a lock takes long, too.
         """
-        if request.WhichOneof("command") != "transaction":
-            return False
+        kind = request.WhichOneof("command")
+        if kind != "transaction":
+            return bool(self.locks.lockers and kind and COMMANDS[kind].writes and self.locks.has_others(lane))
         command, transaction = request.transaction, lane.transaction
+        if command.immediate or (transaction is not None and self.locks.has_others(lane)):
+            return True
         if command.action == pb.TransactionCommand.ROLLBACK_TO:
             return True
         if command.action == pb.TransactionCommand.BEGIN:
@@ -337,7 +351,9 @@ class Executor:
         if transaction is not None:
             return await self._inside(transaction, call, command, steps)
         if steps is not None:
-            return await (self.autocommit if steps.writes else self._read)(call, steps.function)
+            return await (self.autocommit if steps.writes or call.request.locks_rows else self._read)(
+                call, steps.function
+            )
         if command is None or command not in STATEMENTS:
             raise _unknown(command)
         if command == "write" and not call.request.mode:
@@ -350,7 +366,7 @@ class Executor:
         if call.request.mode:
             return await self._in_mode(call, statement, command)
         if not COMMANDS[command].writes:
-            return await self._read(call, statement)
+            return await (self.autocommit if call.request.locks_rows else self._read)(call, statement)
         from kvql_server.executor import batches
 
         if batches.are_asked(call.request, command):
@@ -391,6 +407,7 @@ class Executor:
             from kvql_server.executor import transactions
 
             raise transactions.aborted(transaction)
+        block: Block = call.lane.block
         try:
             if steps is None and command not in STATEMENTS:
                 raise _unknown(command)
@@ -410,23 +427,25 @@ class Executor:
             rules.check_comment(call.request.comment)
             if writes and call.request.mode in (pb.MODE_RUN, pb.MODE_EXPLAIN_ANALYZE):
                 transaction.writes.comment = call.request.comment or transaction.writes.comment
+            if block.reads_committed or block.should_move:
+                await block.refresh(call.work)
             call.work.saw(transaction.revision)
             call.work.check()
             transaction.opened.clear()
             if writes:
                 transaction.statement_writes = StatementWrites()
-            result = await statement(transaction, call)
-            if transaction.has_checks:
-                from kvql_server.statements import constraints
-
-                await constraints.finish(transaction, call)
-            await transaction.check_unique(call.work.turn)
-            if transaction.statement_writes:
-                result.changes = await changes_of(transaction, call)
+            takes_locks = writes or call.request.locks_rows or command == "set_constraints"
+            if takes_locks and call.request.mode not in _WRITE_NOTHING and not block.is_alone:
+                result = await block.write(call, statement, _finish)
+            else:
+                reader = transaction.pinned() if block.reads_committed and not writes else transaction
+                result = await statement(reader, call)
+                await _finish(transaction, call, result)
             await self._check_rights(transaction, call, result)
         except BaseException:
             transaction.failed = True
             transaction.checks.forget()
+            block.back_to_savepoint()
             raise
         finally:
             transaction.statement_writes = None
@@ -465,13 +484,37 @@ class Executor:
         with another commit."""
         rules.check_comment(call.request.comment)
         scheduler = call.work.scheduler
-        try:
-            result = await self._repeated(call, statement, key)
-            call.work.is_done = result.columns is not None
-            return result
-        finally:
-            call.work.scheduler = scheduler
-            self.hold.release(call)
+        lane = call.lane
+        if call.request.locks_rows and lane.account is not None:
+            from kvql_server.executor.blocks import with_all_rows
+
+            statement = with_all_rows(statement, self.locks.locker(lane))
+        while True:
+            try:
+                result = await self._repeated(call, statement, key)
+                call.work.is_done = result.columns is not None
+                return result
+            except Restart:
+                call.restarts += 1
+            finally:
+                call.work.scheduler = scheduler
+                self.hold.release(call)
+                if lane.locker is not None:
+                    lane.asked_rows = None
+                    lane.locker.release()
+
+    async def _lock(self, transaction: Transaction, call: Call, tried: int) -> bool:
+        """Take the locks of a statement outside BEGIN … COMMIT. Return False if it must run again."""
+        from kvql_server.executor.locking import lock_alone
+
+        def before_wait() -> None:
+            self.hold.release(call)  # the holder of the lock must be able to commit
+            if not call.may_wait:
+                raise peers.Alone
+            if tried >= TRIES_ALONE and self.peers is None:
+                raise Restart
+
+        return await lock_alone(transaction, call, before_wait)
 
     async def _repeated(self, call: Call, statement: Statement, key: Remembered | None, tried: int = 0) -> Result:
         while True:
@@ -499,19 +542,26 @@ class Executor:
                 if transaction.statement_writes:  # with BATCHES, the result has the changes of the earlier commits
                     result.changes = summed(result.changes, await changes_of(transaction, call))
                 transaction.statement_writes = None
+                takes_locks = call.lane.account is not None and bool(self.locks.lockers or transaction.is_large)
+                if not takes_locks:
+                    self.locks.unlocked.add(call)
+                elif not await self._lock(transaction, call, tried):
+                    continue
                 has_writes = bool(transaction.writes)
                 if key is not None:
                     key.remember(transaction, result)
                 call.work.check()
                 # ``at_once`` says that no other request has run since the transaction began. Then the commit succeeds
                 # even if pairs that the statement has read have expired meanwhile.
-                outcome = await transaction.commit(at_once=not call.work.yields, space=call.space, work=call.work)
+                at_once = not call.work.yields and (not takes_locks or tried >= TRIES_ALONE)
+                outcome = await transaction.commit(at_once=at_once, space=call.space, work=call.work)
             except Error:
                 transaction.close()
                 await transaction.writes.drop_all(call.work.pause)
                 raise
             finally:
                 transaction.close()
+                self.locks.unlocked.discard(call)
             if not isinstance(outcome, Conflict):
                 if key is not None:
                     key.committed()
@@ -541,6 +591,17 @@ class Executor:
                 tried >= TRIES_FREE or time.monotonic() > call.work.begun_s + FREE_S
             ):
                 self.hold.take(call, transaction, outcome)
+
+
+async def _finish(transaction: Transaction, call: Call, result: Result) -> None:
+    """End a statement inside BEGIN … COMMIT: check the constraints, and count the changes."""
+    if transaction.has_checks:
+        from kvql_server.statements import constraints
+
+        await constraints.finish(transaction, call)
+    await transaction.check_unique(call.work.turn)
+    if transaction.statement_writes:
+        result.changes = await changes_of(transaction, call)
 
 
 def _only_reads_pairs(request: pb.Request) -> bool:

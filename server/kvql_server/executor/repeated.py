@@ -81,6 +81,8 @@ class Repeated:
         executor = self._executor
         if not self._is_plain_update or executor.space.is_limited or executor.hold.call is not None:
             return None
+        if executor.locks.lockers:
+            return None
         begun_s = monotonic()
         if (io := self._reader(principal, begun_s)) is None:
             return None

@@ -11,6 +11,7 @@ from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE, Namespace, decode
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Absent, Conflict, Guard, Put, Unchanged
+from kvql_server.executor.blocks import Block, ReadCommitted, Serializable
 from kvql_server.model import rules
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
@@ -42,7 +43,7 @@ async def act(call: Call) -> Result:
     if command.name:
         raise errors.error(errors.INVALID, "only a savepoint has a name")
     if command.action == pb.TransactionCommand.BEGIN:
-        return await _begin(call, command.read_only)
+        return await _begin(call, command)
     if command.action == pb.TransactionCommand.COMMIT:
         return await _commit(call)
     if command.action == pb.TransactionCommand.ROLLBACK:
@@ -55,13 +56,31 @@ async def act(call: Call) -> Result:
     raise errors.error(errors.INVALID, "unknown transaction command")
 
 
-async def _begin(call: Call, read_only: bool) -> Result:
+async def _begin(call: Call, command: pb.TransactionCommand) -> Result:
     if call.lane.transaction is not None:
         raise errors.error(
             errors.ACTIVE_TRANSACTION,
             "there is already a transaction in progress",
             hint="end it with COMMIT or ROLLBACK",
         )
+    locker = None if call.lane.account is None else call.sessions.locks.locker(call.lane)
+    notices: list[Notice] = []
+    try:
+        if command.immediate and locker is not None and not command.read_only:
+            from kvql_server.executor.table_locks import lock_writable
+
+            notices = await lock_writable(call, locker)
+        transaction = await _open(call, command.read_only)
+    except BaseException:
+        if locker is not None:
+            locker.release()
+        raise
+    reads_committed = command.read_committed and call.engine.abilities.is_only_server
+    call.lane.block = (ReadCommitted if reads_committed else Serializable)(transaction, locker)
+    return Result(revision=transaction.revision, notices=notices)
+
+
+async def _open(call: Call, read_only: bool) -> Transaction:
     if not read_only:
         # remove expired pairs before the transaction begins; if they were removed while it is open, it could not commit
         await time_slices.expiry(call)
@@ -80,7 +99,7 @@ async def _begin(call: Call, read_only: bool) -> Result:
         transaction.checks.keys_off = True
     call.lane.transaction = transaction
     call.work.saw(transaction.revision)
-    return Result(revision=transaction.revision)
+    return transaction
 
 
 async def _savepoint(call: Call, action: int, name: str) -> Result:
@@ -94,15 +113,20 @@ async def _savepoint(call: Call, action: int, name: str) -> Result:
         raise aborted(transaction)
     rules.check_savepoint(name)
     writes = transaction.writes
+    block: Block = call.lane.block
     with about(1, pb.PART_NAME):
         if action == pb.TransactionCommand.SAVEPOINT:
             writes.savepoint(name)
+            block.savepoint()
         elif action == pb.TransactionCommand.RELEASE:
             writes.release(name)
+            block.keep_savepoints(writes.savepoint_count)
         else:
             steps, transaction.failed = writes.back_to_savepoint(name), True
             for _ in steps:
                 await call.work.pause()
+            block.keep_savepoints(writes.savepoint_count)
+            block.back_to_savepoint()
             transaction.failed = False
     return Result(revision=transaction.revision)
 
@@ -121,6 +145,8 @@ async def _commit(call: Call) -> Result:
     has_writes = bool(transaction.writes)
     catalog = list(transaction.writes.of(SYSTEM_NAMESPACE).values())
     try:
+        if has_writes:
+            await call.lane.block.before_commit(call)
         if transaction.has_checks and (transaction.checks.deferred or transaction.checks.unvalidated):
             from kvql_server.statements.constraints.checking import check_deferred
 

@@ -40,12 +40,15 @@ async def write(call: Call, autocommit: Autocommit, statement_of: Callable[[str]
         result = await run_parts.write_run(call, key)
     except own_commits.Constrained:
         return await _one_by_one(autocommit, call, key)
+    except run_parts.Locked as locked:
+        result = await _one_by_one(autocommit, call, key, locked.done)
+        result.changes = ()  # they lack those of the first parts
     if not result.changes and result.row_count > 0:  # a run has no write set, and no cascades
         result.changes = of_table(call.namespace(), **{runs.COUNTED_AS[request.write.mode]: result.row_count})
     return result
 
 
-async def _one_by_one(autocommit: Autocommit, call: Call, key: Key | None) -> Result:
+async def _one_by_one(autocommit: Autocommit, call: Call, key: Key | None, done: Progress | None = None) -> Result:
     """Carry out many writes that were sent in one message, in order. Each has its own transaction, which sees the
     writes before it.
 
@@ -54,7 +57,7 @@ async def _one_by_one(autocommit: Autocommit, call: Call, key: Key | None) -> Re
     """
     run = await runs.read(call)
     while True:
-        total, index, _ = Progress(Result(row_count=0), 0) if key is None else await progress(call, key)
+        total, index, _ = (done or Progress(Result(row_count=0), 0)) if key is None else await progress(call, key)
         if index == idempotency.WHOLE:
             return total
         try:
@@ -67,7 +70,7 @@ async def _one_by_one(autocommit: Autocommit, call: Call, key: Key | None) -> Re
         except Overtaken:
             continue
         if call.request.write.tell_revisions:
-            total.revisions = [revision for revision in revisions if revision]
+            total.revisions = [*total.revisions, *filter(None, revisions)]
         return total
 
 

@@ -29,6 +29,7 @@ from kvql_server.transaction import Transaction
 from kvql_server.transaction.interfaces import Space
 
 if TYPE_CHECKING:
+    from kvql_server.request.locks import AskedRows, Locker
     from kvql_server.request.scheduler import Scheduler
     from kvql_server.request.sessions import Sessions
     from kvql_server.system.temporary import Quota, TemporaryFile
@@ -162,6 +163,12 @@ class Work:
             return function(*arguments)
         return await self.scheduler.threads.run(self, partial(function, *arguments))
 
+    def in_loop(self, function: Callable[..., T], *arguments: Any) -> T:
+        """Call a function that uses sessions or locks, from an expression that a thread may be computing."""
+        if self.scheduler is None:
+            return function(*arguments)
+        return self.scheduler.threads.in_loop(partial(function, *arguments))
+
     async def pause(self) -> None:
         """Let other requests run if this one has computed for a millisecond. Does not check whether it was
         cancelled."""
@@ -248,9 +255,14 @@ class Lane:
 
     __slots__ = (
         "account",
+        "asked_rows",
         "audited",
+        "block",
         "group",
+        "has_waited",
         "keys_off",
+        "locker",
+        "mark_effects",
         "namespace",
         "numbers",
         "taken",
@@ -267,6 +279,14 @@ class Lane:
         """An object that is the same for all lanes (sequences of requests that run in order) of a session. It is used
         to limit the number of watches in a session."""
         self.transaction: Transaction | None = None
+        self.block: Any = None
+        """The ``executor.blocks.Block`` of the open transaction."""
+        self.locker: Locker | None = None
+        self.asked_rows: AskedRows | None = None
+        self.has_waited = False
+        """In process: whether the running statement has got the write turn from another thread or program."""
+        self.mark_effects: Callable[[], Callable[[], None]] | None = None
+        """Returns a function that undoes what a statement does to its session from now on, such as NOTIFY."""
         self.temporary: Quota | None = None
         """Counts the temporary files in a store without a server."""
         self.keys_off = False
@@ -292,6 +312,9 @@ class Lane:
             self.transaction.close()
             self.transaction.writes.free()
             self.transaction = None
+        if self.block is not None:
+            self.block.end()
+            self.block = None
 
 
 class Call(Struct, eq=False):
@@ -317,6 +340,10 @@ class Call(Struct, eq=False):
     error happened."""
     schema: Any = None
     """The catalog as ``sql.schemas`` has read it for this statement."""
+    restarts: int = 0
+    """How often the statement has given up its locks to end a deadlock."""
+    may_wait: bool = True
+    """False inside a group of commits, where a wait for a lock would stop its holder."""
     written: Any = None
     """The results of the writes in the statement's WITH: a ``planning.opening.Written``."""
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvql.errors import Error
-from kvql_server.catalog.auth import Principal
+from kvql_server.catalog.auth import Principal, Subject
 from kvql_server.request.context import Lane, Work
+from kvql_server.request.locks import LOCK_BYTES, Locker, LockTable, Wait
 from kvql_server.system.accounts import Account, Pace
 from kvql_server.system.figures import Figures
 
@@ -21,6 +22,15 @@ STOPPED: Final = "the session was cancelled, and the transaction has been rolled
 """The error message for later statements of a transaction that CANCEL has rolled back."""
 FORCE_S: Final = 1.0
 """The time, in seconds, after which a cancelled call is ended by force: its client may not read its messages."""
+
+
+class Activity(NamedTuple):
+    """The state of a session in PostgreSQL's words, its running or last statement, and since when."""
+
+    state: str
+    statement: str
+    since_s: float
+    application: str = ""
 
 
 class OpenSession(ABC):
@@ -53,7 +63,29 @@ class OpenSession(ABC):
     def memory(self) -> int:
         """The memory that the session's transactions, requests and watches hold, in bytes."""
         open_ones = [lane.transaction.writes.held for lane in self.lanes if lane.transaction is not None]
-        return sum(held.bytes for held in (*open_ones, *(work.held for work in self.works)) if held is not None)
+        locks = sum(len(lane.locker.taken) + lane.locker.lasting for lane in self.lanes if lane.locker is not None)
+        counted = [held for held in (*open_ones, *(work.held for work in self.works)) if held is not None]
+        return sum(held.bytes for held in counted) + locks * LOCK_BYTES
+
+    @property
+    def waits(self) -> list[Wait]:
+        return [lane.locker.wait for lane in self.lanes if lane.locker is not None and lane.locker.wait is not None]
+
+    @property
+    def activity(self) -> Activity:
+        for work in self.works:
+            if work.request is not None:
+                return Activity("active", (work.request.WhichOneof("command") or "").replace("_", " "), work.begun_s)
+        for lane in self.lanes:
+            if (transaction := lane.transaction) is not None:
+                state = "idle in transaction (aborted)" if transaction.failed else "idle in transaction"
+                return Activity(state, "", transaction.last_used_s)
+        return Activity("idle", "", 0.0)
+
+    def cancel(self) -> None:
+        """Cancel the running statements, but leave an idle transaction open."""
+        for work in self.works:
+            work.cancel()
 
     @abstractmethod
     def stop(self, asking: Work) -> None:
@@ -78,12 +110,13 @@ class Sessions:
     """The open sessions of a server, and the memory that each user uses. A store without a server has no such
     object."""
 
-    def __init__(self, user_bytes_max: int) -> None:
+    def __init__(self, user_bytes_max: int, lock_idle_s: float = 1.0) -> None:
         self._user_bytes_max = user_bytes_max
         self._accounts: dict[str, Account] = {}
         self._open: set[OpenSession] = set()
         self._last = 0
         self.figures = Figures()
+        self.locks = LockTable(self.figures, lock_idle_s, self.number_of)
 
     @cached
     def gateways(self) -> Gateways:
@@ -119,6 +152,25 @@ class Sessions:
     def numbered(self) -> list[OpenSession]:
         """Give each session a number, which no later session gets, and return them in the order of their numbers."""
         for session in sorted((one for one in self if not one.number), key=lambda one: one.since_s):
-            self._last += 1
-            session.number = self._last
+            self.give_number(session)
         return sorted(self, key=lambda one: one.number)
+
+    def give_number(self, session: OpenSession) -> int:
+        if not session.number:
+            self._last = self._last % (2**31 - 1) + 1  # PostgreSQL's protocol has 32 bits for it
+            session.number = self._last
+        return session.number
+
+    def number_of(self, locker: Locker) -> int:
+        """Return the number of the session with these locks, or 0 if it has just ended."""
+        found = (session for session in self if any(lane.locker is locker for lane in session.lanes))
+        return next(map(self.give_number, found), 0)
+
+    def blocking(self, session: OpenSession) -> list[int]:
+        """Return the numbers of the sessions for which one waits: first the holders, then those ahead in the queue."""
+        lockers = [locker for wait in session.waits for locker in self.locks.blockers(wait)]
+        numbers = {lane.locker: one.number for one in self.numbered() for lane in one.lanes} if lockers else {}
+        return list(dict.fromkeys([numbers[locker] for locker in lockers if locker in numbers]))
+
+    def seen_by(self, subject: Subject) -> list[OpenSession]:
+        return [session for session in self.numbered() if subject.is_admin or session.user == subject.name]

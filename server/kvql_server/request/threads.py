@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import threading
 from collections import deque
 from collections.abc import Callable
 from concurrent import futures  # ``ThreadPoolExecutor`` cannot be imported while Python exits
@@ -22,6 +23,8 @@ T = TypeVar("T")
 THREADS_MAX: Final = 64
 """The maximum number of threads. Each user has one, so this is also the number of users who can have work in threads at
 the same time."""
+_NAME: Final = "kvql-work"
+_ANSWER_S: Final = 60.0
 _LOOK_S: Final = 1.0
 """The interval, in seconds, at which work that waits for a thread checks whether it was cancelled."""
 
@@ -30,7 +33,8 @@ class Threads:
     """The threads of a server: one for each user who has work that cannot be interrupted."""
 
     def __init__(self) -> None:
-        self._pool = futures.ThreadPoolExecutor(THREADS_MAX, thread_name_prefix="kvql-work")
+        self._pool = futures.ThreadPoolExecutor(THREADS_MAX, thread_name_prefix=_NAME)
+        self._loop: asyncio.AbstractEventLoop | None = None
         self._waiting: dict[str, deque[asyncio.Future[None]]] = {}
         """Maps each user whose thread is busy to the work that waits for this thread."""
 
@@ -49,7 +53,7 @@ class Threads:
             await self._wait(work)
         else:
             self._waiting[work.user] = deque()
-        loop = asyncio.get_running_loop()
+        loop = self._loop = asyncio.get_running_loop()
         job = self._pool.submit(function)
 
         def ended(_: object) -> None:
@@ -64,6 +68,16 @@ class Threads:
             # after an error, ``job`` and this call refer to each other; delete the reference, so that their memory is
             # freed
             del job
+
+    def in_loop(self, function: Callable[[], T]) -> T:
+        """Call a function in the event loop, also if the caller is one of these threads."""
+        if self._loop is None or not threading.current_thread().name.startswith(_NAME):
+            return function()
+
+        async def called() -> T:
+            return function()
+
+        return asyncio.run_coroutine_threadsafe(called(), self._loop).result(_ANSWER_S)
 
     async def _wait(self, work: Work) -> None:
         mine: asyncio.Future[None] = asyncio.get_running_loop().create_future()

@@ -100,11 +100,8 @@ def _duration(text: str) -> str:
     return next(f"{ms // size}{unit}" for unit, size in _UNITS.items() if not ms % size) if ms else "0"
 
 
-def _isolation(text: str) -> str:
-    _among("serializable", "repeatable read", "read committed", "read uncommitted")(text)
-    return "serializable"
-
-
+WEAK_LEVELS: Final = ("read committed", "read uncommitted")
+_isolation: Final = _among("serializable", "repeatable read", *WEAK_LEVELS)
 _ON, _OFF = _only("on", read=_truth), _only("off", read=_truth)
 _PLANS: Final = ("seqscan", "indexscan", "indexonlyscan", "bitmapscan", "hashjoin", "mergejoin", "nestloop", "sort")
 _LEVELS: Final = ("debug5", "debug4", "debug3", "debug2", "debug1", "debug", "log", "notice", "warning", "error")
@@ -177,6 +174,8 @@ class SessionSettings:
     def __init__(self, process: int = 0, **fixed: str) -> None:
         self.process = process
         """The number of the session for ``pg_backend_pid``."""
+        self.follows_isolation = False
+        """Whether a transaction gets the level that it asks for. Otherwise all are serializable."""
         self.values: Mapping[str, str] = _DEFAULTS | fixed
         self.lasting: Mapping[str, str] = self.values
         """The values after the end of the transaction."""
@@ -198,6 +197,8 @@ class SessionSettings:
             message = f"a session has at most {_COUNT_MAX} settings, each of {_LENGTH_MAX:,} characters"
             raise errors.error(errors.LIMIT, message)
         value = self.first.get(key, "") if text is None else _read(SETTINGS.get(key) or Setting(key, "", str), text)
+        if key in ("transaction_isolation", "default_transaction_isolation") and not self.follows_isolation:
+            value = "serializable"
         self.values = {**self.values, key: value}
         if not (is_local or key.startswith("transaction_")):
             self.lasting = {**self.lasting, key: value}

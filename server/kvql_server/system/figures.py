@@ -22,6 +22,10 @@ DESCRIPTIONS: Final = {
     "sync_seconds": "The time that answers have waited for new commits to reach the disk.",
     "commits_total": "The commits of the store: its newest revision.",
     "conflicts_total": "Commits that failed because of another one, also if the server then repeated the statement.",
+    "deadlocks_total": "Statements that failed because sessions were waiting for each other.",
+    "locks": "The rows, unique values, tables and advisory numbers that are locked.",
+    "lock_waiters": "The requests that wait for a lock.",
+    "lock_wait_seconds": "The time that requests have waited for locks.",
     "pairs": "The pairs of all namespaces, including dropped ones that can be restored.",
     "pair_bytes": "The approximate memory of all pairs.",
     "history_bytes": "The approximate memory of the history.",
@@ -68,6 +72,8 @@ class Figures:
         self.failures: Counter[tuple[str, str]] = Counter()
         self.sync = Timer()
         self.conflicts = 0
+        self.deadlocks = 0
+        self.lock_waits = Timer()
         self.begun_s = time.monotonic()
         self.sources: list[Callable[[], Iterable[Gauge]]] = []
 

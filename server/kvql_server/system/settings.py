@@ -72,6 +72,12 @@ class Settings(Struct, frozen=True):
     """The maximum memory, in bytes, of one Lua script of a Redis client."""
     transaction_idle_s: float = 300.0
     """The time, in seconds, after which a transaction without new statements is rolled back."""
+    isolation: Literal["serializable", "postgres"] = "serializable"
+    """The isolation on the PostgreSQL port: always ``serializable``, or as in ``postgres``: READ COMMITTED unless a
+    transaction asks for more."""
+    lock_idle_s: float = 1.0
+    """The time, in seconds, for which a serializable transaction may be idle before others stop waiting for its
+    writes."""
     transaction_writes_max: int = 200_000
     """The maximum number of writes in one transaction."""
     transaction_bytes_max: int = 64 * MEBIBYTE

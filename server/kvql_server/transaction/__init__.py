@@ -1,4 +1,4 @@
-"""Carry out transactions on any storage engine. They are serializable and optimistic (without locks).
+"""Carry out transactions on any storage engine. They are optimistic: only the executor knows of locks.
 
 A transaction sees the pairs as they were when it began, and its own writes. When it commits, it gives the engine a list
 of everything that it has read: existing keys, missing keys, and ranges. If another commit has changed any of these, the
@@ -48,8 +48,8 @@ from kvql_server.engines.management import Figures, file_reading
 from kvql_server.engines.row_layouts import Conversion
 from kvql_server.model.key_ranges import Range, Reach, denied
 from kvql_server.transaction.converted import conversions_of, converted
-from kvql_server.transaction.index_use import IndexUse
 from kvql_server.transaction.interfaces import Decided, SharedSnapshot, Space, Work, merge
+from kvql_server.transaction.moving import Moving, Parent
 from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED, StatementWrites
 from kvql_server.transaction.write_set import PAGE_WRITES, Mark, PutNew, WriteSet, has_none
 
@@ -70,7 +70,7 @@ _FEW_READS: Final = 1000
 """The keys of a namespace with so few reads keep their own guards."""
 
 
-class Transaction(IndexUse):
+class Transaction(Moving):
     """A transaction. It reads the pairs as they were when it began, and commits all its writes together. Only one
     statement may use it at a time.
 
@@ -84,9 +84,9 @@ class Transaction(IndexUse):
     """
 
     __slots__ = (
-        "_checks", "_closed", "_engine", "_ranges", "_reaches", "_reads", "_shared", "_snapshot", "_storages",
-        "_tracked", "failed", "failure", "idempotency_key", "is_block", "last_used_s", "opened", "read_only",
-        "revision", "statement_writes", "time", "user", "writes",
+        "_checks", "_closed", "_engine", "_reaches", "_storages", "failed", "failure", "idempotency_key", "is_block",
+        "last_used_s", "on_abandon", "opened", "read_only", "reads_committed", "statement_writes", "time", "user",
+        "writes",
     )  # fmt: skip
 
     def __init__(self, engine: Engine, user: str, *, tracked: bool = True, read_only: bool = False) -> None:
@@ -98,6 +98,7 @@ class Transaction(IndexUse):
         self._tracked = tracked
         self._reads: dict[tuple[str, str], int] = {}
         self._ranges: set[tuple[str, str, str | None]] = set()
+        self._parents: dict[Parent, int] = {}
         self._storages: dict[str, str] = {}
         self._reaches: dict[str, Reach] = {}
         """The keys that the user may read and write, for each namespace in which the user may not write all keys. The
@@ -119,6 +120,8 @@ class Transaction(IndexUse):
         """Whether this is a transaction between BEGIN and COMMIT, so that its snapshot may be old."""
         self.failure = ""
         """The reason why the server has rolled the transaction back, or "". After that, ROLLBACK TO is not possible."""
+        self.reads_committed = False
+        self.on_abandon: Callable[[], None] | None = None
         self._closed = False
 
     # ── where pairs are ───────────────────────────────────────────────────────────────────────────────────────
@@ -224,12 +227,16 @@ class Transaction(IndexUse):
         return list(map(found.get, keys))
 
     async def exist(self, storage: str, keys: Sequence[str]) -> list[bool]:
-        """Return whether each key exists, whatever rights the user has."""
-        own, reads = self.writes.of(storage), {} if storage in self.writes.cleared else self._reads
-        found = await self._committed(storage, [key for key in keys if key not in own and (storage, key) not in reads])
-        return [
-            self._lives(own[key]) if key in own else key in found or bool(reads.get((storage, key))) for key in keys
-        ]
+        """Return whether each parent exists, whatever rights the user has. Only this answer is guarded."""
+        own = self.writes.of(storage)
+        stored = [] if storage in self.writes.cleared else [key for key in keys if key not in own]
+        found = {key for key, entry in zip(stored, await self._stored(storage, stored), strict=True) if entry}
+        for key in stored:
+            if key in found:
+                self.need_parent(Parent(storage, key))
+            elif self._tracked and not self.reads_committed:  # there, COMMIT looks for a deferred parent again
+                self._reads[storage, key] = 0
+        return [self._lives(own[key]) if key in own else key in found for key in keys]
 
     # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -872,7 +879,7 @@ class Transaction(IndexUse):
     @property
     def is_large(self) -> bool:
         """Whether the commit may take longer than a millisecond, so that other requests should run in between."""
-        return self.writes.is_large or len(self._reads) > PAGE_WRITES
+        return self.writes.is_large or len(self._reads) + len(self._parents) > PAGE_WRITES
 
     @property
     def reads_ranges(self) -> bool:
@@ -890,6 +897,8 @@ class Transaction(IndexUse):
         yield [RangeUnchanged(namespace, start, end, self.revision) for namespace, start, end in self._ranges]
         if self._uses is not None:
             yield list(self._uses.guards)
+        if self._parents:
+            yield from self._parent_guards()
 
     def abandon(self, why: str) -> None:
         """Roll back because the server wants to, not the user. Later statements fail with the message ``why``, until
@@ -898,6 +907,8 @@ class Transaction(IndexUse):
         self.failure = why
         self.writes.forget_all()
         self.close()
+        if self.on_abandon is not None:
+            self.on_abandon()
 
     def close(self) -> None:
         """End the transaction. Unless it was committed before, its writes are lost. Further calls do nothing."""

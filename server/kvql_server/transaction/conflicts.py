@@ -36,8 +36,11 @@ def conflict_error(conflict: Conflict, transaction: Transaction) -> Error:
         what = f"pairs of namespace {namespace} changed"
     else:
         what = f"key {guard.key!r} of namespace {namespace} changed"
-    return errors.error(
-        errors.CONFLICT,
-        f"could not serialize access: {what} meanwhile",
-        hint="nothing was applied; run the transaction again",
-    )
+    return changed_error(what, transaction)
+
+
+def changed_error(what: str, transaction: Transaction) -> Error:
+    hint = "nothing was applied; run the transaction again"
+    if transaction.is_block and not transaction.reads_committed:
+        hint += ", or choose READ COMMITTED (see --isolation, or isolation= in Python)"
+    return errors.error(errors.CONFLICT, f"could not serialize access: {what} meanwhile", hint=hint)

@@ -32,6 +32,7 @@ from kvql_server.engines.errors import Unusual
 from kvql_server.engines.index_entries import Definition, Found, Search, key_of
 from kvql_server.engines.row_layouts import Conversion
 from kvql_server.model.key_ranges import Reach
+from kvql_server.transaction.moving import Parent
 from kvql_server.transaction.statement_writes import DELETED, INSERTED, UPDATED, UPSERTED
 
 if TYPE_CHECKING:
@@ -159,6 +160,10 @@ class Reader:
         found = self.direct.find(storage, Search(index.name, ((start, end),), 1))
         return found is not None and not found.changed and found.keys in ([], [but])
 
+    def has_parent(self, storage: str, key: str) -> bool:
+        """Return whether a row exists. Its other columns may change before the commit."""
+        return self.look_up(storage, key) is not None
+
     def advance(self, counter: str, following: Callable[[int], int], writes: list[Put]) -> int:
         """Change a counter in the system namespace, and return its new number."""
         if (entry := self.get(SYSTEM_NAMESPACE, counter)) is None:
@@ -233,6 +238,8 @@ class TransactionReader(Reader):
         self, storage: str, index: Definition, start: str, end: str | None, but: str = "", *, guards: bool = False
     ) -> bool:
         transaction = self._transaction
+        if guards and transaction.reads_committed:  # it keeps only the guards that the full check makes
+            return False
         if guards:
             transaction.uses.guards[IndexUnchanged(storage, index.name, start, end, transaction.revision)] = None
         if storage in transaction.writes.writes:
@@ -240,6 +247,12 @@ class TransactionReader(Reader):
             if own.advance() or [*map(key_of, own.entries.page(start, end, 2))] not in ([], [but]):
                 return False
         return Reader.lacks(self, storage, index, start, end, but)
+
+    def has_parent(self, storage: str, key: str) -> bool:
+        entry = self.look_up(storage, key)
+        if entry is not None and self._transaction.writes.write(storage, key) is None:
+            self._transaction.need_parent(Parent(storage, key))
+        return entry is not None
 
     def advance(self, counter: str, following: Callable[[int], int], writes: list[Put]) -> int:
         if not self.is_block or self._transaction.writes.write(SYSTEM_NAMESPACE, counter) is not None:

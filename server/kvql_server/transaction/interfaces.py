@@ -68,6 +68,10 @@ class SharedSnapshot:
     def is_held(self) -> bool:
         return self._holders > 0
 
+    @property
+    def is_shared(self) -> bool:
+        return self._holders > 1
+
     def hold(self) -> None:
         self._holders += 1
 

@@ -11,7 +11,7 @@ and undo them. Writes to the system namespace stay in memory.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
@@ -437,6 +437,22 @@ class WriteSet:
         if not self._marks:
             self._log.clear()
 
+    def keys_since(self, mark: Mark | None) -> Mapping[str, Collection[str] | None]:
+        """Return the keys that were written after a mark, or all. None stands for those that have spilled."""
+        if mark is None:
+            return {name: own if isinstance(own, dict) else None for name, own in self.writes.items()}
+        found: dict[str, dict[str, None]] = {}
+        for entry in self._log[mark.position :]:
+            if isinstance(entry, _Replaced):
+                found.setdefault(entry.namespace, {})[entry.key] = None
+            elif isinstance(entry, _Added):
+                found.setdefault(entry.namespace, {}).update(dict.fromkeys(entry.keys))
+            elif isinstance(entry, _Swept):
+                found.pop(entry.namespace, None)
+            else:
+                return self.keys_since(None)
+        return found
+
     async def before(self, namespace: str, mark: Mark, turn: Callable[[], Awaitable[None]]) -> Before:
         """Return the writes that the transaction had made to a namespace before ``mark``. Calls ``turn`` often, to let
         other requests run."""
@@ -464,6 +480,10 @@ class WriteSet:
     @property
     def has_savepoints(self) -> bool:
         return bool(self._savepoints)
+
+    @property
+    def savepoint_count(self) -> int:
+        return len(self._savepoints)
 
     def savepoint(self, name: str) -> None:
         """Set a savepoint. Its name is not case-sensitive. It hides an earlier savepoint of the same name."""

@@ -288,7 +288,7 @@ class Oracle:
         space = self.namespaces.get(guard.namespace)
         if isinstance(guard, Unchanged):
             entry = space.current(guard.key) if space else None
-            return entry is not None and entry.revision == guard.revision
+            return entry is not None and guard.revision in (entry.revision, base.ANY_REVISION)
         if space is None:
             return True
         if isinstance(guard, Absent):

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, Final
 
-from kvql_server.engines.base import Order
+from kvql_server.engines.base import Guard, Order
 from kvql_server.engines.entries import Entry, visible
 from kvql_server.engines.errors import Unusual
 from kvql_server.engines.hashtable.layers.file import GONE
@@ -93,6 +93,11 @@ class Direct:
             return None if index is None else index.find(search, self.revision)
         with self._reading():
             return index.find(search, self.revision)
+
+    def holds(self, guards: Sequence[Guard]) -> bool:
+        """Return whether a commit with these guards would succeed now."""
+        with self._shield, self.store.mutex:
+            return self.store.guards.broken(guards) is None
 
     def newest(self) -> Direct:
         return Direct(self.store, self.store.revision, self.time, self._shield)

@@ -5,7 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, TypeAlias
 
-from kvql_server.engines.base import Absent, Guard, IndexUnchanged, NoDuplicates, RangeUnchanged, Unchanged
+from kvql_server.engines.base import (
+    ANY_REVISION,
+    Absent,
+    Guard,
+    IndexUnchanged,
+    NoDuplicates,
+    RangeUnchanged,
+    Unchanged,
+)
 from kvql_server.engines.entries import Tombstone
 from kvql_server.engines.hashtable.table import Table
 from kvql_server.engines.journal import ChangedKeys, Journal
@@ -43,7 +51,7 @@ class Guards:
                     return index
             elif type(guard) is Unchanged:
                 entry = table.get(guard.key) if table is not None else None
-                if entry is None or entry.revision != guard.revision or type(entry) is Tombstone:
+                if entry is None or guard.revision not in (entry.revision, ANY_REVISION) or type(entry) is Tombstone:
                     return index
             elif type(guard) is RangeUnchanged:
                 if not self._range_holds(table, guard, changed):

@@ -228,7 +228,7 @@ class Draft:
     def _holds(self, guard: Guard) -> bool:
         if isinstance(guard, Unchanged):
             entry = self._live(f"{guard.namespace}\0{guard.key}")
-            return entry is not None and entry.revision == guard.revision
+            return entry is not None and guard.revision in (entry.revision, base.ANY_REVISION)
         if isinstance(guard, Absent):
             state = self.states[place := f"{guard.namespace}\0{guard.key}"]
             if state is None or not guard.since:

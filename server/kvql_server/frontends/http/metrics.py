@@ -37,6 +37,7 @@ class Metrics(NamedTuple):
         yield counts
         yield _histogram("statement_seconds", ["kind"], [([k], timer) for k, timer in self.figures.statements.items()])
         yield _histogram("sync_seconds", [], [([], self.figures.sync)])
+        yield _histogram("lock_wait_seconds", [], [([], self.figures.lock_waits)])
 
 
 def _histogram(name: str, labels: list[str], timers: list[tuple[list[str], Timer]]) -> Metric:

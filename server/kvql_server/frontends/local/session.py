@@ -77,6 +77,25 @@ def _give_way(work: Work, seconds: float) -> None:
     raise Later(seconds)
 
 
+class _InTurn(Work):
+    """A request of a transaction. It keeps the write turn while it computes."""
+
+    __slots__ = ("keep_turn",)
+    keep_turn: Callable[[], object]
+
+    async def turn(self) -> None:
+        self.keep_turn()
+        self.check()
+
+    async def pause(self) -> None:
+        self.keep_turn()
+
+
+def _waits_for_rows(request: pb.Request) -> bool:
+    queries = (request.select, request.writing_select, request.insert.select, *request.queries)
+    return not any(lock.wait == pb.RowLock.NOWAIT for query in queries for lock in query.locks)
+
+
 class LocalSession:
     """A session of a store in this process. It carries out requests with the rights of an administrator."""
 
@@ -92,6 +111,7 @@ class LocalSession:
             self._executor.settings = settings
         self._lane = Lane(START_NAMESPACE)
         self._prepared = InProcess(self._executor, self._lane, shared.sharing)
+        self._keep_turn = partial(shared.turn.renew, self._lane)
         self._tick_at_s = 0.0
         self._principal = LOCAL
         self._work: Work | None = None
@@ -104,7 +124,12 @@ class LocalSession:
         """Return the object with which a request can be cancelled, also before ``execute`` is called."""
         if deadline_ms := request.deadline_ms:
             load_all()  # the time of imports must not count for the timeout
-        return Work(self._executor.settings.statement_timeout_s, deadline_ms)
+        limit_s = self._executor.settings.statement_timeout_s
+        if self._lane.transaction is None:
+            return Work(limit_s, deadline_ms)
+        work = _InTurn(limit_s, deadline_ms)
+        work.keep_turn = self._keep_turn
+        return work
 
     def attempt(self, request: pb.Request, work: Work) -> list[Result] | float:
         """Do the same as ``execute``, unless the request must wait for another program. Then return the number of
@@ -155,10 +180,16 @@ class LocalSession:
             return None
         if transaction is None:
             is_quick = begun_s < self._tick_at_s and not template.writes
-        elif transaction.failed or transaction.writes.cleared or (template.writes and transaction.read_only):
+        elif (
+            transaction.failed
+            or transaction.writes.cleared
+            or (template.writes and transaction.read_only)
+            or transaction.reads_committed
+            or self._lane.block.should_move
+        ):
             return None
         else:
-            is_quick = True
+            is_quick = (self._keep_turn() and self._lane.block.is_alone) or not template.writes
         if is_quick and not shared.lock.takers:
             with shared.lock.plain:
                 result = self._prepared.run_at_once(namespace, template, values, shield, begun_s)
@@ -182,6 +213,8 @@ class LocalSession:
                 self._tick_at_s = work.begun_s + TICK_S
                 shared.statements = 0  # this lets the maintenance run
             self._enter(template.request, template.command, work, shield is not None)
+            if template.writes and self.in_transaction and not self._lane.block.is_alone:
+                return None  # the executor finds out whether its rows have changed
             result = self._prepared.run(namespace, template, statement, values, shield, work)
             if work.revision:
                 shared.sync(work.revision)
@@ -245,15 +278,12 @@ class LocalSession:
                 shared.tick()
             if command == "vacuum" and self._lane.transaction is None:
                 self._prepare_vacuum(work, waits)
-            if sharing is None:
+            if command == "create_namespace" and sharing is not None and self._is_skipped(request, sharing):
                 return
-            if command == "create_namespace" and self._is_skipped(request, sharing):
-                return
-            if (command in _WRITES or command == "transaction") and self._commits(request, command, sharing):
-                self._hold(sharing, work, waits)
-                if command == "transaction" and request.transaction.action == pb.TransactionCommand.BEGIN:
-                    shared.repeating = shared.repeating or self._lane
-            else:
+            has_turn = self._lane is shared.turn.lane and self._keep_turn()
+            if command in _WRITES or command == "transaction" or request.locks_rows:
+                self._get_ready(request, command, work, waits, has_turn)
+            if sharing is not None and not sharing.holds:
                 sharing.follow()
         except (base.EngineError, errors.Error) as e:
             is_cancelled = isinstance(e, errors.Error) and e.sqlstate == errors.CANCELLED
@@ -266,6 +296,73 @@ class LocalSession:
                 raise
             raise _engine_error(e) from e
 
+    def _get_ready(self, request: pb.Request, command: str | None, work: Work, waits: bool, has_turn: bool) -> None:
+        """Wait for the write turn, and for the lock WRITE if the request commits or asks for a lock."""
+        shared = self._shared
+        lane = self._lane
+        transaction = lane.transaction
+        commits = (command in _WRITES or command == "transaction") and self._commits(request, command)
+        may_lock = not (self._is_read_only or request.mode in _WRITE_NOTHING or (transaction and transaction.read_only))
+        writes = may_lock and command in _WRITES and transaction is not None
+        is_firm = may_lock and (request.locks_rows or (command == "transaction" and request.transaction.immediate))
+        is_firm = is_firm or (writes and lane.block.reads_committed)
+        if not (commits or writes or is_firm) or (transaction is not None and transaction.failed):
+            return
+        begins = command == "transaction" and request.transaction.action == pb.TransactionCommand.BEGIN
+        lane.has_waited = False
+        if has_turn and (commits or is_firm) and shared.sharing is not None:
+            self._hold(shared.sharing, work, waits)
+            has_turn = self._keep_turn()
+        if not has_turn:
+            if transaction is not None:
+                lane.block.is_alone = False
+            if not self._await_turn(request, work, waits, needs_write=commits or is_firm):
+                return
+            lane.has_waited = shared.turn.take(lane if begins or transaction is not None else None, work)
+        if is_firm and shared.turn.lane is lane:
+            shared.turn.is_firm = True
+        if begins and commits:
+            shared.repeating = shared.repeating or lane
+        if transaction is not None and not commits:
+            if not has_turn:
+                shared.release()
+            if not (lane.block.is_alone or transaction.reads_committed):
+                self._catch_up(work, moves=lane.has_waited or is_firm)
+
+    def _await_turn(self, request: pb.Request, work: Work, waits: bool, *, needs_write: bool) -> bool:
+        """Wait until the write turn is free, and take WRITE. Return False to go on without both."""
+        shared = self._shared
+        sharing = shared.sharing
+        turn = shared.turn
+        is_patient = not request.locks_rows or _waits_for_rows(request)
+        while True:
+            if turn.is_free(work, blocks_thread=waits):
+                if sharing is None:
+                    return True
+                if needs_write and is_patient:
+                    self._hold(sharing, work, waits)
+                if (sharing.holds or sharing.try_hold()) and turn.is_free(work, blocks_thread=waits):
+                    return True
+                shared.release()
+                if not needs_write and turn.is_overdue(work):
+                    return False
+            if not is_patient:
+                raise turn.refusal("could not obtain the lock for writing")
+            turn.wait(work, partial(self._pause if waits else _give_way, work))
+
+    def _catch_up(self, work: Work, *, moves: bool) -> None:
+        """Find out whether a serializable transaction with the write turn has the newest snapshot."""
+        block = self._lane.block
+        if moves:
+            block.should_move = True
+            step(block.refresh(work))
+        with closing(self._shared.engine.snapshot()) as newest:
+            block.is_alone = newest.revision == block.transaction.revision
+
+    @property
+    def _is_read_only(self) -> bool:
+        return self._shared.sharing is not None and self._shared.sharing.read_only
+
     def _prepare_vacuum(self, work: Work, waits: bool) -> None:
         """Commit the removals that are due, so that other programs can write while the files are rewritten."""
         shared = self._shared
@@ -276,7 +373,7 @@ class LocalSession:
         shared.remove_ended(only_purged=False)
         shared.release()
 
-    def _commits(self, request: pb.Request, command: str | None, sharing: Sharing) -> bool:
+    def _commits(self, request: pb.Request, command: str | None) -> bool:
         """Return whether a write or a statement such as COMMIT needs the lock. Raise 25006 for a read-only store."""
         transaction, action = self._lane.transaction, request.transaction.action
         if command != "transaction":
@@ -285,10 +382,11 @@ class LocalSession:
         elif transaction is not None:
             writes = commits = action == pb.TransactionCommand.COMMIT and bool(transaction.writes)
         elif action == pb.TransactionCommand.BEGIN:
-            writes, commits = False, IS_REPEAT.get() and not request.transaction.read_only and not sharing.read_only
+            writes, commits = False, IS_REPEAT.get() and not request.transaction.read_only and not self._is_read_only
         else:
             writes = commits = bool(request.idempotency_key or request.repeat_key)
-        if writes and sharing.read_only and not sharing.allow_writes():
+        sharing = self._shared.sharing
+        if writes and sharing is not None and sharing.read_only and not sharing.allow_writes():
             hint = "open it without read_only or --read-only, in a folder that you may write to"
             raise errors.error(errors.READ_ONLY, "cannot write: the store was opened read-only", hint=hint)
         return commits
@@ -406,7 +504,7 @@ class LocalSession:
         """Close the session: roll back its open transaction. Further calls do nothing."""
         with self._shared.lock:
             self._lane.rollback()
-            if self._shared.repeating is self._lane:
+            if self._lane in (self._shared.repeating, self._shared.turn.lane):
                 self._shared.release()
 
 

@@ -14,6 +14,7 @@ from kvql import errors
 from kvql.stepping import step
 from kvql_server.engines import base, opening
 from kvql_server.engines.management import ManagedEngine
+from kvql_server.frontends.local.write_turn import WriteTurn
 from kvql_server.request.errors import engine_error
 from kvql_server.system import budget
 from kvql_server.system.cached import cached
@@ -96,6 +97,7 @@ class Shared:
         """The same engine if other programs can use its folder, otherwise None."""
         self.repeating: Lane | None = None
         """The lane whose repeated transaction keeps other programs from writing until it ends, or None."""
+        self.turn = WriteTurn(self.sharing)
         self.is_inherited = False
         """Whether this is a forked child's copy of its parent's store."""
         self._clock = clock
@@ -128,10 +130,13 @@ class Shared:
 
     def release(self) -> None:
         """Show this program's commits to the others, and let them write. The caller must hold the lock."""
+        if self.turn.lane is not None:
+            self.turn.end_if_done()
         if self.sharing is None or not self.sharing.holds:
             return
         try:
-            if self.repeating is not None and self.repeating.transaction is not None and self.engine.failed is None:
+            is_repeating = self.repeating is not None and self.repeating.transaction is not None
+            if (is_repeating or self.turn.is_firm) and self.engine.failed is None:
                 self.sharing.publish()
             else:
                 self.repeating = None

@@ -1,85 +1,96 @@
-"""Keep the advisory locks of a server, with which tools for migrations exclude each other.
+"""Take advisory locks for a session. Tools for migrations exclude each other with them.
 
 A function cannot wait, so it only notes the lock that it wants. The statement waits before it sends the row.
 """
 
 from __future__ import annotations
 
-import asyncio
-import threading
 from collections import Counter
-from itertools import product
-from time import monotonic
 from typing import Final, NamedTuple
 
 from kvql import errors
-from kvql_server.request.context import Call, Work
+from kvql_server.request import lock_modes
+from kvql_server.request.context import Call, Lane, Work
+from kvql_server.request.locks import Locker
 
 LOCKS_MAX: Final = 1_000
-_LOOK_S: Final = 0.02
-_MUTEX: Final = threading.RLock()
-"""Guards all locks, because threads compute costly rows."""
 
 
 class _Lock(NamedTuple):
-    key: tuple[int, ...]
+    name: lock_modes.Name
     is_shared: bool
-    of_transaction: bool
+    lasts: bool
+    """Whether the lock outlives the transaction."""
+
+    @property
+    def mode(self) -> int:
+        if self.lasts:
+            return lock_modes.SESSION_SHARE if self.is_shared else lock_modes.SESSION_EXCLUSIVE
+        return lock_modes.SHARE if self.is_shared else lock_modes.EXCLUSIVE
 
 
 class Locks:
-    """The locks of one session. ``holders`` has those of all sessions that hold any."""
+    """The advisory locks of one session. Use them in the event loop."""
 
-    def __init__(self, holders: set[Locks]) -> None:
-        self._holders = holders
+    def __init__(self, lane: Lane, locker: Locker) -> None:
+        self._lane = lane
+        self.locker = locker
         self.held: Counter[_Lock] = Counter()
+        """How often each lock that outlives the transaction was taken."""
         self.wanted: list[_Lock] = []
+        self._of_transaction: set[_Lock] = set()
 
-    def take(self, lock: _Lock) -> bool:
-        rivals = [_Lock(lock.key, *kind) for kind in product({False, not lock.is_shared}, (False, True))]
-        with _MUTEX:
-            if any(rival in other.held for other in self._holders - {self} for rival in rivals):
-                return False
+    def _try(self, lock: _Lock) -> bool:
+        is_taken = self.locker.try_take(lock.name, lock.mode, is_firm=True, lasts=lock.lasts)
+        if is_taken:
+            self._count(lock)
+        return is_taken
+
+    def _count(self, lock: _Lock) -> None:
+        if lock.lasts:
             self.held[lock] += 1
-            self._holders.add(self)
-            return True
+        else:
+            self._of_transaction.add(lock)
+        if self._lane.block is not None:
+            self._lane.block.should_move = True
 
     def carry_out(self, name: str, call: Call, key: tuple[int, ...]) -> bool | str:
         """Compute the function with this name, such as ``pg_try_advisory_xact_lock_shared``."""
         if not call.engine.abilities.is_only_server:
             message = f"{name} is not supported on a store that several servers use at once"
             raise errors.error(errors.NOT_SUPPORTED, message)
-        lock = _Lock(key, "shared" in name, "xact" in name)
+        call.work.check()
+        lock = _Lock((lock_modes.ADVISORY, "", key), "shared" in name, "xact" not in name)
         if "unlock" in name:
             was_held = lock in self.held
             self.release(Counter([lock]))
             return was_held
-        if len(self.held) + len(self.wanted) >= LOCKS_MAX:
+        if len(self.held) + len(self._of_transaction) + len(self.wanted) >= LOCKS_MAX:
             raise errors.error(errors.LIMIT, f"a session has at most {LOCKS_MAX:,} advisory locks")
         if "try" in name:
-            return self.take(lock)
-        if self.wanted or not self.take(lock):
+            return self._try(lock)
+        if self.wanted or not self._try(lock):
             self.wanted.append(lock)
         return ""
 
-    async def wait(self, work: Work, limit_s: float) -> None:
-        """Take the wanted locks. ``limit_s`` is 0 if only the statement's time limit applies."""
-        begun_s = monotonic()
+    async def wait(self, work: Work) -> None:
+        """Take the wanted locks."""
         while self.wanted:
             await work.turn()
-            if self.take(self.wanted[0]):
-                del self.wanted[0]
-            elif 0 < limit_s < monotonic() - begun_s:
-                raise errors.error(errors.LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout")
-            else:
-                await asyncio.sleep(_LOOK_S)
+            lock = self.wanted.pop(0)
+            await self.locker.take(lock.name, lock.mode, work, is_firm=True, lasts=lock.lasts)
+            self._count(lock)
 
     def release(self, locks: Counter[_Lock]) -> None:
-        with _MUTEX:
-            self.held -= locks
-            if not self.held:
-                self._holders.discard(self)
+        rest = self.held - locks
+        for lock in self.held.keys() - rest.keys():
+            self.locker.drop(lock.name, lock.mode)
+        self.held = rest
 
-    def release_all(self, *, of_transaction: bool = False) -> None:
-        if self.held:
-            self.release(Counter({one: n for one, n in self.held.items() if one.of_transaction == of_transaction}))
+    def release_all(self) -> None:
+        """Release the locks that outlive transactions."""
+        self.release(self.held)
+
+    def end_transaction(self) -> None:
+        self._of_transaction.clear()
+        self.locker.release()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import closing
+from functools import partial
 from typing import Any, Final
 
 from kvql import ast, errors
@@ -11,12 +12,15 @@ from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
 from kvql.values.sql_types import named
-from kvql_server.executor import modes, transactions
+from kvql_server.executor import Steps, modes, transactions
+from kvql_server.executor.table_locks import lock_tables
 from kvql_server.frontends.postgres import copying, wire
 from kvql_server.frontends.postgres.portals import ALL, Portal
 from kvql_server.frontends.postgres.prepared import COMMAND_OF, Prepared, table
 from kvql_server.frontends.postgres.rows import Columns, columns_of
 from kvql_server.frontends.postgres.session import Session
+from kvql_server.frontends.shared.text import TextStatement
+from kvql_server.request.lock_modes import OF_TABLES
 from kvql_server.sql.reading import explain
 from kvql_server.sql.session_settings import SETTINGS
 from kvql_server.statements import keys, lists
@@ -34,6 +38,7 @@ async def execute(portal: Portal, most: int) -> None:
     """Send up to ``most`` rows, and then say whether the statement is complete."""
     session, node = portal.session, portal.statement.node
     session.backend.check_serving()
+    session.last = portal.statement
     portal.statement.check_allowed(session)
     if portal.is_complete and not portal.columns:
         raise errors.error("55000", "the portal has run already")
@@ -99,6 +104,11 @@ async def _begin(portal: Portal, node: ast.Begin) -> str:
     session.block = "explicit"
     if node.read_only or node.read_write:
         session.settings.set("transaction_read_only", str(node.read_only))
+    if node.isolation:
+        session.settings.set("transaction_isolation", node.isolation)
+        session.check_isolation()
+    if node.immediate:
+        await session.enter(await session.new_work(), immediate=True)
     return "BEGIN"
 
 
@@ -117,15 +127,23 @@ async def _savepoint(portal: Portal, _: ast.Statement) -> str:
     return portal.statement.tag
 
 
-async def _check_tables(portal: Portal, node: ast.Lock | ast.Analyze) -> str:
-    """Serializable transactions need no locks, and planning takes samples instead of keeping statistics."""
+async def _lock(portal: Portal, node: ast.Lock) -> str:
     session = portal.session
-    if isinstance(node, ast.Lock) and not session.block:
+    if not session.block:
         session.check_block("LOCK TABLE")
+    steps = Steps(partial(lock_tables, node.names, OF_TABLES[node.mode], node.nowait), kind="lock")
+    one = TextStatement(None, session.flagged(pb.Request()), None)
+    for notice in (await session.run(one, await session.new_work(), steps)).notices:
+        session.tell(notice)
+    return "LOCK TABLE"
+
+
+async def _analyze(portal: Portal, node: ast.Analyze) -> str:
+    """Only check the names: planning takes samples instead of keeping statistics."""
     for name in node.names:
-        await session.backend.scheduler.pause()
-        await table(session, name)
-    return "LOCK TABLE" if isinstance(node, ast.Lock) else "ANALYZE"
+        await portal.session.backend.scheduler.pause()
+        await table(portal.session, name)
+    return "ANALYZE"
 
 
 # ── settings ──────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -147,6 +165,9 @@ async def _set(portal: Portal, node: ast.SetSetting) -> str:
 async def _set_transaction(portal: Portal, node: ast.SetTransaction) -> str:
     if not node.session:
         _warn_outside(portal.session, "SET TRANSACTION")
+    if node.isolation:
+        portal.session.settings.set("default_" * node.session + "transaction_isolation", node.isolation)
+        portal.session.check_isolation()
     if node.read_only is not None:
         portal.session.settings.set("default_" * node.session + "transaction_read_only", str(node.read_only))
     return "SET"
@@ -185,7 +206,7 @@ async def _discard(portal: Portal, node: ast.Discard) -> str:
         session.close_portals()
         session.channels.add("UNLISTEN", "")
         session.locks.release_all()
-        session.lane = session.new_lane()
+        session.renew_lane()
     elif node.what == "SEQUENCES":
         session.lane.taken.clear()
     return f"DISCARD {node.what}"
@@ -296,7 +317,7 @@ async def _file(portal: Portal, _: ast.Import | ast.Export) -> str:
 
 _COMMANDS: Final[dict[type, Callable[[Portal, Any], Awaitable[str]]]] = {
     ast.Begin: _begin, ast.Commit: _end, ast.Rollback: _end, ast.Savepoint: _savepoint, ast.Release: _savepoint,
-    ast.Lock: _check_tables, ast.Analyze: _check_tables, ast.SetSetting: _set, ast.SetTransaction: _set_transaction,
+    ast.Lock: _lock, ast.Analyze: _analyze, ast.SetSetting: _set, ast.SetTransaction: _set_transaction,
     ast.ResetSetting: _reset, ast.ShowSetting: _show, ast.Discard: _discard, ast.Prepare: _prepare,
     ast.Execute: _execute, ast.Deallocate: _deallocate, ast.Declare: _declare, ast.Fetch: _fetch, ast.Close: _close,
     ast.Listen: _channel, ast.Unlisten: _channel, ast.Notify: _channel, ast.CopyStream: copying.copy,

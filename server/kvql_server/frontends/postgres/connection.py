@@ -44,7 +44,7 @@ class Connection(Stream):
         self.must_send = self.is_closed = False
         self.counted = 0
         """The bytes of buffers that are counted as the user's memory."""
-        self._key = wire.INT32.pack(number) + secrets.token_bytes(4)
+        self._key = b""
         self._startup: dict[str, str] = {}
         self._dialogue: Dialogue | None = None
         self._arrived = asyncio.Event()
@@ -230,6 +230,7 @@ class Connection(Stream):
             backend.enter(session)
         except Error as e:
             raise errors.error("53300", e.message, hint=e.hint) if e.sqlstate == errors.LIMIT else e from None
+        self._key = wire.INT32.pack(session.number) + secrets.token_bytes(4)
         self._dialogue, self.server.sessions[self._key] = Dialogue(session), session
         self.messages.bytes_max = backend.settings.message_bytes_max
         self.server.know(self)

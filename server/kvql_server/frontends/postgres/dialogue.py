@@ -124,6 +124,7 @@ class Dialogue:
             return False
         if session.backend.stopping or (values := repeated.template.values(arguments)) is None:
             return False
+        session.last = statement
         shape = statement.shape(statement.columns or (), formats, session.zone)
         if not shape.columns:
             result = repeated.update(session, values) or await session.run(

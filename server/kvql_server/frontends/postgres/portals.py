@@ -18,7 +18,6 @@ from kvql_server.frontends.postgres.rows import Columns, Row, Shape, columns_of
 from kvql_server.frontends.postgres.session import Session
 from kvql_server.request.context import Call, Statement, pages_of
 from kvql_server.request.memory import Memory
-from kvql_server.sql.session_settings import milliseconds
 from kvql_server.statements.watching.watcher import Watching
 from kvql_server.transaction import Transaction
 
@@ -173,7 +172,7 @@ class Portal:
         try:
             while count < most:
                 if self.session.locks.wanted:
-                    await self.session.locks.wait(work, milliseconds(self.session.settings.get("lock_timeout")) / 1000)
+                    await self.session.locks.wait(work)
                 if not (rows := self._rows[self._at : self._at + min(size, most - count)]):
                     if (page := await self._next_page(waits=not count)) is None:
                         self.is_past_end = not self.is_endless

@@ -69,6 +69,7 @@ def types_of(oids: Sequence[int]) -> list[SqlType | None]:
 async def looking(session: Session, work: Work) -> AsyncIterator[Transaction]:
     """Lend the transaction in which to read the catalog."""
     if session.lane.transaction is not None:
+        await session.lane.block.refresh(work)
         yield session.lane.transaction
         return
     await session.backend.catch_up()
@@ -106,6 +107,12 @@ class Prepared:
         self._runs = 0
         self._repeated: dict[object, Repeated | None] = {}
         self._shape: tuple[object, Shape] | None = None
+
+    @property
+    def own_text(self) -> str:
+        """The text without the other statements of its message."""
+        span = None if self._written is None else self._written.span
+        return "" if span is None else self.text[span.start : span.end]
 
     def check_allowed(self, session: Session) -> None:
         if not self._ends:

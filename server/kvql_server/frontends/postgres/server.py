@@ -11,7 +11,6 @@ from kvql import errors
 from kvql_server.executor.direct import Newest
 from kvql_server.executor.repeated import ServerReader
 from kvql_server.frontends.postgres import wire
-from kvql_server.frontends.postgres.advisory import Locks
 from kvql_server.frontends.postgres.connection import Connection
 from kvql_server.frontends.postgres.session import Session
 from kvql_server.frontends.redis.messages import Hub
@@ -79,7 +78,6 @@ class PostgresServer(PostgresListener[Connection]):
         self.newest: Newest = Newest(backend.executor, ServerReader)
         self.sessions: dict[bytes, Session] = {}
         """The sessions, by the secret key with which a client cancels their statement."""
-        self.lock_holders: set[Locks] = set()
 
     def connection(self, number: int, peer: str) -> Connection:
         return Connection(self, number % 2**31, peer)

@@ -7,10 +7,10 @@ executor's transaction begins only with the first statement that reads or writes
 from __future__ import annotations
 
 import secrets
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from time import monotonic
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
 from msgspec.structs import replace
 
@@ -30,7 +30,8 @@ from kvql_server.frontends.shared import text
 from kvql_server.frontends.shared.session import LaneSession
 from kvql_server.request.context import Call
 from kvql_server.request.scheduler import TURN_S
-from kvql_server.sql.session_settings import SETTINGS, SessionSettings, milliseconds
+from kvql_server.request.sessions import Activity
+from kvql_server.sql.session_settings import SETTINGS, WEAK_LEVELS, SessionSettings, milliseconds
 
 if TYPE_CHECKING:
     from kvql_server.frontends.postgres.connection import Connection
@@ -39,6 +40,7 @@ if TYPE_CHECKING:
 
 STATEMENTS_MAX: Final = 10_000
 PORTALS_MAX: Final = 1_000
+_SHOWN_MAX: Final = 1_024
 _RECENT_MAX: Final = 32
 _ACTIONS: Final = pb.TransactionCommand
 
@@ -76,22 +78,27 @@ class Session(LaneSession):
         self.connection: Connection = connection
         self.newest = connection.server.newest
         self.settings = SessionSettings(
-            connection.number,
+            self.executor.sessions.give_number(self),
             session_authorization=user,
             is_superuser="on" if record.is_admin else "off",
             max_connections=str(self.backend.settings.sessions_max),
         )
+        if self.backend.settings.isolation == "postgres" and self.backend.engine.abilities.is_only_server:
+            self.settings.follows_isolation = True
+            self.settings.set("default_transaction_isolation", "read committed")
         for name, value in given.items():
             self.settings.set(name, value)
         self.settings.first = self.settings.values = self.settings.lasting
-        self.lane = self.new_lane()
+        self.renew_lane()
+        self.last: Prepared | None = None
+        """The running or last statement."""
         self.statements: dict[str, Prepared] = {}
         self.recent: Recent[tuple[str, tuple[int, ...]], Prepared] = Recent(_RECENT_MAX)
         """Short statements by their text and types, for clients that do not prepare them."""
         self.portals: dict[str, Portal] = {}
         self.opened = 0
         """The number of portals so far."""
-        self.channels, self.locks = Channels(self), Locks(connection.server.lock_holders)
+        self.channels = Channels(self)
         self.block: Literal["", "implicit", "explicit"] = ""
         self.is_ready = False
         """Whether the client has sent no whole message since ReadyForQuery."""
@@ -113,6 +120,16 @@ class Session(LaneSession):
     @property
     def busy(self) -> bool:
         return not self.connection.is_idle
+
+    @property
+    def activity(self) -> Activity:
+        state = "idle in transaction (aborted)" if self._has_failed else "idle in transaction"
+        if self.busy or not self.block:
+            state = "active" if self.busy else "idle"
+        shown = ""
+        if self.last is not None:  # other statements may contain passwords
+            shown = self.last.own_text[:_SHOWN_MAX] if self.last.is_planned else self.last.tag.removesuffix(" {}")
+        return Activity(state, shown, self.connection.active_s, self.settings.values["application_name"])
 
     def cancel(self) -> None:
         """Cancel the running statement, if there is one."""
@@ -147,7 +164,9 @@ class Session(LaneSession):
         self.use(None)
         self.close_portals()
         self.channels.close()
-        self.locks.release(self.locks.held.copy())
+        self.locks.release_all()
+        self.locks.end_transaction()
+        self.last = None
         self.statements.clear()
         self.recent.clear()
         self.lane.rollback()
@@ -170,6 +189,25 @@ class Session(LaneSession):
 
     def new_lane(self, namespace: str = START_NAMESPACE) -> Lane:
         return Lane(namespace, self, self.account)
+
+    def renew_lane(self) -> None:
+        self.lane = self.new_lane()
+        self.lane.mark_effects = self._mark_effects
+        self.locks = Locks(self.lane, self.executor.locks.locker(self.lane))
+        self.locks.locker.timeout_s = lambda: milliseconds(self.settings.values["lock_timeout"]) / 1000
+
+    def _mark_effects(self) -> Callable[[], None]:
+        pending = len(self.channels.pending)
+        values = self.settings.values, self.settings.lasting
+        held = self.locks.held.copy() if self.locks.held else None
+
+        def undo() -> None:
+            self.channels.forget(pending)
+            self.settings.values, self.settings.lasting = values
+            self.locks.wanted.clear()
+            self.locks.release(self.locks.held if held is None else self.locks.held - held)
+
+        return undo
 
     async def new_work(self) -> Work:
         await self.connection.enter_task()
@@ -202,12 +240,24 @@ class Session(LaneSession):
     def call(self, work: Work) -> Call:
         return self.executor.call(self.flagged(pb.Request()), self.lane, self.principal, work)
 
-    async def enter(self, work: Work) -> None:
+    @property
+    def reads_committed(self) -> bool:
+        return self.settings.values["transaction_isolation"] in WEAK_LEVELS
+
+    def check_isolation(self) -> None:
+        if self.lane.transaction is not None and self.lane.transaction.reads_committed != self.reads_committed:
+            message = "SET TRANSACTION ISOLATION LEVEL must be called before any query"
+            raise errors.error(errors.ACTIVE_TRANSACTION, message)
+
+    async def enter(self, work: Work, *, immediate: bool = False) -> None:
         """Begin the executor's transaction, if the next statement needs one."""
         if self.block or self.is_read_only:
             if self.lane.transaction is None:
                 self.block = self.block or "implicit"
-                await self._act(work, _ACTIONS.BEGIN)
+                begun = await self._act(work, _ACTIONS.BEGIN, read_committed=self.reads_committed, immediate=immediate)
+                for notice in begun.notices:
+                    self.tell(notice)
+            self.check_isolation()
             assert self.lane.transaction is not None
             self.lane.transaction.read_only = self.is_read_only
 
@@ -309,15 +359,16 @@ class Session(LaneSession):
         finally:
             self._back_to(mark)
 
-    async def _act(self, work: Work, action: pb.TransactionCommand.Action.ValueType, name: str = "") -> None:
-        request = self.flagged(pb.Request(transaction=pb.TransactionCommand(action=action, name=name)))
-        await self.run(text.TextStatement(None, request, None), work, lane=self.lane)
+    async def _act(self, work: Work, action: pb.TransactionCommand.Action.ValueType, **more: Any) -> Result:
+        request = self.flagged(pb.Request(transaction=pb.TransactionCommand(action=action, **more)))
+        return await self.run(text.TextStatement(None, request, None), work, lane=self.lane)
 
     def fail(self) -> None:
         self._has_failed, self._is_cancelled = True, False
         self.locks.wanted.clear()
         if self.lane.transaction is not None:
             self.lane.transaction.failed = True
+            self.lane.block.back_to_savepoint()
 
     def check_alive(self) -> None:
         """Raise error 25P02 if the transaction has failed."""
@@ -341,7 +392,7 @@ class Session(LaneSession):
             self._has_failed
             or values is not self.settings.values
             or opened != self.opened
-            or bool(self.channels.pending or self.locks.held)
+            or bool(self.channels.pending or self.locks.locker.taken)
         )
 
     async def finish(self, *, commits: bool = True) -> bool:
@@ -356,7 +407,7 @@ class Session(LaneSession):
                 is_committed = True
         finally:
             self.block = ""
-            self.locks.release_all(of_transaction=True)
+            self.locks.end_transaction()
             if is_committed:
                 self.settings.values = self.settings.lasting
                 self.close_portals(keeps_held=True)
@@ -376,7 +427,7 @@ class Session(LaneSession):
         """Carry out SAVEPOINT, RELEASE or ROLLBACK TO."""
         self.check_block("a savepoint")
         await self.enter(work := await self.new_work())
-        await self._act(work, action, name)
+        await self._act(work, action, name=name)
         if action == _ACTIONS.SAVEPOINT:
             self._marks.append(self._mark(name))
             return

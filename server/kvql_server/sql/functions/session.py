@@ -51,7 +51,7 @@ _define(
 
 def unlock_all(call: Call) -> str:
     if (locks := getattr(call.lane.group, "locks", None)) is not None:  # only the PostgreSQL port has them
-        locks.release_all()
+        call.work.in_loop(locks.release_all)
     return ""
 
 
@@ -67,7 +67,7 @@ def _advisory(name: str, call: Call, *key: int) -> Any:
     locks = getattr(call.lane.group, "locks", None)
     if locks is None or not call.statement.HasField("select") or call.statement.mode:
         raise errors.error(errors.NOT_SUPPORTED, f"{name} is supported only in a SELECT on the PostgreSQL port")
-    return locks.carry_out(name, call, key)
+    return call.work.in_loop(locks.carry_out, name, call, key)
 
 
 def _define_advisory(name: str, result: str, text: str) -> None:

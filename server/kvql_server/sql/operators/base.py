@@ -163,6 +163,8 @@ class Operator(ABC):
     detail = ""
     keeps_order = False
     """Whether the rows stay in the order of the first input."""
+    only_filters = False
+    """Whether the operator leaves out some rows, as a ``Filter`` does, and changes nothing else."""
     has_pairs = False
     """Whether the operator begins a plan with the pairs of a namespace."""
     may_stop = False

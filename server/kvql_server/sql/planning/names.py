@@ -65,6 +65,8 @@ class Member(ABC):
     has_documents = False
     """Whether any name can be one of its fields."""
     other_names: Collection[str] = ()
+    origins: Sequence[tuple[Table, Slot]] = ()
+    """The namespaces whose present pairs its rows are, each with the slot of their keys. FOR UPDATE locks these."""
     presence: Slot | None = None
     """A slot that is NULL only where an outer join has found no row."""
 
@@ -128,6 +130,7 @@ class Pairs(Member):
         self.scope = Scope("", fields, history=table.is_history, nullable=nullable)
         self.has_documents, self._context = not fields, context
         self.presence = self.keys if nullable else None
+        self.origins = [(table, self.keys)] if table.is_current and table.lent is None else ()
         self.is_typed = context.describes or context.dialect.types_documents
         """Whether the fields of documents have the types that were seen."""
         self.is_star_typed = False

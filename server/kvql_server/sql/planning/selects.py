@@ -41,6 +41,12 @@ def plan(clauses: Clauses, *, is_ordered: bool) -> Plan:
     flow = Joiner(nest.outer.context, nest).plan(clauses.sources, has_outer=bool(nest.imports))
     # a subquery computes the rows for all outer rows at once; this slot tells them apart
     each = [nest.number] if nest.number and nest.imports else []
+    keeps_rows = not (clauses.is_grouped or clauses.command.distinct)
+    lock = None
+    if clauses.command.locks:
+        from kvql_server.sql.planning import row_locks
+
+        lock = row_locks.begin(flow, clauses, keeps_rows=keeps_rows)
     ties = _group(flow, clauses, is_ordered=is_ordered) if clauses.is_grouped else []
     calls.add_windows(flow, [*clauses.computed, *clauses.qualify], each)
     flow.filter(clauses.qualify, "qualify")
@@ -53,6 +59,8 @@ def plan(clauses: Clauses, *, is_ordered: bool) -> Plan:
         flow.last = Distinct(flow.last, [*each, *projected.distinct_on])
         flow.last.detail = "on " + flow.context.text(clauses.distinct_on)
     _limit(flow, clauses, projected.orders, each)
+    if lock is not None:
+        flow.last = lock(flow.last)
     columns = projected.columns
     if clauses.is_statement and not flow.context.describes:
         columns = [_by_name(flow, slot) for slot in columns]
@@ -62,7 +70,9 @@ def plan(clauses: Clauses, *, is_ordered: bool) -> Plan:
             both = zip(columns, clauses.values, strict=True)
             columns = [as_stored(flow, slot, node, has_pairs=not clauses.is_grouped) for slot, node in both]
     _choose_plain_scan(flow, clauses)
-    return Plan(flow.last, columns, [name for name, _ in clauses.items], clauses.has_documents, clauses.values)
+    members = clauses.names.members if keeps_rows and flow.context.call.statement.locks_rows else ()
+    origins = [one for member in members for one in member.origins]
+    return Plan(flow.last, columns, [name for name, _ in clauses.items], clauses.has_documents, clauses.values, origins)
 
 
 def _group(flow: Flow, clauses: Clauses, *, is_ordered: bool) -> list[SortKey]:
@@ -143,7 +153,8 @@ def _read_by_key(flow: Flow, scan: Scan, descending: bool) -> bool:
 
 def _use_index(scan: Scan, sort: Sort, nodes: Sequence[Node]) -> None:
     """Let the scan before a sort read only the first pairs of an index, if one has the order of the first keys."""
-    between = [one for one in sort.inputs[0].stream()[1:] if not isinstance(one, Filter | Compute | Pass)]
+    after = sort.inputs[0].stream()[1:]
+    between = [one for one in after if not (isinstance(one, Filter | Compute | Pass) or one.only_filters)]
     if sort.count and scan.order == "key" and (start := narrowing.start_of(sort.inputs[0])) is not None:
         nodes = [start.inner(node) for node in nodes]
     ordering = _ordering(scan, sort, nodes)

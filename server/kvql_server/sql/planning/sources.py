@@ -23,6 +23,7 @@ from kvql_server.sql.operators.base import Operator
 from kvql_server.sql.operators.joins import Expand, Join, Producer
 from kvql_server.sql.operators.sources import Listed, OneRow, Scan
 from kvql_server.sql.operators.subqueries import LATERAL, Lateral, Subquery
+from kvql_server.sql.operators.tables import Table
 from kvql_server.sql.planning import joining
 from kvql_server.sql.planning.binding import refuse
 from kvql_server.sql.planning.flow import Flow
@@ -48,6 +49,8 @@ class Plan(NamedTuple):
     """Whether the column ``value`` is that of ``*`` for a namespace without declared fields."""
     nodes: Sequence[Node] = ()
     """The expressions of the columns."""
+    origins: Sequence[tuple[Table, Slot]] = ()
+    """The ``Member.origins`` of its sources, if the statement locks rows."""
 
 
 class Side(NamedTuple):
@@ -73,7 +76,7 @@ class From:
         sources, stack = self._query.sources, self._stack
         if sources and sources[-1].kind in SET_OPERATIONS:
             plan = self._queries.combined(self._index, sources, self._nest, self._outer)
-            stack.append(self._of_plan(plan, None, pb.Source()))
+            stack.append(self._of_plan(plan._replace(origins=()), None, pb.Source()))
             sources = ()
         if len(sources) >= 2 * SOURCES_MAX:
             raise too_many()
@@ -205,7 +208,10 @@ class From:
         if is_marked := self._is_nullable and self._context.dialect.nulls_missing_rows:
             slots = [*slots, *(marked := Flow(plan.last)).slots([self._context.nodes.constant(True)])]
             plan = plan._replace(last=marked.last)
-        unit = Unit(frozenset(slots), plan.last, is_stable=not self._binder.volatile)
+        is_lateral = nest is not None and nest.imports
+        origins = () if is_lateral or source.kind == Source.NAMED else plan.origins
+        keys = [slot for _, slot in origins]
+        unit = Unit(frozenset([*slots, *keys]), plan.last, is_stable=not self._binder.volatile)
         if nest is not None and nest.imports:
             subquery = Subquery(plan.last, slots, LATERAL, 0, nest.outer, nest.number)
             slots, imports = [self._context.like(slot) for slot in slots], nest.imports
@@ -218,6 +224,7 @@ class From:
         columns = renamed(plan.names, source.columns, source.alias)
         member = Rows(self._context, source.alias or source.name, slots[: len(columns)], columns)
         member.presence = slots[-1] if is_marked else None
+        member.origins = origins
         member.columns = [name for name in columns if name not in hidden]
         if columns.count("value") == 1 and Type.JSON in (value := slots[columns.index("value")]).type.stored:
             member.item, member.has_documents = value, plan.has_documents

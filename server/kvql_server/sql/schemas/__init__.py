@@ -13,12 +13,12 @@ from kvql import errors
 from kvql.values.texts import shorten
 from kvql_server.catalog.records import Field
 from kvql_server.request.context import Call
-from kvql_server.sql.schemas import built_in, functions, pg_catalog, standard
+from kvql_server.sql.schemas import activity, built_in, functions, pg_catalog, standard
 from kvql_server.sql.schemas.layouts import LAYOUTS
 from kvql_server.sql.schemas.objects import ROWS, Schema
 from kvql_server.transaction import Transaction
 
-_SUBJECTS: Final = (built_in, functions, pg_catalog, standard)
+_SUBJECTS: Final = (activity, built_in, functions, pg_catalog, standard)
 """The modules that define rows and functions when they are imported."""
 _OF_SEQUENCE: Final = (Field("last_value", "bigint"), Field("log_cnt", "bigint"), Field("is_called", "boolean"))
 _WITH_COLUMNS: Final = ("pg_attribute", "information_schema.columns")

@@ -11,7 +11,16 @@ from kvql_server.sql.expressions.library import types
 from kvql_server.sql.functions.session import PUBLIC
 from kvql_server.sql.schemas import pg_catalog, procedures
 from kvql_server.sql.schemas.layouts import LAYOUTS
-from kvql_server.sql.schemas.objects import BUILT_IN, FIRST_USER, OWNER, OWNER_OID, PG_CATALOG, SCHEMAS, Rows
+from kvql_server.sql.schemas.objects import (
+    BUILT_IN,
+    DATABASE_OID,
+    FIRST_USER,
+    OWNER,
+    OWNER_OID,
+    PG_CATALOG,
+    SCHEMAS,
+    Rows,
+)
 from kvql_server.sql.schemas.pg_catalog import BTREE, DEFAULT_COLLATION, DEFAULT_OPERATORS, HEAP
 from kvql_server.sql.session_settings import DATABASE
 
@@ -67,7 +76,7 @@ _ROWS: Final[dict[str, Rows]] = {
         for oid, name, provider in ((DEFAULT_COLLATION, "default", "d"), (950, "C", "c"), (951, "POSIX", "c"))
     ],
     "pg_database": [
-        {"oid": 5, "datname": DATABASE, "datdba": FIRST_USER, "encoding": UTF8, "datlocprovider": "c",
+        {"oid": DATABASE_OID, "datname": DATABASE, "datdba": FIRST_USER, "encoding": UTF8, "datlocprovider": "c",
          "datallowconn": True, "datconnlimit": -1, "dattablespace": _TABLESPACE, "datcollate": "C", "datctype": "C"}
     ],
     "information_schema.schemata": [

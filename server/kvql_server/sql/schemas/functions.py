@@ -33,6 +33,7 @@ from kvql_server.sql.expressions.library.signatures import (
 )
 from kvql_server.sql.functions.session import PUBLIC
 from kvql_server.sql.functions.texts import quote_ident
+from kvql_server.sql.schemas import activity
 from kvql_server.sql.schemas.built_in import UTF8, procedure_names, signatures
 from kvql_server.sql.schemas.objects import PG_CATALOG, SCHEMAS, Relation, Schema
 from kvql_server.sql.session_settings import DATABASE
@@ -441,3 +442,20 @@ _define(
     ),
     aliases=["has_database_privilege"],
 )
+
+
+# ── sessions ──────────────────────────────────────────────────────────────────────────────────────────────────────
+
+
+def _define_for_session(name: str, result: str, function: Callable[[Call, Schema, int], Any], text: str) -> None:
+    def compute(call: Call, number: int) -> Any:
+        return call.work.in_loop(function, call, _schema(call), number)
+
+    _define(name, [Signature([INTEGER], result, compute)], _help(f"{name}(pid)", text), volatility=Volatility.VOLATILE)
+
+
+_define_for_session("pg_blocking_pids", "integer[]", activity.blocking, "The sessions for whose locks one waits.")
+_define_for_session(
+    "pg_cancel_backend", "boolean", activity.cancel, "Cancels the statement of a session. FALSE if you see no such one."
+)
+_define_for_session("pg_terminate_backend", "boolean", activity.terminate, "Ends a session, and so releases its locks.")

@@ -62,6 +62,9 @@ pg_language 2612 oid:oid lanname:name lanowner:oid lanispl:bool lanpltrusted lan
   lanacl:_aclitem?
 pg_largeobject_metadata 2995 oid:oid lomowner lomacl:_aclitem?
 pg_matviews 12038 schemaname:name? matviewname matviewowner tablespace hasindexes:bool ispopulated definition:text?
+pg_locks 12073 locktype:text? database:oid? relation page:int4? tuple:int2? virtualxid:text? transactionid:xid?
+  classid:oid? objid objsubid:int2? virtualtransaction:text? pid:int4? mode:text? granted:bool fastpath
+  waitstart:timestamptz?
 pg_namespace 2615 oid:oid nspname:name nspowner:oid nspacl:_aclitem?
 pg_opclass 2616 oid:oid opcmethod opcname:name opcnamespace:oid opcowner opcfamily opcintype opcdefault:bool
   opckeytype:oid
@@ -93,6 +96,10 @@ pg_sequences 12048 schemaname:name? sequencename sequenceowner data_type:regtype
 pg_settings 12104 name:text? setting unit category short_desc extra_desc context vartype source min_val max_val
   enumvals:_text? boot_val:text? reset_val sourcefile sourceline:int4? pending_restart:bool
 pg_shdescription 2396 objoid:oid classoid description:text
+pg_stat_activity 12222 datid:oid? datname:name? pid:int4? leader_pid usesysid:oid? usename:name? application_name:text?
+  client_addr:inet? client_hostname:text? client_port:int4? backend_start:timestamptz? xact_start query_start
+  state_change wait_event_type:text? wait_event state backend_xid:xid? backend_xmin query_id:int8? query:text?
+  backend_type
 pg_stat_user_tables 12161 relid:oid? schemaname:name? relname seq_scan:int8? seq_tup_read idx_scan idx_tup_fetch
   n_tup_ins n_tup_upd n_tup_del n_tup_hot_upd n_live_tup n_dead_tup n_mod_since_analyze n_ins_since_vacuum
   last_vacuum:timestamptz? last_autovacuum last_analyze last_autoanalyze vacuum_count:int8? autovacuum_count

@@ -28,6 +28,7 @@ from kvql_server.sql.session_settings import settings_of
 from kvql_server.transaction import Transaction
 
 PG_CATALOG: Final = "pg_catalog"
+DATABASE_OID: Final = 5
 SCHEMAS: Final = {PG_CATALOG: 11, PUBLIC: 2200, "information_schema": 13000}
 FIRST_USER: Final = 10
 OWNER_OID, OWNER = 6171, "pg_database_owner"
@@ -124,6 +125,7 @@ class Schema:
     def __init__(self, subject: Subject, call: Call) -> None:
         self.subject, self.settings = subject, settings_of(call)
         self.dialect = call.dialect
+        self.sessions = call.sessions
         self.relations: dict[int, Relation] = {}
         self.tables: dict[str, Relation] = {}
         """Tables and views."""

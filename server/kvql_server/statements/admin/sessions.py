@@ -20,7 +20,7 @@ SESSIONS: Final = (
     ResultColumn("since", Type.TIMESTAMP), ResultColumn("running", Type.TEXT),
     ResultColumn("running_for", Type.INTERVAL), ResultColumn("transaction_for", Type.INTERVAL),
     ResultColumn("watches", Type.INTEGER), ResultColumn("memory", Type.INTEGER),
-    ResultColumn("user_memory", Type.INTEGER),
+    ResultColumn("user_memory", Type.INTEGER), ResultColumn("waits_for", Type.INTEGER),
 )  # fmt: skip
 
 
@@ -63,6 +63,7 @@ def _row(call: Call, session: OpenSession) -> tuple[Any, ...]:
         len([one for one in running if one[1] == "watch"]),
         session.memory,
         session.account.used,
+        next(iter(call.sessions.blocking(session)), None),
     )
 
 

@@ -32,13 +32,14 @@ async def show(transaction: Transaction, call: Call) -> Result:
     for kind, timer in sorted(figures.statements.items()):
         rows += _times("statement_seconds", kind, timer)
     rows += _times("sync_seconds", None, figures.sync)
+    rows += _times("lock_wait_seconds", None, figures.lock_waits)
     return Result(STATUS, rows, len(rows))
 
 
 def _times(name: str, kind: str | None, timer: Timer) -> list[tuple[str, str | None, None, float]]:
     count = sum(timer.counts)
     values = {"count": count, "sum": round(timer.sum_s, 6), "p50": timer.quantile(0.5), "p99": timer.quantile(0.99)}
-    return [(f"{name}_{part}", kind, None, value) for part, value in values.items() if count]
+    return [(f"{name}_{part}", kind, None, value) for part, value in values.items() if count or part == "count"]
 
 
 def gauges(engine: ManagedEngine, sessions: Sessions, watches: Sized) -> Iterator[Gauge]:
@@ -58,6 +59,9 @@ def gauges(engine: ManagedEngine, sessions: Sessions, watches: Sized) -> Iterato
     with suppress(OSError):
         yield "resident_bytes", int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
     yield from {"sessions": len(open_ones), "watches": len(watches)}.items()
+    yield "deadlocks_total", figures.deadlocks
+    yield "locks", len(sessions.locks.holders)
+    yield "lock_waiters", sum(map(len, sessions.locks.queues.values()))
     status = engine.status()
     if "last_checkpoint" in status:
         last = status["last_checkpoint"]

@@ -16,6 +16,7 @@ from kvql_server.sql.expressions.index_terms import definition
 from kvql_server.sql.expressions.library.ordering import json_python, narrow_decoder
 from kvql_server.sql.reading.row_keys import keys_of
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.moving import Parent
 
 Turn: TypeAlias = Callable[[], Awaitable[None]]
 Row: TypeAlias = dict[str, Any]
@@ -71,7 +72,19 @@ class Table:
             return [values for values, exists in zip(wanted, exist, strict=True) if not exists]
         if (index := self.record.unique_index(columns)) is None:
             return list(wanted)
-        return [one for one in wanted if not await self.holders(transaction, index, "", row_of(columns, one), turn)]
+        return [one for one in wanted if not await self._has(transaction, index, row_of(columns, one), turn)]
+
+    async def _has(self, transaction: Transaction, index: Index, values: Json, turn: Turn) -> bool:
+        """Return whether a row has these unique values. Its other columns may change before the commit."""
+        with transaction.looking():
+            keys = await self.holders(transaction, index, "", values, turn)
+        if not keys and not transaction.reads_committed:
+            await self.holders(transaction, index, "", values, turn)  # this guards the absence
+        elif keys and transaction.writes.write(self.storage, keys[0]) is None:
+            term_of = self.definitions[index.name].term
+            entry: Any = await transaction.snapshot.get(self.storage, keys[0])
+            transaction.need_parent(Parent(self.storage, keys[0], term_of("", values) or "", term_of), entry.revision)
+        return bool(keys)
 
 
 def row_of(columns: Sequence[str], values: Values) -> Json:

@@ -86,7 +86,7 @@ class Screen:
                 continue
             if None in values and not key.match_full:
                 continue
-            if None in values or not storage or io.get(storage, key_of(values)) is None:
+            if None in values or not storage or not io.has_parent(storage, key_of(values)):
                 return False
             io.get(SYSTEM_NAMESPACE, NAMESPACE + key.parent)
         return True

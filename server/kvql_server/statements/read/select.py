@@ -119,6 +119,6 @@ def _release(context: Context, shared: Sequence[SharedSnapshot]) -> None:
 def _failed(error: errors.Error, transaction: Transaction, call: Call) -> errors.Error:
     """Handle an error that occurs while the rows of a SELECT are read. Mark the open transaction as failed, and add to
     the error the place in the statement where it occurred."""
-    if call.lane.transaction is transaction:
-        transaction.failed = True
+    if (own := call.lane.transaction) is not None and own.writes is transaction.writes:  # it may be a pinned twin
+        own.failed = True
     return placed(error, call.places)

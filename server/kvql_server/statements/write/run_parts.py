@@ -24,6 +24,13 @@ from kvql_server.statements.write.own_commits import Batch, Constrained, checked
 from kvql_server.statements.write.runs import Run, compute, read
 
 
+class Locked(Exception):
+    """The remaining statements need transactions, because they may have to wait for locks."""
+
+    def __init__(self, done: Progress) -> None:
+        self.done = done
+
+
 async def write_run(call: Call, key: Key | None) -> Result:
     """Carry out those statements of a request that have not been carried out yet. Each is a commit of its own."""
     run, tries = await read(call), call.settings.conflict_retries_max
@@ -66,6 +73,11 @@ async def _write_part(call: Call, key: Key | None, run: Run, done: Progress) -> 
     batch = await checked(call, part)
     if (files := file_reading(call.engine)) is not None and len(batch.failures) < part.count:
         await files.fetch_run(batch.storage, part.keys, part.values)
+    locks = call.sessions.locks
+    if locks.lockers and len(batch.failures) < part.count:
+        has_unique = call.engine.indexes.has_unique(batch.storage)
+        if locks.stops(call.lane, batch.storage, part.keys, has_unique=has_unique):
+            raise Locked(done)
     blocking = nullcontext() if files is None else files.blocking()
     if key is None:
         with blocking:

@@ -175,7 +175,7 @@ def test_slow_clients_are_ended(tmp_path, monkeypatch):
         assert sender.recv(12) == b"HTTP/1.1 408"
         assert silent.recv(1) == b""
         wait_until(lambda: sessions(admin) == 0)
-    assert admin.query("SHOW SESSIONS").rows[0][-1] < 1000  # the memory of the user is free again
+    assert admin.query("SHOW SESSIONS").rows[0][9] < 1000  # the memory of the user is free again
     admin.run("PUT a 1", namespace="shop")
     watch = admin.watch(namespace="shop")
     assert server.stop() == 0

@@ -100,7 +100,7 @@ def test_sqlite_master_has_statements_that_create_the_tables(con: Any) -> None:
         ("SELECT set_config('TimeZone', 'Asia/Tokyo', false)", "0A000"),
         ("SELECT * FROM HISTORY OF pg_class", "0A000"),
         ("SELECT * FROM information_schema.routines", "0A000"),
-        ("SELECT * FROM pg_stat_activity", "0A000"),
+        ("SELECT * FROM pg_stat_replication", "0A000"),
         ("DELETE FROM pg_class", "42501"),
         ("CREATE TABLE pg_class (n int)", "42939"),
     ],

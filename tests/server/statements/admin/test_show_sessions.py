@@ -30,6 +30,7 @@ class Shown(NamedTuple):
     watches: int
     memory: int
     user_memory: int
+    waits_for: int | None
 
 
 def shown(wire: Wire, user: str = "user") -> list[Shown]:

@@ -1,0 +1,70 @@
+"""Accept newer versions of pairs whose change does not concern a transaction.
+
+These are the record of a table with another comment, and a parent that still has the referenced values. The guard then
+names the new revision, so any further change fails the commit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from msgspec.structs import replace
+
+from kvql_server.catalog.records import NAMESPACE, Namespace, decode_entry
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Snapshot
+from kvql_server.request.context import Work
+from kvql_server.transaction import Transaction
+
+Records = Mapping[str, Entry | None]
+"""For READ COMMITTED: the records of the catalog as the transaction's writes have read them."""
+
+
+async def renew_now(transaction: Transaction, work: Work, records: Records | None = None) -> None:
+    newer = transaction.newer()
+    if newer is None and records is None:
+        return
+    try:
+        await renew(transaction, transaction.snapshot if newer is None else newer.snapshot, work, records)
+    finally:
+        if newer is not None:
+            newer.release()
+
+
+async def renew(transaction: Transaction, newest: Snapshot, work: Work, records: Records | None = None) -> None:
+    newest = transaction.with_columns(newest)
+    reads = transaction.reads
+    for parent, revision in reads.parents.items():
+        if parent.term_of is not None:
+            await work.turn()
+            entry = await newest.get(parent.storage, parent.key)
+            if entry and entry.revision != revision and parent.term_of(parent.key, entry.value) == parent.term:
+                reads.parents[parent] = entry.revision
+    if any(key.startswith(NAMESPACE) for key in transaction.writes.of(SYSTEM_NAMESPACE)):
+        return  # a definition can copy anything from another one
+    for key in transaction.catalog_keys:
+        new = await newest.get(SYSTEM_NAMESPACE, key) if key.startswith(NAMESPACE) else None
+        if new is None or new.revision == reads.keys[SYSTEM_NAMESPACE, key]:
+            continue
+        old = await transaction.snapshot.get(SYSTEM_NAMESPACE, key) if records is None else records.get(key)
+        if old is not None and _is_harmless(transaction, key.removeprefix(NAMESPACE), old, new):
+            reads.keys[SYSTEM_NAMESPACE, key] = new.revision
+
+
+def _is_harmless(transaction: Transaction, name: str, old: Entry, new: Entry) -> bool:
+    before = decode_entry(old, Namespace)
+    after = decode_entry(new, Namespace)
+    storage = before.storage_of(name)
+    is_used = storage in transaction.writes.writes or storage in transaction.writes.cleared
+    is_used = is_used or any(parent.storage == storage for parent in transaction.reads.parents)
+    if transaction.reads_committed and not is_used:
+        return all(getattr(before, one) == getattr(after, one) for one in ("storage", "grants", "foreign_keys"))
+    return _without_comments(before) == _without_comments(after)
+
+
+def _without_comments(record: Namespace) -> Namespace:
+    parts: dict[str, Any] = {
+        name: tuple([replace(one, comment="") for one in getattr(record, name)])
+        for name in ("fields", "indexes", "constraints")
+    }
+    return replace(record, comment="", **parts)

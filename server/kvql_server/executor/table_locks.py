@@ -1,0 +1,102 @@
+"""Carry out LOCK TABLE, and take the locks of BEGIN IMMEDIATE. Both need the right to write all rows of a table."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import closing
+
+from kvql import errors
+from kvql.result import Notice, Result
+from kvql_server.catalog.auth import WRITE
+from kvql_server.catalog.records import Namespace
+from kvql_server.executor.blocks import ONE_SERVER
+from kvql_server.request import lock_modes
+from kvql_server.request.context import Call
+from kvql_server.request.lock_modes import TABLE, Name
+from kvql_server.request.locks import Locker, Restart
+from kvql_server.transaction import Transaction
+
+
+def _not_locked(name: str) -> Notice:
+    return Notice(f"table {name} is not locked, because you may not write all its rows", sqlstate=errors.WARNING)
+
+
+async def _may_write(transaction: Transaction, call: Call, name: str, record: Namespace) -> tuple[bool, bool]:
+    """Return whether the user may write some rows of a table, and whether all."""
+    subject = await call.access.subject(transaction, call.principal)
+    rights = await call.access.rights(transaction, call.principal, subject, name, record)
+    some = rights.right >= WRITE
+    return some, some and (rights.reach is None or rights.reach.may_write(None))
+
+
+async def lock_tables(names: Sequence[str], mode: int, nowait: bool, transaction: Transaction, call: Call) -> Result:
+    """Lock tables, and those that views among them read."""
+    locker = call.sessions.locks.locker(call.lane)
+    result = Result()
+    due = list(names)
+    for name in due:
+        await call.work.turn()
+        with transaction.looking():  # the holder of the lock may be changing the table
+            record = await call.access.existing(transaction, call.principal, name)
+            _, may_lock = await _may_write(transaction, call, name, record)
+        lock = (TABLE, record.storage_of(name), None)
+        if mode == lock_modes.ACCESS_SHARE and transaction.read_only:
+            continue  # pg_dump asks for this, but its snapshot needs no lock
+        if record.view is not None:
+            due += [one for one in record.view.reads if one not in due]
+        elif not may_lock:
+            result.notices.append(_not_locked(name))
+        elif not nowait:
+            await locker.take(lock, mode, call.work, is_firm=True)
+        elif not locker.try_take(lock, mode, is_firm=True):
+            raise locker.refusal(lock, mode, f'could not obtain lock on relation "{name}"')
+    if locker.taken and call.lane.block is not None:
+        await locker.table.await_unlocked(call.work)
+        call.lane.block.should_move = True
+        if not call.engine.abilities.is_only_server:
+            result.notices.append(ONE_SERVER)
+    return result
+
+
+async def lock_writable(call: Call, locker: Locker) -> list[Notice]:
+    """Keep all other writers out of the tables that the user may write. Call this before the transaction begins."""
+    await locker.take((lock_modes.IMMEDIATE, "", call.principal.name), lock_modes.EXCLUSIVE, call.work, is_firm=True)
+    locks, notices = await _writable(call)
+    await _take_all(locks, locker, call)
+    if not (locks or notices):
+        notices.append(Notice("no table is locked, because there is none that you may write", sqlstate=errors.WARNING))
+    return notices if call.engine.abilities.is_only_server else [*notices, ONE_SERVER]
+
+
+async def _writable(call: Call) -> tuple[list[Name], list[Notice]]:
+    locks: list[Name] = []
+    notices: list[Notice] = []
+    with closing(Transaction(call.engine, call.principal.name, tracked=False, read_only=True)) as reader:
+        for name, record in await call.access.catalog.namespaces(reader):
+            await call.work.turn()
+            some, every = await _may_write(reader, call, name, record)
+            if every:
+                locks.append((TABLE, record.storage_of(name), None))
+            elif some:
+                notices.append(_not_locked(name))
+    return locks, notices
+
+
+async def _take_all(locks: list[Name], locker: Locker, call: Call) -> None:
+    """Take the locks without failing a writer that takes them in another order."""
+    kept = len(locker.taken)
+    locker.can_restart = True
+    at = 0
+    try:
+        while at < len(locks):
+            await call.work.turn()
+            try:
+                await locker.take(locks[at], lock_modes.EXCLUSIVE, call.work, is_firm=True)
+                at += 1
+            except Restart:
+                locker.release(kept)
+                locks.insert(0, locks.pop(at))
+                at = 0
+    finally:
+        locker.can_restart = False
+    await locker.table.await_unlocked(call.work)

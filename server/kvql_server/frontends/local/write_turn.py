@@ -1,0 +1,130 @@
+"""Let the transactions of a folder write one at a time, so that they wait for each other instead of failing (ADR 47).
+
+A transaction takes the *write turn* with its first write. The turn is a lease in the page that all programs map: it
+ends with the transaction, with its process, or when the transaction is idle. Guards decide if it has ended early.
+A *firm* turn has no such limit, and also keeps the lock WRITE. The caller of each method must hold the store's lock.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from threading import get_ident
+from time import monotonic, monotonic_ns
+from typing import TYPE_CHECKING, Any, Final, cast
+
+from kvql import errors
+from kvql_server.engines.opening import Sharing
+
+if TYPE_CHECKING:
+    from kvql_server.request.context import Lane, Work
+
+HOLDER, HELD_UNTIL, NEXT, NEXT_UNTIL, LAST = range(16, 21)
+"""The words of the page that ``docs/format/folder.md`` describes. Times are those of ``monotonic_ns``."""
+IDLE_NS = 1_000_000_000
+WAIT_S = 20.0
+"""The time after which a wait for a firm turn fails. A wait for another turn ends after half of it."""
+_PATIENT_S: Final = 0.05
+"""The time after which the longest waiter goes next. A change of the writer after each commit would cost throughput."""
+_POLL_S: Final = 0.008
+_NEXT_NS: Final = 50_000_000
+"""The time for which a waiter stays the next one without a sign of life."""
+
+
+def _is_alive(process: int) -> bool:
+    try:
+        os.kill(process, 0)
+    except OSError as e:
+        return isinstance(e, PermissionError)
+    return True
+
+
+class WriteTurn:
+    def __init__(self, sharing: Sharing | None) -> None:
+        self._sharing = sharing
+        self._own_words = [0] * (LAST + 1)
+        self._process = os.getpid()
+        self._program = int.from_bytes(os.urandom(3)) << 32 | self._process  # containers can have the same process id
+        self.lane: Lane | None = None
+        """The last lane of this program that took the turn."""
+        self.is_firm = False
+
+    @property
+    def _words(self) -> list[int]:
+        words: list[int] = self._own_words if self._sharing is None else cast("Any", self._sharing).lock.words
+        return words
+
+    def renew(self, lane: Lane) -> bool:
+        """Return whether a lane has the turn. If so, it does not count as idle."""
+        if lane is not self.lane or (words := self._words)[HOLDER] != self._program:
+            return False
+        words[HELD_UNTIL] = monotonic_ns() + IDLE_NS
+        return True
+
+    def is_free(self, work: Work, *, blocks_thread: bool) -> bool:
+        """Return whether a request without the turn may write now."""
+        words = self._words
+        holder = words[HOLDER]
+        if self.is_firm:
+            return False
+        if not (holder or words[NEXT]):
+            return True
+        if self.is_overdue(work):
+            return True
+        now = monotonic_ns()
+        if holder and blocks_thread and words[LAST] == self._process ^ get_ident():
+            return True  # the holder cannot go on while its thread waits
+        if holder and now < words[HELD_UNTIL] <= now + IDLE_NS and _is_alive(holder & 0x7FFF_FFFF):
+            return False
+        return not self._has_earlier(work)
+
+    def is_overdue(self, work: Work) -> bool:
+        """Return whether a request has used half of its time, so that it waits only for a firm turn."""
+        return monotonic() - work.begun_s > min(WAIT_S / 2, WAIT_S if work.left_s is None else work.left_s)
+
+    def _has_earlier(self, work: Work) -> bool:
+        words = self._words
+        now = monotonic_ns()
+        return 0 < words[NEXT] < int(work.begun_s * 1e9) and now < words[NEXT_UNTIL] <= now + _NEXT_NS
+
+    def wait(self, work: Work, pause: Callable[[float], None]) -> None:
+        """Keep the place of a request in the queue, and pause once. Raise 55P03 if it has waited for too long."""
+        waited_s = monotonic() - work.begun_s
+        if self.is_firm and waited_s > WAIT_S:
+            raise self.refusal(f"could not obtain the lock for writing in {WAIT_S:g} seconds")
+        is_next = waited_s > _PATIENT_S and not self._has_earlier(work)
+        if is_next:
+            self._words[NEXT_UNTIL] = monotonic_ns() + _NEXT_NS
+            self._words[NEXT] = int(work.begun_s * 1e9)
+        pause(_POLL_S / 8 if is_next else _POLL_S)
+
+    def refusal(self, message: str) -> errors.Error:
+        holder = self._words[HOLDER]
+        who = f"process {holder & 0x7FFF_FFFF}" if holder else "another program"
+        if holder == self._program:
+            who = "another connection of this program"
+        return errors.error(errors.LOCK_NOT_AVAILABLE, f"{message}: {who} holds it", hint="end its transaction first")
+
+    def take(self, lane: Lane | None, work: Work) -> bool:
+        """Give the turn to a lane, or to nobody for a single commit. The caller needs WRITE, which makes this atomic.
+
+        Return whether another thread or program has written last, and has ended its transaction."""
+        words = self._words
+        writer = self._process ^ get_ident()
+        follows_other = words[LAST] != writer and not words[HOLDER]
+        words[LAST] = writer
+        if words[NEXT] and not self._has_earlier(work):
+            words[NEXT] = 0
+        self.lane = lane
+        if lane is not None:
+            words[HELD_UNTIL] = monotonic_ns() + IDLE_NS
+        words[HOLDER] = 0 if lane is None else self._program
+        return follows_other
+
+    def end_if_done(self) -> None:
+        """Give up the turn if its transaction has ended."""
+        if self.lane is not None and self.lane.transaction is None:
+            self.lane = None
+            self.is_firm = False
+            if self._words[HOLDER] == self._program:
+                self._words[HOLDER] = 0

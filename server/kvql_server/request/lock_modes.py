@@ -1,0 +1,79 @@
+"""Define the names and modes of locks, and which modes exclude each other.
+
+Each mode is one bit. Those of tables and rows conflict as in PostgreSQL (manual, chapter 13.3, "Explicit Locking").
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final, TypeAlias
+
+Name: TypeAlias = tuple[str, str, Any]
+"""The kind of a lock, its storage, and the key, term or numbers."""
+TABLE: Final = "table"
+ROW: Final = "row"
+TERM: Final = "term"
+ADVISORY: Final = "advisory"
+IMMEDIATE: Final = "immediate"
+"""The lock by which the BEGIN IMMEDIATE of one user exclude each other, even before a table exists."""
+
+# tables; the other kinds but rows use SHARE and EXCLUSIVE too
+ACCESS_SHARE: Final = 1 << 0
+ROW_SHARE: Final = 1 << 1
+ROW_EXCLUSIVE: Final = 1 << 2
+SHARE_UPDATE_EXCLUSIVE: Final = 1 << 3
+SHARE: Final = 1 << 4
+SHARE_ROW_EXCLUSIVE: Final = 1 << 5
+EXCLUSIVE: Final = 1 << 6
+ACCESS_EXCLUSIVE: Final = 1 << 7
+# advisory locks that outlive their transaction
+SESSION_SHARE: Final = 1 << 8
+SESSION_EXCLUSIVE: Final = 1 << 9
+# rows
+FOR_KEY_SHARE: Final = 1 << 10
+FOR_SHARE: Final = 1 << 11
+FOR_NO_KEY_UPDATE: Final = 1 << 12
+FOR_UPDATE: Final = 1 << 13
+WRITE: Final = 1 << 14
+"""A write that keeps the row and its unique values."""
+WRITE_KEY: Final = 1 << 15
+OUTCOME: Final = 1 << 16
+"""Waits for the end of a write to a row or term. It is never held."""
+COUNT: Final = 17
+
+STRENGTHS: Final = (FOR_KEY_SHARE, FOR_SHARE, FOR_NO_KEY_UPDATE, FOR_UPDATE)
+"""The modes by ``pb.RowLock.Strength``."""
+OF_TABLES: Final = {
+    "ACCESS SHARE": ACCESS_SHARE,
+    "ROW SHARE": ROW_SHARE,
+    "ROW EXCLUSIVE": ROW_EXCLUSIVE,
+    "SHARE UPDATE EXCLUSIVE": SHARE_UPDATE_EXCLUSIVE,
+    "SHARE": SHARE,
+    "SHARE ROW EXCLUSIVE": SHARE_ROW_EXCLUSIVE,
+    "EXCLUSIVE": EXCLUSIVE,
+    "ACCESS EXCLUSIVE": ACCESS_EXCLUSIVE,
+}
+WHOLE: Final = EXCLUSIVE | ACCESS_EXCLUSIVE
+"""The modes of a table that make locks on its rows unnecessary."""
+
+_ALL: Final = (1 << COUNT) - 1
+_AGAINST_SHARE: Final = ROW_EXCLUSIVE | SHARE_UPDATE_EXCLUSIVE | SHARE_ROW_EXCLUSIVE | WHOLE | SESSION_EXCLUSIVE
+_UPDATES: Final = FOR_NO_KEY_UPDATE | FOR_UPDATE | WRITE | WRITE_KEY
+CONFLICTS: Final = {
+    ACCESS_SHARE: ACCESS_EXCLUSIVE,
+    ROW_SHARE: WHOLE,
+    ROW_EXCLUSIVE: SHARE | SHARE_ROW_EXCLUSIVE | WHOLE,
+    SHARE_UPDATE_EXCLUSIVE: SHARE_UPDATE_EXCLUSIVE | SHARE | SHARE_ROW_EXCLUSIVE | WHOLE,
+    SHARE: _AGAINST_SHARE,
+    SHARE_ROW_EXCLUSIVE: _AGAINST_SHARE | SHARE,
+    EXCLUSIVE: _ALL & ~ACCESS_SHARE,
+    ACCESS_EXCLUSIVE: _ALL,
+    SESSION_SHARE: _AGAINST_SHARE,
+    SESSION_EXCLUSIVE: _ALL,
+    FOR_KEY_SHARE: FOR_UPDATE | WRITE_KEY,
+    FOR_SHARE: _UPDATES,
+    FOR_NO_KEY_UPDATE: _UPDATES | FOR_SHARE,
+    FOR_UPDATE: _ALL,
+    WRITE: _UPDATES | FOR_SHARE,
+    WRITE_KEY: _ALL,
+    OUTCOME: WRITE | WRITE_KEY,
+}

@@ -1,0 +1,369 @@
+"""Keep the locks of a server in one table, with a fair queue for each, and find deadlocks (ADR 47).
+
+Locks only decide who goes first. The guards of a commit keep the data right, also if a lock is lost or passed.
+
+A *firm* lock lasts until it is released. Any other is *advice*: a waiter passes it when its holder has been idle for
+``lock_idle_s``, or when half of the waiter's time is over. Both then hold it. Use the table only in the event loop.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Iterator
+from time import monotonic
+from typing import TYPE_CHECKING, Final
+
+from kvql import errors
+from kvql_server.request.lock_modes import CONFLICTS, COUNT, OUTCOME, ROW, ROW_EXCLUSIVE, TABLE, WRITE_KEY, Name
+from kvql_server.system.figures import Figures
+
+if TYPE_CHECKING:
+    import asyncio
+
+    from kvql_server.request.context import Lane, Work
+    from kvql_server.system.accounts import Account
+
+LOCK_BYTES: Final = 450
+"""The estimated memory of one lock."""
+_COMMIT_S: Final = 0.001
+_LOOK_S: Final = 0.05
+"""The interval at which a waiter looks for idle holders, for its time limits, and whether it was cancelled."""
+
+
+class Restart(Exception):
+    """Tells a statement outside a transaction to release its locks and begin again."""
+
+
+class AskedRows:
+    """The rows that the locking clauses of a statement have returned. The executor locks them when it has run."""
+
+    def __init__(self, locker: Locker | None) -> None:
+        self.locker = locker
+        self.keys: dict[tuple[str, int, int], dict[str, None]] = {}
+        """The keys for each storage, mode and ``pb.RowLock.Wait``."""
+
+
+class Wait:
+    """A request in the queue of a lock."""
+
+    def __init__(self, locker: Locker, name: Name, mode: int) -> None:
+        self.locker = locker
+        self.name = name
+        self.mode = mode
+        self.since_s = monotonic()
+        self.passes_advice = False
+        self.passes_queue = False
+        self.must_restart = False
+        self.woken: asyncio.Future[None] | None = None
+
+    def wake(self) -> None:
+        if self.woken is not None and not self.woken.done():
+            self.woken.set_result(None)
+
+
+class LockTable:
+    """All locks. ``idle_s`` is the time after which advice is passed, and ``number_of`` finds a locker's session."""
+
+    def __init__(self, figures: Figures, idle_s: float, number_of: Callable[[Locker], int]) -> None:
+        self.figures = figures
+        self.idle_s = idle_s
+        self.number_of = number_of
+        self.holders: dict[Name, dict[Locker, int]] = {}
+        """The modes that each locker holds. A firm one has a second bit, ``COUNT`` places higher."""
+        self.queues: dict[Name, list[Wait]] = {}
+        self.lockers: set[Locker] = set()
+        """Those who hold or await a lock. Advisory locks of sessions do not count, because they stop no write."""
+        self.unlocked: set[object] = set()
+        """The commits under way that took no locks, because there were none."""
+
+    def locker(self, lane: Lane) -> Locker:
+        if lane.locker is None:
+            lane.locker = Locker(self, lane.account)
+        return lane.locker
+
+    def has_others(self, lane: Lane) -> bool:
+        """Return whether a write of this lane may have to wait."""
+        return len(self.lockers) > (lane.locker in self.lockers)
+
+    def stops(self, lane: Lane, storage: str, keys: Iterable[str], *, has_unique: bool = False) -> bool:
+        """Return whether writes that take no locks may meet one. They must then be carried out one by one."""
+        table = (TABLE, storage, None)
+        if table not in self.holders and table not in self.queues:
+            return False
+        is_free = self.locker(lane).is_free
+        are_free = is_free(table, ROW_EXCLUSIVE) and all(is_free((ROW, storage, key), WRITE_KEY) for key in keys)
+        return has_unique or not are_free
+
+    async def await_unlocked(self, work: Work) -> None:
+        """Wait for the commits that began before the caller's locks, and may still change its rows."""
+        import asyncio
+
+        earlier = set(self.unlocked)
+        while not earlier.isdisjoint(self.unlocked):
+            await asyncio.sleep(_COMMIT_S)
+            work.check()
+
+    def holding(self, wait: Wait) -> list[Locker]:
+        """Return the holders for which a request must wait."""
+        against = CONFLICTS[wait.mode]
+        idle_before_s = monotonic() - self.idle_s
+        return [
+            other
+            for other, modes in self.holders.get(wait.name, {}).items()
+            if other is not wait.locker
+            and modes & against
+            and (modes >> COUNT & against or not (wait.passes_advice or other.is_idle(idle_before_s)))
+        ]
+
+    def ahead(self, wait: Wait) -> Iterator[Locker]:
+        """Yield the earlier waiters that a request must not overtake."""
+        for other in () if wait.passes_queue else self.queues.get(wait.name, ()):
+            if other is wait:
+                return
+            if other.mode & CONFLICTS[wait.mode]:
+                yield other.locker
+
+    def blockers(self, wait: Wait) -> list[Locker]:
+        return [*self.holding(wait), *self.ahead(wait)]
+
+    def is_blocked(self, wait: Wait) -> bool:
+        return any(self.ahead(wait)) or bool(self.holding(wait))
+
+    def wake(self, name: Name) -> None:
+        for wait in self.queues.get(name, ()):
+            if not self.is_blocked(wait):
+                wait.wake()
+
+    def deadlock(self, start: Wait) -> list[Wait]:
+        """Return the waits of a cycle through ``start``, if any. End a cycle that only the order of a queue causes."""
+        while cycle := self._cycle(start):
+            following = [*cycle[1:], start]
+            queued = [one for one, after in zip(cycle, following, strict=True) if after.locker not in self.holding(one)]
+            if not queued:
+                break
+            queued[0].passes_queue = True
+            queued[0].wake()
+        return cycle
+
+    def _cycle(self, start: Wait) -> list[Wait]:
+        seen = {start}
+        paths = [[start]]
+        while paths:
+            path = paths.pop()
+            for other in self.blockers(path[-1]):
+                if other.wait is start:
+                    return path
+                if other.wait is not None and other.wait not in seen and not other.wait.must_restart:
+                    seen.add(other.wait)
+                    paths.append([*path, other.wait])
+        return []
+
+
+class Locker:
+    """The locks of one lane."""
+
+    def __init__(self, table: LockTable, account: Account | None) -> None:
+        self.table = table
+        self._account = account
+        self.taken: list[tuple[Name, int]] = []
+        """The locks of the transaction in their order, each with the bits that it has added."""
+        self.rows: dict[str, int] = {}
+        """The number of writes for which rows were locked, by storage."""
+        self.tentative: set[Name] = set()
+        """The terms and new rows of the running attempt. The next one may not need them, and others may wait."""
+        self.lasting = 0
+        """The number of locks that outlive the transaction."""
+        self.wait: Wait | None = None
+        self.waits = 0
+        """The number of waits so far that lasted until the lock was free."""
+        self.idle_since_s = math.inf
+        self.is_overtaken = False
+        """Whether a firm lock has passed one of these."""
+        self.can_restart = False
+        """Whether the running statement handles ``Restart``."""
+        self.deadlock_code = errors.DEADLOCK
+        self.timeout_s: Callable[[], float] = float
+        """Returns the session's ``lock_timeout``, or 0."""
+        self.before_wait: Callable[[], None] | None = None
+
+    def is_idle(self, before_s: float) -> bool:
+        return self.wait is None and self.idle_since_s <= before_s
+
+    def modes(self, name: Name) -> int:
+        holders = self.table.holders.get(name)
+        return 0 if holders is None else holders.get(self, 0)
+
+    def is_free(self, name: Name, mode: int) -> bool:
+        """Return whether nobody else holds or awaits a conflicting lock, be it only advice."""
+        against = CONFLICTS[mode]
+        holders = self.table.holders.get(name, {})
+        for other, modes in holders.items():
+            if modes & against and other is not self:
+                return False
+        queue = self.table.queues.get(name)
+        return queue is None or self in holders or not any(wait.mode & against for wait in queue)
+
+    def try_take(self, name: Name, mode: int, *, is_firm: bool, lasts: bool = False) -> bool:
+        """Take a lock if it is free. One that ``lasts`` needs ``drop``. Raise 53400 if the user has no memory left."""
+        if name in self.table.holders or name in self.table.queues:
+            if self.modes(name) & (mode << COUNT if is_firm else mode):
+                return True
+            if not self.is_free(name, mode):
+                return False
+        self._grant(name, mode, is_firm, lasts)
+        return True
+
+    def _grant(self, name: Name, mode: int, is_firm: bool, lasts: bool) -> None:
+        if mode == OUTCOME:
+            return
+        if self._account is not None:
+            self._account.take(LOCK_BYTES)
+        holders = self.table.holders.setdefault(name, {})
+        before = holders.get(self, 0)
+        after = holders[self] = before | (mode | mode << COUNT if is_firm else mode)
+        if lasts:
+            self.lasting += 1
+        else:
+            self.taken.append((name, after ^ before))
+            self.table.lockers.add(self)
+
+    async def take(
+        self, name: Name, mode: int, work: Work, *, is_firm: bool, lasts: bool = False, is_optional: bool = False
+    ) -> None:
+        """Wait for a lock, and take it. If it ``is_optional``, pass advice rather than cause a deadlock."""
+        if self.try_take(name, mode, is_firm=is_firm, lasts=lasts):
+            return
+        wait = Wait(self, name, mode)
+        wait.passes_queue = bool(self.modes(name))  # those in the queue may be waiting for this locker
+        if self.table.is_blocked(wait):
+            await self._queue(wait, work, is_optional)
+        for other in self._rivals(name, mode) if is_firm else ():
+            other.is_overtaken = True
+        self._grant(name, mode, is_firm, lasts)
+
+    async def give_way(self, work: Work) -> None:
+        """Wait for the firm locks that have passed those of this transaction. Call this before it commits."""
+        self.is_overtaken = False
+        for name, mode in self.taken:
+            await work.turn()
+            if mode in CONFLICTS:
+                wait = Wait(self, name, mode)
+                wait.passes_advice = wait.passes_queue = True
+                if self.table.is_blocked(wait):
+                    await self._queue(wait, work, False)
+
+    async def _queue(self, wait: Wait, work: Work, is_optional: bool) -> None:
+        table = self.table
+        if self.before_wait is not None:
+            self.before_wait()
+        queue = table.queues.setdefault(wait.name, [])
+        queue.append(wait)
+        table.lockers.add(self)
+        self.wait = wait
+        try:
+            self._check_deadlock(wait, is_optional)
+            await self._sleep(wait, work)
+        finally:
+            self.wait = None
+            queue.remove(wait)
+            if not queue:
+                del table.queues[wait.name]
+            if not self.taken:
+                table.lockers.discard(self)
+            table.wake(wait.name)
+            table.figures.lock_waits.add(monotonic() - wait.since_s)
+        if not self._rivals(wait.name, wait.mode):
+            self.waits += 1
+
+    def _check_deadlock(self, wait: Wait, is_optional: bool) -> None:
+        while (self.taken or self.lasting) and (cycle := self.table.deadlock(wait)):
+            harmless = [one for one in cycle if one.locker.can_restart and not one.locker.lasting]
+            if harmless:
+                harmless[0].must_restart = True
+                harmless[0].wake()
+                if harmless[0] is wait:
+                    return
+            elif is_optional and not wait.passes_advice:
+                wait.passes_advice = True
+            else:
+                self.table.figures.deadlocks += 1
+                numbers = [self.table.number_of(one.locker) for one in (*cycle, wait)]
+                chain = ", which waits for ".join([f"session {number}" for number in numbers[1:]])
+                raise errors.error(
+                    self.deadlock_code,
+                    f"deadlock detected: session {numbers[0]} waits for {chain}",
+                    hint="roll back and run the transaction again; to avoid this, always write rows in the same order",
+                )
+
+    async def _sleep(self, wait: Wait, work: Work) -> None:
+        import asyncio
+
+        loop = asyncio.get_running_loop()
+        ends_s = wait.since_s + (self.timeout_s() or math.inf)
+        advice_ends_s = wait.since_s + (work.left_s or 0.0) / 2
+        while not wait.must_restart and self.table.is_blocked(wait):
+            try:
+                work.check()
+            except errors.Error as e:
+                raise e if work.cancelled else self.refusal(wait.name, wait.mode, e.message, e.sqlstate) from None
+            if monotonic() >= ends_s:
+                raise self.refusal(wait.name, wait.mode, "canceling statement due to lock timeout")
+            wait.woken = loop.create_future()
+            timer = loop.call_later(min(_LOOK_S, self.table.idle_s or _LOOK_S, ends_s - monotonic()), wait.wake)
+            try:
+                await wait.woken
+            finally:
+                timer.cancel()
+            wait.passes_advice |= monotonic() > advice_ends_s
+        if wait.must_restart:
+            raise Restart
+
+    def _rivals(self, name: Name, mode: int) -> list[Locker]:
+        holders = self.table.holders.get(name, {})
+        return [other for other, modes in holders.items() if other is not self and modes & CONFLICTS[mode]]
+
+    def refusal(self, name: Name, mode: int, message: str, sqlstate: str = errors.LOCK_NOT_AVAILABLE) -> errors.Error:
+        """Return the error for a lock that is not free. It names the session in the way."""
+        holders = self._rivals(name, mode)
+        number = self.table.number_of(holders[0] if holders else self.table.queues[name][0].locker)
+        hint = f"SHOW SESSIONS shows who waits for whom; to roll that session back: CANCEL {number}"
+        what = "holds the lock" if holders else "waits for the lock, and came first"
+        return errors.error(sqlstate, f"{message}: session {number} {what}", hint=hint)
+
+    def release(self, kept: int = 0) -> None:
+        """Release the locks of the transaction, except for the first ones."""
+        while len(self.taken) > kept:
+            self._remove(*self.taken.pop())
+        if not self.taken:
+            self.table.lockers.discard(self)
+            self.is_overtaken = False
+            self.rows.clear()
+            self.tentative.clear()
+
+    def release_tentative(self, kept: int) -> None:
+        """Release the ``tentative`` locks, unless they are among the first ones."""
+        names = self.tentative
+        later = self.taken[kept:]
+        self.taken[kept:] = [one for one in later if one[0] not in names]
+        for name, bits in later:
+            if name in names:
+                self._remove(name, bits)
+
+    def drop(self, name: Name, mode: int) -> None:
+        """Release a lock that was taken with ``lasts``."""
+        self.lasting -= 1
+        self._remove(name, mode | mode << COUNT)
+
+    def _remove(self, name: Name, bits: int) -> None:
+        table = self.table
+        holders = table.holders[name]
+        if holders[self] != bits:
+            holders[self] ^= bits
+        elif len(holders) > 1:
+            del holders[self]
+        else:
+            del table.holders[name]
+        if self._account is not None:
+            self._account.give_back(LOCK_BYTES)
+        if name in table.queues:
+            table.wake(name)

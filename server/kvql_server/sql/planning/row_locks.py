@@ -1,0 +1,51 @@
+"""Plan the locking clauses of a query."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from kvql import errors
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.request.lock_modes import STRENGTHS
+from kvql_server.sql.expressions.items import malformed
+from kvql_server.sql.operators.base import Context, Operator
+from kvql_server.sql.operators.locking import Target, locking, skipping, warn
+from kvql_server.sql.planning.clauses import Clauses
+from kvql_server.sql.planning.flow import Flow
+
+
+def begin(flow: Flow, clauses: Clauses, *, keeps_rows: bool) -> Callable[[Operator], Operator] | None:
+    """Skip the locked rows after WHERE. Return the function that locks those which remain after LIMIT. Groups and
+    DISTINCT lose the keys, so all their rows are locked here."""
+    targets = _targets(flow.context, clauses)
+    flow.last = skipping(flow.last, targets)
+    if keeps_rows:
+        return partial(locking, targets=targets)
+    flow.last = locking(flow.last, targets)
+    return None
+
+
+def _targets(context: Context, clauses: Clauses) -> list[Target]:
+    """Return the targets. If several clauses name a source, the strongest mode and the least patience count."""
+    locks = clauses.command.locks
+    members = clauses.names.members
+    for lock in locks:
+        if lock.strength not in pb.RowLock.Strength.values() or lock.wait not in pb.RowLock.Wait.values():
+            raise malformed("a locking clause is unknown")
+        for name in lock.of:
+            if not any(member.name == name for member in members):
+                message = f'relation "{name}" in the locking clause not found in FROM clause'
+                raise errors.error(errors.UNKNOWN_TABLE, message)
+    if not context.call.statement.locks_rows:
+        warn(context, "a locking clause inside a view locks nothing; add it to the query")
+        return []
+    targets: list[Target] = []
+    for member in members:
+        if own := [lock for lock in locks if not lock.of or member.name in lock.of]:
+            mode = STRENGTHS[max(lock.strength for lock in own)]
+            wait = max(lock.wait for lock in own)
+            targets += [Target(table, keys, mode, wait) for table, keys in member.origins]
+    if members and not targets:
+        warn(context, "no rows are locked, because they are not the present rows of a table")
+    return targets

@@ -1,0 +1,121 @@
+"""Show sessions and their locks, and end them. Administrators reach all sessions, other users their own."""
+
+from __future__ import annotations
+
+import time
+from datetime import UTC, datetime
+from typing import Any, Final
+
+from kvql import errors
+from kvql.values import Json
+from kvql_server.request import lock_modes as modes
+from kvql_server.request.context import Call
+from kvql_server.request.sessions import OpenSession
+from kvql_server.sql.schemas.objects import DATABASE_OID, Rows, Schema, rows_of
+from kvql_server.sql.session_settings import DATABASE
+from kvql_server.system import audit
+
+_TYPES: Final = {
+    modes.TABLE: "relation",
+    modes.ROW: "tuple",
+    modes.TERM: "tuple",
+    modes.ADVISORY: "advisory",
+    modes.IMMEDIATE: "userlock",
+}
+_MODES: Final = {mode: f"{name.title().replace(' ', '')}Lock" for name, mode in modes.OF_TABLES.items()} | {
+    modes.SESSION_SHARE: "ShareLock",
+    modes.SESSION_EXCLUSIVE: "ExclusiveLock",
+    modes.FOR_KEY_SHARE: "AccessShareLock",
+    modes.FOR_SHARE: "RowShareLock",
+    modes.FOR_NO_KEY_UPDATE: "ExclusiveLock",
+    modes.FOR_UPDATE: "AccessExclusiveLock",
+    modes.WRITE: "ExclusiveLock",
+    modes.WRITE_KEY: "AccessExclusiveLock",
+    modes.OUTCOME: "ShareLock",
+}
+
+
+def _seen(schema: Schema) -> list[OpenSession]:
+    return schema.sessions.seen_by(schema.subject)
+
+
+def _moment(monotonic_s: float) -> datetime:
+    return datetime.fromtimestamp(time.time() - time.monotonic() + monotonic_s, UTC)
+
+
+@rows_of("pg_stat_activity")
+def _activity(schema: Schema) -> Rows:
+    for session in _seen(schema):
+        begun = [lane.transaction.time / 1e6 for lane in session.lanes if lane.transaction is not None]
+        activity = session.activity
+        row: dict[str, Any] = {
+            "datid": DATABASE_OID,
+            "datname": DATABASE,
+            "pid": session.number,
+            "usesysid": schema.role(session.user),
+            "usename": session.user,
+            "application_name": activity.application,
+            "client_hostname": session.address,
+            "backend_start": datetime.fromtimestamp(session.since_s, UTC),
+            "xact_start": datetime.fromtimestamp(min(begun), UTC) if begun else None,
+            "state": activity.state,
+            "query": activity.statement,
+            "backend_type": "client backend",
+        }
+        if activity.since_s:
+            row["query_start"] = row["state_change"] = _moment(activity.since_s)
+        if waits := session.waits:
+            row |= {"wait_event_type": "Lock", "wait_event": _TYPES[waits[0].name[0]]}
+        elif activity.state != "active":
+            row |= {"wait_event_type": "Client", "wait_event": "ClientRead"}
+        yield row
+
+
+@rows_of("pg_locks")
+def _locks(schema: Schema) -> Rows:
+    """As in PostgreSQL, a lock on a row is listed only if somebody waits for it."""
+    table = schema.sessions.locks
+    oids = {one.record.storage_of(name): one.oid for name, one in schema.tables.items()}
+    numbers = {lane.locker: session.number for session in _seen(schema) for lane in session.lanes}
+    for name in [name for name in table.holders if _TYPES[name[0]] != "tuple" or name in table.queues]:
+        for locker, held in list(table.holders.get(name, {}).items()):
+            for mode in (
+                dict.fromkeys([text for bit, text in _MODES.items() if held & bit]) if locker in numbers else ()
+            ):
+                yield _about(name, oids) | {"pid": numbers[locker], "mode": mode, "granted": True}
+    for session in _seen(schema):
+        for wait in session.waits:
+            own = {"pid": session.number, "mode": _MODES[wait.mode], "waitstart": _moment(wait.since_s)}
+            yield _about(wait.name, oids) | own
+
+
+def _about(name: modes.Name, oids: dict[str, int]) -> dict[str, Any]:
+    kind, storage, key = name
+    row = {"locktype": _TYPES[kind], "database": DATABASE_OID, "relation": oids.get(storage)}
+    if kind == modes.ADVISORY:
+        high, low = key if len(key) == 2 else (key[0] >> 32, key[0])
+        row |= {"classid": high % 2**32, "objid": low % 2**32, "objsubid": len(key)}
+    return row
+
+
+def _numbered(schema: Schema, number: int) -> OpenSession | None:
+    return next((session for session in _seen(schema) if session.number == number), None)
+
+
+def blocking(call: Call, schema: Schema, number: int) -> Json:
+    session = _numbered(schema, number)
+    return Json.dump([] if session is None else call.sessions.blocking(session))
+
+
+def cancel(call: Call, schema: Schema, number: int) -> bool:
+    if (session := _numbered(schema, number)) is not None:
+        audit.event("cancel", "ok", actor=call.principal.name, what=str(number))
+        session.cancel()
+    return session is not None
+
+
+def terminate(call: Call, schema: Schema, number: int) -> bool:
+    if (session := _numbered(schema, number)) is not None:
+        audit.event("cancel", "ok", actor=call.principal.name, what=str(number))
+        session.end(errors.error(errors.SHUTTING_DOWN, "terminating connection due to administrator command"))
+    return session is not None

@@ -1,0 +1,149 @@
+"""Let a transaction move to a newer snapshot, and keep the reads of one statement apart from the earlier ones."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing, nullcontext
+from copy import copy
+from itertools import islice
+from typing import Any, Final, NamedTuple, Self
+
+from msgspec import Struct
+
+from kvql_server.engines import base
+from kvql_server.engines.base import Guard, IndexUnchanged, NoDuplicates, Unchanged
+from kvql_server.transaction.converted import conversions_of, converted
+from kvql_server.transaction.index_use import IndexUse
+from kvql_server.transaction.interfaces import SharedSnapshot
+from kvql_server.transaction.write_set import PAGE_WRITES
+
+PARENTS_MAX: Final = 50_000
+"""The number of parents above which a transaction guards their whole tables."""
+
+
+class Parent(NamedTuple):
+    """A row that a foreign key needs. Unless its key has the referenced values, it must also keep ``term``."""
+
+    storage: str
+    key: str
+    term: str = ""
+    term_of: Callable[[str, Any], str | None] | None = None
+
+
+class Reads(Struct):
+    """The things on which a commit relies. The numbers are revisions; 0 stands for a missing key."""
+
+    keys: dict[tuple[str, str], int] = {}
+    ranges: set[tuple[str, str, str | None]] = set()
+    indexes: dict[IndexUnchanged | NoDuplicates, None] = {}
+    parents: dict[Parent, int] = {}
+
+    def add(self, later: Reads) -> None:
+        for read, revision in later.keys.items():
+            self.keys.setdefault(read, revision)
+        self.ranges |= later.ranges
+        self.indexes |= later.indexes
+        self.parents |= later.parents
+
+
+class Moving(IndexUse):
+    """The part of a transaction that ``executor.blocks`` needs."""
+
+    __slots__ = ("_parents", "_ranges", "_reads", "_shared", "_snapshot", "_tracked", "revision")
+
+    _reads: dict[tuple[str, str], int]
+    _parents: dict[Parent, int]
+    _shared: SharedSnapshot | None
+    _guards: Callable[[], Iterator[list[Guard]]]
+    share: Callable[[], SharedSnapshot]
+
+    @property
+    def reads(self) -> Reads:
+        """The reads so far. They are not copied."""
+        return Reads(self._reads, self._ranges, self.uses.guards, self._parents)
+
+    def exchange_reads(self, reads: Reads) -> Reads:
+        """Record further reads in ``reads``, and return the earlier ones."""
+        earlier = self.reads
+        self._reads = reads.keys
+        self._ranges = reads.ranges
+        self.uses.guards = reads.indexes
+        self._parents = reads.parents
+        return earlier
+
+    def need_parent(self, parent: Parent, revision: int = base.ANY_REVISION) -> None:
+        """Let the commit fail if a row is gone. Its other columns may change."""
+        if not self._tracked:
+            return
+        if len(self._parents) < PARENTS_MAX:
+            self._parents[parent] = revision
+        else:
+            self._ranges.add((parent.storage, "", None))
+
+    def _parent_guards(self) -> Iterator[list[Guard]]:
+        parents = iter(self._parents.items())
+        while page := list(islice(parents, PAGE_WRITES)):
+            yield [Unchanged(parent.storage, parent.key, revision) for parent, revision in page]
+
+    async def holds(self, turn: base.Pause, pages: Iterable[Sequence[Guard]] | None = None) -> bool:
+        """Return whether guards hold for the newest commits. By default, these are the guards of the reads."""
+        with closing(self._engine.snapshot()) as newest:
+            if newest.revision == self.revision:
+                return True
+            direct = newest.direct(nullcontext())
+        for page in self._guards() if pages is None else pages:
+            guards = [guard for guard in page if type(guard) is not NoDuplicates]  # a check would enforce the index
+            if not guards:
+                continue
+            await turn()
+            if not (direct.holds(guards) if direct is not None else await self._ask_engine(guards)):
+                return False
+        return True
+
+    async def _ask_engine(self, guards: Sequence[Guard]) -> bool:
+        try:
+            await self._engine.commit_many((), guards)
+        except base.Outdated:
+            return False
+        return True
+
+    @property
+    def has_cursors(self) -> bool:
+        """Whether a result is still being read from the snapshot."""
+        return self._shared is not None and self._shared.is_shared
+
+    def newer(self) -> SharedSnapshot | None:
+        """Return a snapshot of the newest commits at the transaction's own time, or None if there are no new ones."""
+        snapshot = self._engine.snapshot(None, self.time)
+        if snapshot.revision != self.revision:
+            return SharedSnapshot(snapshot)
+        snapshot.close()
+        return None
+
+    def with_columns(self, snapshot: base.Snapshot) -> base.Snapshot:
+        """Let another snapshot show the opened tables with the columns that this transaction sees."""
+        for storage, conversion in conversions_of(self._snapshot).items():
+            snapshot = converted(snapshot, storage, conversion)
+        return snapshot
+
+    def move(self, to: SharedSnapshot) -> SharedSnapshot:
+        """Take over another snapshot, for which the guards must hold. Return the old one; the caller releases it."""
+        old = self._shared or SharedSnapshot(self._snapshot)
+        snapshot = self._snapshot = self.with_columns(to.snapshot)
+        self._shared = to
+        self.revision = snapshot.revision
+        self.uses.scanned = {}
+        return old
+
+    def forget_indexes(self, kept: int) -> None:
+        """Remove the indexes that an abandoned attempt has built."""
+        self._end_building(self.uses.built[kept:], committed=False)
+        del self.uses.built[kept:]
+
+    def pinned(self) -> Self:
+        """Return a twin for one query, which keeps this snapshot and guards nothing. Do not close it."""
+        self.share().release()
+        twin = copy(self)
+        twin._uses = copy(self.uses)
+        twin._tracked = False
+        return twin
