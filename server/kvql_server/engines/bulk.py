@@ -28,7 +28,7 @@ class Bulk(NamedTuple):
     transaction: Transaction
     """The guards, the user and the comment. Its writes are only those to the system namespace."""
     revision: int
-    """A revision at which the guards for keys of other namespaces have held."""
+    """Outside the system namespace, a guard for a key holds if the key has not changed after this revision."""
     namespaces: Sequence[SortedWrites]
     temporary: Callable[[], TemporaryFile]
     built: Collection[Index] = ()

@@ -84,8 +84,24 @@ class Transaction(Moving):
     """
 
     __slots__ = (
-        "_checks", "_closed", "_engine", "_reaches", "_storages", "failed", "failure", "idempotency_key", "is_block",
-        "last_used_s", "on_abandon", "opened", "read_only", "reads_committed", "statement_writes", "time", "user",
+        "_checks",
+        "_closed",
+        "_engine",
+        "_first_revision",
+        "_reaches",
+        "_storages",
+        "failed",
+        "failure",
+        "idempotency_key",
+        "is_block",
+        "last_used_s",
+        "on_abandon",
+        "opened",
+        "read_only",
+        "reads_committed",
+        "statement_writes",
+        "time",
+        "user",
         "writes",
     )  # fmt: skip
 
@@ -111,7 +127,7 @@ class Transaction(Moving):
         """The writes of the running statement, if its result counts them."""
         self.user = user
         self.idempotency_key = b""
-        self.revision = self._snapshot.revision
+        self.revision = self._first_revision = self._snapshot.revision
         self.time = self._snapshot.time
         self.read_only = read_only
         self.failed = False
@@ -840,12 +856,11 @@ class Transaction(Moving):
         from kvql_server.transaction import bulk_writes
 
         writes = self.writes
-        self.widen_guards()
         file, writes.file = writes.file, None  # an ordinary commit reads it after ``close``
         try:
             async with space.admitted(writes.pages, work.pause) if space and space.is_limited else nullcontext():
                 head = await self._head(work, self.time if at_once else 0)
-                outcome = await bulk_writes.commit(self._engine, head, self.revision, writes, built, work)
+                outcome = await bulk_writes.commit(self._engine, head, self._first_revision, writes, built, work)
                 if outcome is None:
                     outcome = await (self._commit_pages(work) if work.yields else self._commit_at_once(at_once, None))
             return outcome

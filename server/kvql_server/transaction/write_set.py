@@ -413,15 +413,17 @@ class WriteSet:
             self._replace(last.writes, last.cleared, last.moved)
             return
         if isinstance(last, _Added):
+            self._changed(last.namespace, last.keys)
+            recent = in_memory(own := self.writes[last.namespace])
             for key in last.keys:
-                self._undo(_Replaced(last.namespace, key, None))
-            return
-        self._changed(last.namespace, in_memory(last.own) if isinstance(last, _Swept) else (last.key,))
-        if isinstance(last, _Swept):
+                del recent[key]
+        elif isinstance(last, _Swept):
+            self._changed(last.namespace, in_memory(last.own))
             own = self.writes[last.namespace] = last.own
             if not last.cleared:
                 self.cleared.discard(last.namespace)
         else:
+            self._changed(last.namespace, (last.key,))
             own = self.writes[last.namespace]
             if last.write is None:
                 del own[last.key]
@@ -438,9 +440,12 @@ class WriteSet:
             self._log.clear()
 
     def keys_since(self, mark: Mark | None) -> Mapping[str, Collection[str] | None]:
-        """Return the keys that were written after a mark, or all. None stands for those that have spilled."""
+        """Return the keys that were written after a mark, or all. None stands for many that have spilled."""
         if mark is None:
-            return {name: own if isinstance(own, dict) else None for name, own in self.writes.items()}
+            return {
+                name: own if isinstance(own, dict) or len(own) <= PAGE_WRITES else None
+                for name, own in self.writes.items()
+            }
         found: dict[str, dict[str, None]] = {}
         for entry in self._log[mark.position :]:
             if isinstance(entry, _Replaced):

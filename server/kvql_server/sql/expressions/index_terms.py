@@ -26,7 +26,6 @@ from kvql.values.sql_types import named
 from kvql.values.texts import shorten
 from kvql_server.catalog.records import Field, Index, formula_in
 from kvql_server.engines.index_entries import NULL, PART, Definition
-from kvql_server.engines.member_columns import member_columns
 from kvql_server.engines.row_layouts import Conversion, Step
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.sql.expressions import text as sql
@@ -103,6 +102,8 @@ def definition(index: Index, fields: tuple[Field, ...], conversion: Conversion |
 def _many_terms(
     members: tuple[str, ...], conversions: Sequence[tuple[int, Callable[[Any], Any]]], values: Sequence[Any]
 ) -> list[str] | None:
+    from kvql_server.engines.member_columns import member_columns
+
     columns = member_columns(members, values)
     if columns is None:
         return None
