@@ -23,7 +23,6 @@ from kvql_server.catalog.records import Catalog
 from kvql_server.engines import base, peers
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict
 from kvql_server.engines.management import ManagedEngine, file_reading
-from kvql_server.executor import recording
 from kvql_server.executor.counting import changes_of
 from kvql_server.executor.meter import Meter
 from kvql_server.executor.space import Space
@@ -108,7 +107,11 @@ def _plain(command: str | None) -> Statement:
 
 def function_of(command: str | None) -> Statement:
     function = partial(_with_effects, _plain(command), command or "") if command in _COMPUTING else _plain(command)
-    return partial(recording.run, function) if COMMANDS[command or ""].writes else function
+    if not COMMANDS[command or ""].writes:
+        return function
+    from kvql_server.sql.history import texts
+
+    return partial(texts.recording, function)
 
 
 def _with_effects(statement: Statement, command: str, transaction: Transaction, call: Call, **more: Any) -> Any:

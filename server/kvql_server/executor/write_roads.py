@@ -10,17 +10,17 @@ from typing import Final
 from kvql.changes import of_table, summed
 from kvql.errors import Error
 from kvql.result import Result
-from kvql_server.executor import recording
 from kvql_server.request import idempotency
 from kvql_server.request.context import Call, Statement
 from kvql_server.request.idempotency import Key, Overtaken, Progress, Remembered, Step, progress
+from kvql_server.sql.history import texts
 from kvql_server.statements import keys
 from kvql_server.statements.write import runs, writes
 from kvql_server.transaction import Transaction
 
 Autocommit = Callable[[Call, Statement, Remembered | None], Awaitable[Result]]
 """A function that carries out a statement in a transaction of its own, and commits it."""
-_WRITE: Final = partial(recording.run, writes.write)
+_WRITE: Final = partial(texts.recording, writes.write)
 
 
 async def write(call: Call, autocommit: Autocommit, statement_of: Callable[[str], Statement]) -> Result:
@@ -89,7 +89,7 @@ async def _one_of_run(
         await call.work.turn()
         step = None if key is None else Step(key, index, total)
         # each attempt needs a run of its own, which gets the options of the namespace
-        statement = partial(recording.run, lambda tx, _: writes.carry_out(tx, call, run.only(*bounds)))
+        statement = partial(texts.recording, lambda tx, _: writes.carry_out(tx, call, run.only(*bounds)))
         result = await autocommit(call, statement, step)
     except Error as e:
         e.statement = index

@@ -23,7 +23,6 @@ from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.errors import Unusual
 from kvql_server.request.context import Call, Lane, Work
-from kvql_server.sql.history import texts
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Opened, Reader, Relied, TooMany, state_of
 
@@ -159,6 +158,8 @@ class Statement:
             except Error:
                 continue
             if COMMANDS[call.request.WhichOneof("command") or ""].writes:
+                from kvql_server.sql.history import texts
+
                 self.line = texts.recorded(call)
             self.may_have_intervals |= made.may_have_intervals
             self.variants = [made, *self.variants[: _VARIANTS_MAX - 1]]

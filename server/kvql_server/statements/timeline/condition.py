@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from datetime import datetime
 from itertools import compress
@@ -12,7 +12,7 @@ from typing import Final
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, from_micros, to_micros
-from kvql_server.engines.base import Page
+from kvql_server.engines.base import Page, Summary
 from kvql_server.engines.entries import Entry
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
@@ -41,6 +41,12 @@ class Condition:
         constants = Builder.of(call, Scope(), now, places=False)
         self.revisions = _range(constants, terms, "revision")
         self.times = _range(constants, terms, "time")
+        least = {kind: _range(constants, terms, kind).start for kind in ("inserted", "updated", "deleted")}
+        self._least = [(kind, count) for kind, count in least.items() if count]
+
+    def is_too_small(self, parts: Collection[Summary]) -> bool:
+        """Return whether the counts of a commit already show that it fails. This is much faster than the test."""
+        return any(sum([getattr(one, kind) for one in parts]) < count for kind, count in self._least)
 
     async def chosen(self, commits: list[Commit]) -> list[Commit]:
         page = Page([str(one.revision) for one in commits], list(map(_entry, commits)))
@@ -64,15 +70,15 @@ def _entry(commit: Commit) -> Entry:
 
 
 def _range(builder: Builder, terms: list[Node], column: str) -> range:
-    """Return the values of a column that its comparisons with constants allow. The ends are always included."""
+    """Return the values of a column that its comparisons with constants allow."""
     start = EVER.start
     stop = EVER.stop
     for op, operand in _comparisons(terms, column):
         value = _constant(builder, operand, column)
         if value is not None and op in _LOWER:
-            start = max(start, value)
+            start = max(start, value + 1 if op == pb.OP_GT else value)
         if value is not None and op in _UPPER:
-            stop = min(stop, value + 1)
+            stop = min(stop, value if op == pb.OP_LT else value + 1)
     return range(start, stop)
 
 

@@ -35,6 +35,7 @@ async def show(transaction: Transaction, call: Call) -> Result:
         sight = await Sight.read(newest, call)
         if command.namespace and all(table.name != command.namespace for table in sight.tables.values()):
             await call.access.existing(newest, call.principal, command.namespace)
+        transaction.opened.update(newest.opened)  # a cursor checks these rights before each fetch
         condition = None
         if command.HasField("where"):
             make = partial(Condition, call, command.where, transaction.time)
@@ -69,7 +70,7 @@ class _Reader:
         self._condition = condition
         self._times = EVER if condition is None else condition.times
         revisions = EVER if condition is None else condition.revisions
-        self._until = min(sight.snapshot.revision, revisions.stop - 1)
+        self._until = max(0, min(sight.snapshot.revision, revisions.stop - 1))
         self.has_ended = False
         after = max(0, revisions.start - 1)
         chosen = {SYSTEM_NAMESPACE: after}
@@ -97,6 +98,8 @@ class _Reader:
             self.has_ended = True
         elif time in self._times:
             parts |= await self._others.at(revision)
+            if self._condition is not None and self._condition.is_too_small(parts.values()):
+                return None
             with suppress(Compacted):  # the commit has just left the history
                 return await described(self._sight, parts, self._of)
         return None

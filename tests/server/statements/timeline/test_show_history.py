@@ -69,6 +69,7 @@ def test_conditions_choose_the_same_commits_as_a_filter(con: Any) -> None:
     assert [row[0] for row in whole] == list(range(154, 0, -1))
     tests = {
         "{} > :low": lambda value, low, high: value > low,
+        "{} < :low": lambda value, low, high: value < low,
         "{} = :low": lambda value, low, high: value == low,
         "{0} <= :high AND {0} >= :low": lambda value, low, high: low <= value <= high,
         "{} BETWEEN :low AND :high": lambda value, low, high: low <= value <= high,
@@ -85,7 +86,9 @@ def test_conditions_choose_the_same_commits_as_a_filter(con: Any) -> None:
     assert newest(con, "WHERE inserted = 3 AND changes.bills.inserted > 2 AND user = 'admin'")[0] == 4
 
 
-@pytest.mark.parametrize("clauses", ["LIMIT 1", "WHERE revision = 50", "OF firms", "WHERE time > now() + 1h"])
+@pytest.mark.parametrize(
+    "clauses", ["LIMIT 1", "WHERE revision = 50", "OF firms", "WHERE time > now() + 1h", "WHERE inserted > 1"]
+)
 def test_other_commits_are_not_read(con: Any, clauses: str, monkeypatch: pytest.MonkeyPatch) -> None:
     con.executemany("PUT ? 1", [(f"k{number}",) for number in range(200)])
     read: list[Any] = []
@@ -111,6 +114,22 @@ def test_a_text_ends_with_the_history_of_each_table_that_it_names(con: Any, endi
     con.execute(ending)
     wait_until(lambda: newest(con, "OF copied")[5] is None)
     assert ("bills" in str(con.execute("SHOW HISTORY").fetchall())) == ("PURGE" not in ending)
+
+
+@pytest.mark.parametrize("ending", ["DROP NAMESPACE t PURGE", "ALTER NAMESPACE t SET (history = '0s')"])
+def test_a_text_outlives_a_restart_and_leaves_the_files(tmp_path: Path, ending: str) -> None:
+    def is_stored() -> bool:
+        return any(b"rare_alias" in path.read_bytes() for path in tmp_path.rglob("*") if path.is_file())
+
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        con.executescript("CREATE NAMESPACE t; INSERT INTO t AS rare_alias VALUES ('a', 1)")
+        before = con.execute("SHOW HISTORY").fetchall()
+        assert is_stored()
+        con.execute("VACUUM")
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        assert con.execute("SHOW HISTORY").fetchall() == before
+        con.executescript(f"{ending}; VACUUM")
+    assert not is_stored()
 
 
 def test_a_table_whose_history_has_ended_is_marked(con: Any) -> None:

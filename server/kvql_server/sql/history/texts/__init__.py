@@ -7,17 +7,28 @@ new field of the protocol cannot bring a value into the text.
 
 from __future__ import annotations
 
+from collections.abc import Awaitable
 from functools import lru_cache
-from typing import Final
+from typing import Any, Final
 
+from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import NAMESPACE_LENGTH_MAX
 from kvql_server.model.statement_lines import line_of
-from kvql_server.request.context import Call
+from kvql_server.request.context import Call, Statement
+from kvql_server.transaction import Transaction
 
 _VERBS: Final[dict[int, str]] = {
     pb.WRITE_MODE_PUT: "PUT", pb.WRITE_MODE_UPDATE: "UPDATE", pb.WRITE_MODE_UPSERT: "UPSERT",
 }  # fmt: skip
+_WRITING: Final = (pb.MODE_RUN, pb.MODE_EXPLAIN_ANALYZE)
+
+
+def recording(statement: Statement, transaction: Transaction, call: Call, **more: Any) -> Awaitable[Result]:
+    """Add the text of a statement to its transaction, and run it. A prepared function has its text ready instead."""
+    if call.request.mode in _WRITING:
+        transaction.writes.record(recorded(call))
+    return statement(transaction, call, **more)
 
 
 def recorded(call: Call) -> str:
