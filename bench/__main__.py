@@ -37,6 +37,7 @@ from bench import (
     tables,
     together,
     turns,
+    undo,
     watching,
     whole,
 )
@@ -119,6 +120,7 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
     "bulk": (whole.bulk, whole.BULK_METHOD),
     "layers": (layers.measure, layers.METHOD),
     "tables": (tables.measure, tables.METHOD),
+    "undo": (undo.measure, undo.METHOD),
     "postgres": (postgres.measure, postgres.METHOD),
 }
 

@@ -19,6 +19,7 @@ from kvql_server.statements.undoing.commits import Commits
 from kvql_server.statements.undoing.links import Links, Written
 from kvql_server.statements.undoing.report import Conflict, Report
 from kvql_server.statements.undoing.values import Documents, Merged, Rows
+from kvql_server.transaction.spilled_reading import stored_entries
 from kvql_server.transaction.statement_writes import INSERTED, UPDATED
 
 States: TypeAlias = tuple[str, Entry | None, Entry | None, Entry | None]
@@ -28,6 +29,8 @@ _NEW_EXPIRY: Final = "its time to live was changed later"
 _GONE: Final = object()
 """The value of a pair that is deleted."""
 _KEY_BYTES: Final = 100
+_GUARDED_KEYS: Final = 2_000
+"""A larger undo guards the whole namespace, and reads its pairs by ranges."""
 _key: Final = attrgetter("key")
 
 
@@ -99,8 +102,17 @@ class PairUndo:
     # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────
 
     async def _changed_rows(self) -> AsyncIterator[list[States]]:
-        async for page in self._commits.changes(self.id[0]):
-            present = await self._transaction.get_many(self.name, list(map(_key, page)))
+        transaction, storage = self._transaction, self.id[0]
+        is_unwritten = not transaction.writes.of(storage) and storage not in transaction.writes.cleared
+        count = 0
+        async for page in self._commits.changes(storage):
+            keys = list(map(_key, page))
+            count += len(keys)
+            if count > _GUARDED_KEYS and is_unwritten:
+                transaction.guard(self.name)
+                present = await stored_entries(transaction.snapshot, storage, keys)
+            else:
+                present = await transaction.get_many(self.name, keys)
             yield [(one.key, one.previous, one.entry, now) for one, now in zip(page, present, strict=True)]
 
     async def _all_rows(self) -> AsyncIterator[list[States]]:
@@ -114,7 +126,7 @@ class PairUndo:
                     present = dict(piece)
                     async for some in changes.until(piece[-1][0]):
                         yield [(one.key, one.previous, one.entry, present.pop(one.key, None)) for one in some]
-                    unchanged = await earlier.get_many(storage, list(present))
+                    unchanged = await stored_entries(earlier, storage, list(present)) if present else []
                     yield [(key, old, old, now) for (key, now), old in zip(present.items(), unchanged, strict=True)]
         async for some in changes.until(None):
             yield [(one.key, one.previous, one.entry, None) for one in some]
@@ -281,7 +293,7 @@ class PairUndo:
     def _write_plain(self, page: list[States]) -> list[States]:
         """Undo the pairs that need no merge, because nobody has written them since. Return the others."""
         report = self._report
-        if not self._is_verbatim or self.values.changes_all or report.withdrawn or report.lists:
+        if not self._is_verbatim or report.withdrawn or report.lists:
             return page
         earlier = self.values.earlier
         inserts, updates, deletes = [dict[str, Written]() for _ in range(3)]
