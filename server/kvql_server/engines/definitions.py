@@ -33,6 +33,12 @@ def is_kept(key: str, entry: object) -> bool:
     return key.startswith(PREFIXES) or (entry is None and key.startswith(_COUNTER))
 
 
+def purged_by(step: Step) -> str:
+    """Return the storage that a change of a system key marks as removed permanently, or ""."""
+    is_mark = step.key.startswith(_STORAGE) and step.entry is not None and step.entry.expires_at is not None
+    return step.key.removeprefix(_STORAGE) if is_mark else ""
+
+
 def journal_name(namespace: str) -> str:
     return DEFINITIONS if namespace == SYSTEM_NAMESPACE else namespace
 
@@ -66,8 +72,8 @@ class SystemJournal(Journal):
         if type(record) is Step and record.key.startswith(_NOTED):
             if is_kept(record.key, record.entry):
                 self.definitions.add(record)
-            elif record.key.startswith(_STORAGE) and record.entry is not None and record.entry.expires_at is not None:
-                self._purge(record.key.removeprefix(_STORAGE), record.revision)
+            elif storage := purged_by(record):
+                self._purge(storage, record.revision)
 
     def add_new(self, steps: Sequence[Step]) -> None:
         for step in steps:

@@ -13,7 +13,7 @@ from kvql_server.engines import base
 from kvql_server.engines.base import Clear, Delete, Put, PutRun, Transaction
 from kvql_server.engines.disk.os_files import OsFiles
 from kvql_server.engines.hashtable import HashTableEngine, checkpoint_file
-from kvql_server.engines.hashtable.layers import writer
+from kvql_server.engines.hashtable.archive import draft
 from kvql_server.engines.hashtable.store import SWEEP_PAIRS
 from kvql_server.system.clock import ManualClock
 from kvql_server.tools.examine import examine
@@ -354,7 +354,7 @@ async def test_a_truncated_table_is_written_while_its_snapshots_close(
     open_folder: Opener, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The deleted table contains its own history. It must not change while a checkpoint writes it."""
-    monkeypatch.setattr(writer, "_BUFFER_BYTES", 1)  # write each piece of a layer at once
+    monkeypatch.setattr(draft, "VOLUME_BYTES", 128 << 10)
     clock, disk, pairs = ManualClock(), Disk(), 20 * SWEEP_PAIRS
     engine = open_folder("/store", clock=clock, files=disk)
     await commit(engine, *[Put("a", f"k{n:06}", n) for n in range(pairs)])
@@ -365,7 +365,7 @@ async def test_a_truncated_table_is_written_while_its_snapshots_close(
 
     def leave(name: str, path: str) -> None:
         nonlocal writes
-        writes += name == "write" and path.endswith((".kvt", ".kvc.tmp"))
+        writes += name == "write" and path.endswith((".kvh", ".kvc.tmp"))
         if writes == 4:
             reader.close()
 

@@ -158,6 +158,15 @@ class Edit:
                 self._remove(DEFINITIONS, [listed])
                 self._write(DEFINITIONS, kept, listed.pair_bytes)
 
+    def add_system(self, steps: list[Step]) -> None:
+        """Add the definitions among the changes that a bulk commit has made in the system namespace."""
+        kept = [step for step in steps if definitions.is_kept(step.key, step.entry)]
+        if storages := set(filter(None, map(definitions.purged_by, steps))):
+            states = definitions.states_of(kept, storages)
+            self._purge([Purge(steps[0].revision, storage, states) for storage in storages])
+            kept = definitions.without(kept, states)
+        self._write(DEFINITIONS, kept, 0)
+
     def add_bulk(self, name: str, volumes: Iterable[manifest.Volume], revision: int, meta: Meta) -> None:
         if not self._keeper.limits(name)[0]:  # only watches need the changes, and not for long
             self.raise_floor(name, revision - 1, meta.time)
@@ -206,7 +215,7 @@ class Edit:
             known |= self._take_draft()
         self._draft.finish()
         for name, history in self._histories.items():
-            if name in before and history.floor > before[name].floor:
+            if history.floor > before.get(name, History(name)).floor and self._archive.old is None:
                 keeper.warn_if_short(history, self._now)
         return tuple(one.tidied() for _, one in sorted(self._histories.items()) if one.volumes or one.floor)
 
@@ -262,16 +271,16 @@ class BulkHistory:
         self._keeper = keeper
         self._now = now
         self._binders: dict[str, Binder] = {}
+        self._system: list[Step] = []
 
     def add(self, namespace: str, keys: Sequence[str], entries: Sequence[Any], olds: Sequence[Any] | None) -> None:
         """Add changes in any order. A removed pair has None in ``entries``, and a new one in ``olds``."""
         steps: Iterable[Step] = map(Step, repeat(0), repeat(self._UNKNOWN), keys, entries, olds or repeat(None))
         if namespace == SYSTEM_NAMESPACE:
-            steps = [step for step in steps if definitions.is_kept(step.key, step.entry)]
-        name = definitions.journal_name(namespace)
-        binder = self._binders.setdefault(name, Binder(self._now, VOLUME_BYTES))
-        if name not in self.draft.lost:
-            self.draft.add(name, binder.add(_scrubbed(steps, self._keeper.scrubs(name, self._now))))
+            self._system += steps
+        elif namespace not in self.draft.lost:
+            binder = self._binders.setdefault(namespace, Binder(self._now, VOLUME_BYTES))
+            self.draft.add(namespace, binder.add(_scrubbed(steps, self._keeper.scrubs(namespace, self._now))))
 
     def flush(self) -> None:
         """Write all changes that were added."""
@@ -291,6 +300,8 @@ class BulkHistory:
                 self._keeper.store.journal(name)
                 stamped = [replace(one, pair_bytes=pair_bytes, is_stamped=True, **stamp) for one in volumes]
                 edit.add_bulk(name, stamped, revision, meta)
+            self._keeper.store.journal(SYSTEM_NAMESPACE)
+            edit.add_system([replace(step, revision=revision, meta=meta) for step in self._system])
             for name in self.draft.lost:
                 edit.raise_floor(name, revision, meta.time)
             return edit.finish()

@@ -9,7 +9,7 @@ from __future__ import annotations
 import heapq
 import threading
 from bisect import bisect_left, bisect_right
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Container, Iterator
 from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final, TypeVar
@@ -237,25 +237,29 @@ class Archived:
         number of steps, leave them to ``find``."""
         if end == start + "\0":
             return None, start, end
-        near = [volume for volume in volumes.between(self._after, self._until) if volume.blocks(start, end)]
+        near = {
+            volume: volume.blocks_between(self._after, self._until)
+            for volume in volumes.between(self._after, self._until)
+            if volume.blocks(start, end)
+        }
         low, high = self._next_part(near, start, end, reverse=reverse)
         if high == low + "\0":
             return None, low, high
         steps: list[Step] = []
-        for volume in near:
+        for volume, wanted in near.items():
             for number in volume.blocks(low, high):
-                if volume.oldest[number] <= self._newest:
+                if number in wanted and volume.oldest[number] <= self._newest:
                     found = volume.steps(number, lambda keys: range(*span(keys, low, high)), self._after, self._until)
                     steps += replacing(found, self._written_by)
         return threads.sort(steps, attrgetter("key")), low, high
 
     def _next_part(
-        self, volumes: Sequence[Volume], start: str, end: str | None, *, reverse: bool
+        self, volumes: dict[Volume, Container[int]], start: str, end: str | None, *, reverse: bool
     ) -> tuple[str, str | None]:
         def blocks(volume: Volume) -> Iterator[tuple[str, int]]:
             numbers = range(*span(volume.firsts, start, end))
             for number in reversed(numbers) if reverse else numbers:
-                if volume.oldest[number] <= self._newest:
+                if number in volumes[volume] and volume.oldest[number] <= self._newest:
                     yield volume.firsts[number], volume.length_of(number)
 
         left = SCAN_BYTES + _VOLUME_SCAN_BYTES * (len(volumes) - 1)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from functools import partial
 from itertools import accumulate
@@ -207,11 +207,24 @@ class Volume:
 
     # ── by revision ───────────────────────────────────────────────────────────────────────────────────────────
 
-    def _pages_between(self, after: int, until: int, *, reverse: bool = False) -> Iterator[Page]:
+    def _page_numbers(self, after: int, until: int) -> range:
         firsts = [revision for revision, _ in self._pages]
-        numbers = range(max(0, bisect_right(firsts, after) - 1), bisect_right(firsts, until))
+        return range(max(0, bisect_right(firsts, after) - 1), bisect_right(firsts, until))
+
+    def _pages_between(self, after: int, until: int, *, reverse: bool = False) -> Iterator[Page]:
+        numbers = self._page_numbers(after, until)
         for number in reversed(numbers) if reverse else numbers:
             yield self._piece(len(self.firsts) + number, _decode_page)
+
+    def blocks_between(self, after: int, until: int) -> Container[int]:
+        """Return the numbers of the blocks that may have steps between two revisions."""
+        if len(self._page_numbers(after, until)) > _FEW or after < self.listed.first <= self.listed.last <= until:
+            return range(len(self.firsts))
+        blocks: set[int] = set()
+        for page in self._pages_between(after, until):
+            revisions = self._revisions(page)
+            blocks.update(numbers_of("H", page.blocks)[bisect_right(revisions, after) : bisect_right(revisions, until)])
+        return blocks
 
     def _meta(self, page: Page, number: int) -> Meta:
         time, user, comment, statements = page.metas[number]
