@@ -52,6 +52,7 @@ def main() -> None:
 @click.option(
     "--checkpoint-interval", "checkpoint_interval_s", type=float, metavar="SECONDS", help="Between checkpoints (300)."
 )
+@click.option("--history", metavar="DURATION", help="How long old values are kept (7d in a new folder, else 1h).")
 @click.option("--plain-text", is_flag=True, default=None, help="Without TLS; on loopback only.")
 @click.option(
     "--isolation",

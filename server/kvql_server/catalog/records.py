@@ -442,6 +442,8 @@ class Catalog:
         self.owners: dict[str, str] = {}
         """The user who owns each storage (the engine's name for the pairs of a namespace), also if the namespace was
         dropped."""
+        self.records: dict[str, Namespace] = {}
+        """For each storage, the record from which the engine has got the limits of its history."""
         self.dropped_storages: dict[str, str] = {}
         """Maps the storage of each dropped namespace (the engine's name for its pairs) to the key of the namespace's
         record."""

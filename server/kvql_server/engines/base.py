@@ -64,6 +64,8 @@ if TYPE_CHECKING:
 
 HISTORY_US = 3_600_000_000
 """The default time for which replaced and removed pairs are kept: one hour, in microseconds."""
+FOLDER_HISTORY_US = 7 * 24 * HISTORY_US
+"""The same for the namespaces of a new folder."""
 HISTORY_BYTES = 64 << 20
 """The default limit for the replaced and removed pairs that one namespace keeps, in bytes."""
 BY_DISK = 1 << 61

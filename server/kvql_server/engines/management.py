@@ -13,6 +13,9 @@ from kvql_server.engines.interests import Interest
 class History(Protocol):
     """Keeps the earlier states of each namespace, and reports its commits."""
 
+    history_defaults: tuple[int, int]
+    """The limits that the caller should pass to ``keep_history`` if a namespace has none of its own."""
+
     def keep_history(self, namespace: str, keep_us: int, bytes_max: int) -> None:
         """Set for how many microseconds replaced and removed entries are kept, and about how many bytes of them. If
         one of them is 0, the namespace has no history.

@@ -36,6 +36,7 @@ from kvql_server.serving import http_port
 from kvql_server.serving.first_users import is_public, make_users, read_users
 from kvql_server.serving.ports import Ports
 from kvql_server.serving.store import engine_failed, open_engine, open_mongodb
+from kvql_server.sql.history import retention
 from kvql_server.system import audit, certs, exits, hangup, systemd
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.config import address, is_loopback
@@ -135,6 +136,8 @@ async def _serve_engine(settings: Settings, engine: LockedEngine, clock: SystemC
     ports.followed, ports.executor = None, executor
     executor.sessions.figures.sources.append(ports.gauges)
     await executor.start()
+    if settings.history:
+        await retention.choose(engine, executor.catalog, settings.history)
     await count_stored(engine, executor.sessions)
     await make_users(engine, settings, port)
     certificates = ports.load_certificates(settings)

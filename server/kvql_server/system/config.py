@@ -7,13 +7,17 @@ import os
 import re
 import tomllib
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
+from kvql.errors import Error
 from kvql.files.text import settings as text_of
+from kvql.values import parse_interval, to_interval_micros
 from kvql_server.system.settings import MONGODB, Settings
 
 PREFIX: Final = "KVQL_SERVER_"
+_HISTORY_MS_MAX: Final = 36_525 * 86_400_000
 _CHOICES: Final = {
     "sync": ("always", "interval", "checkpoint"),
     "values": ("any", "word"),
@@ -88,6 +92,8 @@ def _checked(name: str, kind: Any, value: Any) -> Any:
         value = float(value)
     if type(value).__name__ != kind:
         raise SettingsError(f"setting {name}: {value!r} is not of type {kind}")
+    if name == "history" and value:
+        history_ms(value)
     choices = _CHOICES.get(name)
     if name == "engine" and isinstance(value, str) and value.startswith(("etcd:", *MONGODB)):
         return value  # the URL is checked when the store is opened
@@ -96,6 +102,14 @@ def _checked(name: str, kind: Any, value: Any) -> Any:
     if kind in ("int", "float") and value <= 0:
         raise SettingsError(f"setting {name} must be more than 0")
     return value
+
+
+def history_ms(text: str) -> int:
+    """Return the milliseconds of the setting ``history``."""
+    with suppress(Error):
+        if 0 <= (ms := to_interval_micros(parse_interval(text)) // 1000) <= _HISTORY_MS_MAX:
+            return ms
+    raise SettingsError(f"setting history must be a duration of at most 100 years, such as 30d, 1h or 0s, not {text!r}")
 
 
 def address(listen: str, setting: str = "listen") -> tuple[str, int]:

@@ -52,6 +52,9 @@ class Settings(Struct, frozen=True):
     checkpoint_interval_s: float = 300.0
     """The time, in seconds, after which new commits are saved as a checkpoint, and values whose history has ended leave
     the disk."""
+    history: str = ""
+    """How long namespaces without the option ``history`` keep replaced and deleted values, such as ``30d``. The store
+    remembers it. Until then, a folder created by this release keeps ``7d``, and any other store ``1h``."""
     max_bytes: int = 0
     """The approximate limit, in bytes, for all data, including history and dropped namespaces, counted as if they were
     in memory. 0 means no limit."""

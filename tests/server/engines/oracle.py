@@ -159,6 +159,7 @@ class Oracle:
         self._watchers = Watchers(0)
         self.store_id = os.urandom(8).hex()
         self.abilities = base.Abilities()
+        self.history_defaults = base.HISTORY_US, base.HISTORY_BYTES
         self.has_purged = False  # no file has to forget anything
         self.together = nullcontext()  # a crash loses everything
         self._closed = False

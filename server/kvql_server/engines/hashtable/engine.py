@@ -57,6 +57,7 @@ class HashTableEngine:
         self.lock = folder.lock
         self._store = store
         self.indexes = store.indexes
+        self.history_defaults = base.HISTORY_US, base.HISTORY_BYTES if store.archive is None else base.BY_DISK
         self._log = log
         self._clock = clock
         self._mode = log.mode
@@ -608,13 +609,21 @@ class HashTableEngine:
             "synced_revision": log.synced_revision,
             "pairs": store.pairs,
             "open_snapshots": len(store.readers),
-            "history": dict(store.history_figures(self._clock.now())),
+            "history": {name: self._with_archive(name, one) for name, one in store.history_figures(self._clock.now())},
             "segments": len(self._folder.manifest.segments),
             "last_checkpoint": self._last_save,
             "checkpoint_running": store.threads.is_busy,
             "checkpoint_error": self._error,
             "failed": self.failed,
         }
+
+    def _with_archive(self, namespace: str, figures: dict[str, Any]) -> dict[str, Any]:
+        """Add the period and the files of a history to the figures of its journal."""
+        archive = self._store.archive
+        files = manifest.History(namespace) if archive is None else archive.of(namespace)
+        if files.floor > figures["oldest_revision"]:
+            figures |= {"oldest_revision": files.floor, "oldest_time": files.floor_time}
+        return figures | {"period": self._store.journal_of(namespace).keep_us, "disk_bytes": files.bytes}
 
     async def close(self) -> None:
         self.close_now()

@@ -141,6 +141,7 @@ class MongoEngine:
     def __init__(self, header: Header, log: Log) -> None:
         self.store_id, self.secret, self.format = header.id, header.secret, header.format
         self.lock = Lock()
+        self.history_defaults = base.HISTORY_US, base.HISTORY_BYTES
         self.log, self.window, self.reader, self.sequencer = log, log.window, Reader(log), Sequencer(log)
         self.indexes = StoredIndexes(self.reader, self._move)
         self.applier = Applier(log, self.sequencer)

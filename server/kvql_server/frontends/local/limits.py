@@ -14,7 +14,7 @@ NAMES: Final = (
     MEMORY, "query_bytes_max", "spill_bytes", "temp_bytes_max", "statement_bytes_max", "transaction_bytes_max",
     "transaction_writes_max", "statement_timeout_s",
 )  # fmt: skip
-_KEYS_VARIABLE: Final = "KVQL_SERVER_KEYS"
+_SETTINGS: Final = ("keys", "history")
 
 
 def _variable(name: str) -> str:
@@ -22,16 +22,16 @@ def _variable(name: str) -> str:
 
 
 def chosen(given: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the limits that are given or in the environment, and the setting ``keys``. Raises 22023 if invalid."""
+    """Return the limits that are given or in the environment, and two settings. Raises 22023 if invalid."""
     out: dict[str, Any] = {name: _value(name, value, name) for name, value in given.items()}
     for name in NAMES:
         if name not in out and (text := os.environ.get(_variable(name))) is not None:
             out[name] = _value(name, text, _variable(name))
-    if (keys := os.environ.get(_KEYS_VARIABLE)) is not None:
+    for name in [name for name in _SETTINGS if _variable(name) in os.environ]:
         from kvql_server.system import config
 
         try:
-            out["keys"] = config.load({}, {_KEYS_VARIABLE: keys}).keys
+            out[name] = getattr(config.load({name: os.environ[_variable(name)]}, {}), name)
         except config.SettingsError as e:
             raise errors.error(errors.INVALID, str(e)) from None
     return out

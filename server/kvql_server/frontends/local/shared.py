@@ -118,6 +118,13 @@ class Shared:
                 executor.watches.look_again_for(None)
 
             self.sharing.catalog, self.sharing.on_catalog = retention.RANGES, on_catalog
+        if executor.settings.history and not (self.sharing is not None and self.sharing.read_only):
+            try:
+                step(retention.choose(self.engine, executor.catalog, executor.settings.history))
+            except base.EngineError as e:
+                raise engine_error(e) from e
+            finally:
+                self.release()
         return executor
 
     def is_replaced(self) -> bool:

@@ -45,8 +45,8 @@ _AS_COMMITTED: Final = -(2**63)
 as expired: a pair is visible until the commit that deletes it."""
 _SOURCES: Final = 200
 _KEYS_ONE_BY_ONE: Final = 16
-"""The maximum number of keys whose histories a query reads one by one. Each such read goes through the whole history of
-the namespace. So for more keys, the query reads one range of keys once, and leaves out the other keys."""
+"""The maximum number of keys whose histories a query reads one by one. Each such read goes through all history that is
+in memory. So for more keys, the query reads one range of keys once, and leaves out the other keys."""
 
 
 def is_asked(request: pb.Request, command: str) -> bool:
@@ -97,9 +97,10 @@ class AsOf(_Earlier):
     have had the same name. Its pairs have revisions up to ``since``, and are left out."""
 
     def __init__(
-        self, snapshot: Snapshot, storage: str, since: int, record: Namespace, reach: Reach | None = None
+        self, call: Call, snapshot: Snapshot, storage: str, since: int, record: Namespace, reach: Reach | None = None
     ) -> None:
         self._snapshot, self._unfiltered = Visible(snapshot, reach), snapshot
+        self._call = call
         self._storage = storage
         self._shared = SharedSnapshot(snapshot)
         self._since = since
@@ -133,7 +134,7 @@ class AsOf(_Earlier):
             raise self._compacted(namespace, e) from None
 
     def _compacted(self, namespace: str, e: Compacted) -> Error:
-        return compacted(namespace, self._record, f"revision {self.revision}", e.oldest)
+        return compacted(self._call, namespace, self._record, f"revision {self.revision}", e.oldest)
 
     async def count(self, namespace: str, pause: base.Pause = base.at_once) -> int:
         return await base.counted(self.scan(namespace, order="any"), pause)
@@ -292,7 +293,7 @@ async def as_of(
         snapshot = as_it_was(snapshot, storage, record.conversion)
     else:
         snapshot = converted(snapshot, storage, conversion)
-    return AsOf(snapshot, storage, since, record, transaction.reach(namespace))
+    return AsOf(call, snapshot, storage, since, record, transaction.reach(namespace))
 
 
 def _value(transaction: Transaction, call: Call, program: pb.Expression, base: int) -> Any:
@@ -320,7 +321,7 @@ async def _revision(transaction: Transaction, call: Call, namespace: str, record
         raise _before(namespace, record, f"at revision {value}")
     oldest, _ = await call.engine.find_oldest(record.storage_of(namespace))
     if value < oldest:
-        raise compacted(namespace, record, f"revision {value}", oldest)
+        raise compacted(call, namespace, record, f"revision {value}", oldest)
     return value
 
 
@@ -358,7 +359,7 @@ async def _revision_at(
     try:
         revision = min(await call.engine.find_revision(record.storage_of(namespace), time), transaction.revision)
     except Compacted as e:
-        raise compacted(namespace, record, f"the state at {shown}", e.oldest) from None
+        raise compacted(call, namespace, record, f"the state at {shown}", e.oldest) from None
     # a change of columns need not be a commit of the namespace
     revision = max([revision, *[change.revision for change in record.changes if change.time <= time]])
     return max(revision, record.since + 1) if record.since else revision, time
@@ -371,15 +372,16 @@ def _before(namespace: str, record: Namespace, when: str, created_at: int = 0) -
     )
 
 
-def compacted(namespace: str, record: Namespace, what: str, oldest: int) -> Error:
+def compacted(call: Call, namespace: str, record: Namespace, what: str, oldest: int) -> Error:
     """Return the error 72000 for a revision or time that is older than the history of the namespace. ``what`` names the
     revision or time in the message."""
-    keep_us, bytes_max = retention.of(record)
+    keep_us, bytes_max = retention.of(record, call.engine.history_defaults)
     if not keep_us or not bytes_max:
         hint = f"namespace {namespace} keeps no history; to keep it: ALTER NAMESPACE {namespace} SET (history = '1h')"
     else:
         first = max(oldest, record.since + 1 if record.since else 0)
-        kept = f"{display(timedelta(microseconds=keep_us))}, {bytes_max:,} bytes at most"
+        size = "as far as its share of the disk allows" if bytes_max == base.BY_DISK else f"{bytes_max:,} bytes at most"
+        kept = f"{display(timedelta(microseconds=keep_us))}, {size}"
         hint = (
             f"the oldest revision kept is {first}; namespace {namespace} keeps {kept}; to change that: "
             f"ALTER NAMESPACE {namespace} SET (history = …, history_bytes = …)"

@@ -3,15 +3,21 @@ commit that changes a namespace.
 
 Users set the namespace options ``history`` and ``history_bytes``, which are stored in the catalog (the list of all
 namespaces). A dropped namespace keeps its history until it is removed permanently.
+
+The engine has the defaults. The setting ``history`` replaces their period. It is stored in the catalog, too: otherwise
+one program without the setting would remove the history that the others keep.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from contextlib import closing
+from datetime import timedelta
 from heapq import heapify, heappush
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
+from kvql.result import Notice
+from kvql.values import display
 from kvql_server.catalog.records import DROPPED, NAMESPACE, ROLE, STORAGE, USER, Catalog, Dropped, Namespace, decode
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, Write
@@ -20,6 +26,7 @@ from kvql_server.engines.index_entries import Definition
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call, step
+from kvql_server.system.logs import logger
 from kvql_server.transaction import Transaction
 
 if TYPE_CHECKING:
@@ -31,25 +38,75 @@ if TYPE_CHECKING:
 HISTORY: Final = "history"
 """The name of the namespace option that says how long history is kept, in milliseconds."""
 HISTORY_BYTES: Final = "history_bytes"
+SETTING: Final = "setting/history"
+"""The key of the catalog with the setting ``history``, in milliseconds."""
+Limits: TypeAlias = tuple[int, int]
+"""How much history is kept: the time in microseconds, and the size in bytes."""
+IN_MEMORY: Final[Limits] = base.HISTORY_US, base.HISTORY_BYTES
+_LONG_US: Final = 6 * base.HISTORY_US
+"""In this time, ten small changes a second fill a history of the default size in memory."""
 
 
-def of(record: Namespace) -> tuple[int, int]:
-    """Return how much history the namespace keeps: the time in microseconds, and the size in bytes."""
+def of(record: Namespace, defaults: Limits) -> Limits:
+    """Return how much history a namespace keeps. ``defaults`` are the engine's ``history_defaults``."""
     options = record.options
-    keep_us = options[HISTORY] * 1000 if HISTORY in options else base.HISTORY_US
-    return keep_us, options.get(HISTORY_BYTES, base.HISTORY_BYTES)
+    keep_us = options[HISTORY] * 1000 if HISTORY in options else defaults[0]
+    return keep_us, options.get(HISTORY_BYTES, defaults[1])
+
+
+def doubt(engine: ManagedEngine, record: Namespace) -> Notice | None:
+    """Return a notice if the engine is not made for so long a history as the namespace asks for."""
+    keep_us, bytes_max = of(record, engine.history_defaults)
+    if keep_us <= _LONG_US or not bytes_max or engine.history_defaults[1] == base.BY_DISK:
+        return None
+    period = display(timedelta(microseconds=keep_us))
+    if not engine.abilities.is_only_server:
+        return Notice(f"MongoDB now keeps the old values of all namespaces for {period}, without a limit of size")
+    if keep_us * base.HISTORY_BYTES <= _LONG_US * bytes_max:
+        return None
+    message = f"the history may be shorter than {period}: this store keeps at most {bytes_max:,} bytes of it, in memory"
+    return Notice(message, "raise the option history_bytes, or use a store in a folder")
+
+
+def _keep(engine: ManagedEngine, catalog: Catalog, storage: str, record: Namespace) -> None:
+    catalog.records[storage] = record
+    engine.keep_history(storage, *of(record, engine.history_defaults))
+
+
+def _set_default(engine: ManagedEngine, catalog: Catalog, period_ms: Any) -> None:
+    engine.history_defaults = period_ms * 1000, engine.history_defaults[1]
+    for storage in catalog.owners.keys() & catalog.records.keys():
+        _keep(engine, catalog, storage, catalog.records[storage])
+
+
+async def choose(engine: ManagedEngine, catalog: Catalog, setting: str) -> None:
+    """Store the setting ``history``, unless the store has this period already. Call this after ``begin``."""
+    from kvql_server.system.config import history_ms
+
+    period_ms = history_ms(setting)
+    if (notice := doubt(engine, Namespace("", {HISTORY: period_ms}))) is not None:
+        logger(__name__).warning("setting history: %s", notice.message)
+    if period_ms * 1000 == engine.history_defaults[0]:
+        return
+    try:
+        (revision,) = await engine.commit_many([base.Transaction((), [Put(SYSTEM_NAMESPACE, SETTING, period_ms)])])
+        assert isinstance(revision, int)
+        engine.sync(revision)
+    except base.StoreFull as e:
+        logger(__name__).warning("the setting history is used, but cannot be stored: %s", e)
+    _set_default(engine, catalog, period_ms)
 
 
 def lift(engine: ManagedEngine, name: str, record: Namespace) -> None:
     """Let the history of a namespace grow beyond its size, until ``apply`` is called."""
-    keep_us, bytes_max = of(record)
+    keep_us, bytes_max = of(record, engine.history_defaults)
     engine.keep_history(record.storage_of(name), keep_us, bytes_max and 1 << 62)
 
 
 async def apply(engine: ManagedEngine, catalog: Catalog, name: str) -> None:
     with closing(Transaction(engine, "", tracked=False, read_only=True)) as transaction:
         record = await catalog.namespace(transaction, name) or Namespace("")
-    engine.keep_history(record.storage_of(name), *of(record))
+    engine.keep_history(record.storage_of(name), *of(record, engine.history_defaults))
 
 
 def follow(call: Call, writes: Iterable[Write]) -> bool:
@@ -74,7 +131,7 @@ async def follow_peers(engine: PeerEngine, catalog: Catalog, watches: Watches) -
         else:
             missed.extend(writes)
 
-    engine.follow(note, NAMESPACE, DROPPED, STORAGE, USER, ROLE)
+    engine.follow(note, NAMESPACE, DROPPED, STORAGE, USER, ROLE, SETTING)
     await begin(engine, catalog, again=True)
     writes, missed = missed or [], None
     note(writes)
@@ -94,7 +151,7 @@ def _take_effect(
             if isinstance(write, Put):
                 record = decode(write.value, Namespace, revision, time)
                 storage = record.storage_of(name)
-                engine.keep_history(storage, *of(record))
+                _keep(engine, catalog, storage, record)
                 catalog.owners[storage] = record.owner
                 catalog.follow_options(name, record)
                 catalog.dropped_storages.pop(storage, None)
@@ -109,8 +166,10 @@ def _take_effect(
         elif key.startswith(STORAGE) and isinstance(write, Put) and write.expires_at is not None:
             # another server has removed a dropped namespace permanently
             engine.forget(storage := key[len(STORAGE) :])
-            for known in (catalog.owners, catalog.dropped_storages, catalog.quotas):
+            for known in (catalog.owners, catalog.dropped_storages, catalog.quotas, catalog.records):
                 known.pop(storage, None)
+        elif key == SETTING and isinstance(write, Put):
+            _set_default(engine, catalog, write.value)
         elif key.startswith(USER):
             watches.look_again_for(key[len(USER) :])
         elif key.startswith(ROLE):
@@ -123,16 +182,20 @@ def keep_in_copy(store: Store, catalog: Catalog) -> None:
     missing after a takeover."""
     snapshot: Any = store.newest(0)
     try:
-        limits = {record.storage_of(name): of(record) for name, record in step(catalog.namespaces(snapshot))}
-        limits |= {kept.namespace.storage: of(kept.namespace) for _, kept in step(catalog.all_dropped(snapshot))}
+        setting = step(snapshot.get(SYSTEM_NAMESPACE, SETTING))
+        defaults = IN_MEMORY if setting is None else (setting.value * 1000, base.HISTORY_BYTES)
+        limits = {record.storage_of(name): of(record, defaults) for name, record in step(catalog.namespaces(snapshot))}
+        limits |= {
+            kept.namespace.storage: of(kept.namespace, defaults) for _, kept in step(catalog.all_dropped(snapshot))
+        }
     finally:
         snapshot.close()
     for storage in store.journals.keys() - {SYSTEM_NAMESPACE, DEFINITIONS}:
         # the others were removed permanently, and their pairs are freed when their history ends
-        store.keep_history(storage, *limits.get(storage, (base.HISTORY_US, base.HISTORY_BYTES)))
+        store.keep_history(storage, *limits.get(storage, IN_MEMORY))
 
 
-RANGES: Final = tuple((prefix, prefix_end(prefix)) for prefix in (NAMESPACE, DROPPED, STORAGE))
+RANGES: Final = tuple((prefix, prefix_end(prefix)) for prefix in (NAMESPACE, DROPPED, STORAGE, SETTING))
 """The keys of the catalog that ``begin`` reads."""
 
 
@@ -140,6 +203,9 @@ async def begin(engine: ManagedEngine, catalog: Catalog, *, again: bool = False)
     """Tell the engine how much history each existing or dropped namespace keeps. Call this when the server starts, and
     ``again`` after another program has changed the catalog."""
     with closing(Transaction(engine, "", tracked=False, read_only=True)) as transaction:
+        catalog.records = {}
+        if (setting := await transaction.get(SYSTEM_NAMESPACE, SETTING)) is not None:
+            _set_default(engine, catalog, setting.value)
         namespaces = await catalog.namespaces(transaction)
         for name, record in namespaces:
             catalog.follow_options(name, record)
@@ -147,8 +213,7 @@ async def begin(engine: ManagedEngine, catalog: Catalog, *, again: bool = False)
         kept = await catalog.all_dropped(transaction)
         records += [(dropped.namespace.storage, dropped.namespace) for _, dropped in kept]
         for storage, record in records:
-            if again or HISTORY in record.options or HISTORY_BYTES in record.options:
-                engine.keep_history(storage, *of(record))
+            _keep(engine, catalog, storage, record)
             engine.indexes.declare(storage, _indexes(record))
         before, catalog.owners = catalog.owners, {storage: record.owner for storage, record in records}
         for storage in before.keys() - catalog.owners.keys():

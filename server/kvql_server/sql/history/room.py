@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from kvql_server.catalog.records import Namespace
+from kvql_server.engines.base import BY_DISK
 from kvql_server.engines.journal_records import STATE_BYTES, STEP_BYTES, VALUE_BYTES
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.sizes import PAIR_BYTES
@@ -12,10 +13,12 @@ from kvql_server.transaction import Transaction
 
 def pairs(transaction: Transaction, engine: ManagedEngine, name: str, record: Namespace) -> int | None:
     """Return the number of pairs of average size whose earlier states fit, or None if there is no limit."""
-    keep_us, bytes_max = retention.of(record)
+    keep_us, bytes_max = retention.of(record, engine.history_defaults)
     if not keep_us or not bytes_max:
         return 0
     if not engine.abilities.is_only_server:  # MongoDB limits the history only by time
+        return None
+    if bytes_max == BY_DISK:  # the budget is a multiple of all pairs
         return None
     change_bytes = STEP_BYTES + STATE_BYTES + VALUE_BYTES
     count, size = engine.size(record.storage_of(name))

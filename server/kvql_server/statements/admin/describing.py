@@ -86,7 +86,7 @@ async def describe(transaction: Transaction, call: Call) -> Result:
         rows += [("setting", option, _shown(option, value)) for option, value in sorted(record.options.items())]
         rows += await sample.contents(transaction, call, name)
         if transaction.abilities.has_history:
-            rows.append(("history", "oldest", await _oldest(transaction, call, name, record)))
+            rows += [("history", *row) for row in (await _history(transaction, call, name, record)).items()]
     return Result(DESCRIPTION, rows, len(rows))
 
 
@@ -169,17 +169,23 @@ def _following(sequence: Sequence, last: int) -> int:
     return min(max(number, low), high)
 
 
-async def _oldest(transaction: Transaction, call: Call, name: str, record: Namespace) -> str:
-    """Return in words the oldest state of a namespace that AS OF and RESTORE can read now."""
-    if not all(retention.of(record)):
-        return "none is kept"
+async def _history(transaction: Transaction, call: Call, name: str, record: Namespace) -> dict[str, str]:
+    """Return in words the oldest state of a namespace that AS OF and RESTORE can read now, and its age if that is less
+    than the period of history."""
+    keep_us, bytes_max = retention.of(record, call.engine.history_defaults)
+    if not keep_us or not bytes_max:
+        return {"oldest": "none is kept"}
     storage, reach = record.storage_of(name), transaction.reach(name)
     revision, time = await call.engine.find_oldest(storage)
     if time is None or revision <= record.since:
-        return "the creation of the namespace"
+        return {"oldest": "the creation of the namespace"}
     if reach is not None and reach.reads is not None:
-        return f"revision {revision}"  # the time may be that of a pair that the user may not read
-    return f"revision {revision}, {timestamp_text(from_micros(time))}"
+        return {"oldest": f"revision {revision}"}  # the time may be that of a pair that the user may not read
+    rows = {"oldest": f"revision {revision}, {timestamp_text(from_micros(time))}"}
+    if (age_us := call.clock.now() - time) < keep_us:
+        age, period = timedelta(seconds=age_us // 1_000_000), timedelta(microseconds=keep_us)
+        rows["reach"] = f"only {display(age)} instead of {display(period)}"
+    return rows
 
 
 def _shown(option: str, value: Any) -> str:

@@ -83,7 +83,7 @@ async def put_away(
     entry = await transaction.get(SYSTEM_NAMESPACE, key := NAMESPACE + name)
     assert entry is not None
     found = decode_entry(entry, Namespace)
-    keep_us = 0 if purge else retention.of(found)[0]
+    keep_us = 0 if purge else retention.of(found, call.engine.history_defaults)[0]
     now, storage = call.clock.now(), found.storage_of(name)
     record = msgspec.structs.replace(found, storage=storage, created_at=found.created_at or entry.created_at)
     number = now
@@ -264,6 +264,7 @@ async def _remove(transaction: Transaction, engine: ManagedEngine, catalog: Cata
     if isinstance(await transaction.commit(), Conflict):
         return False
     catalog.owners.pop(storage, None)
+    catalog.records.pop(storage, None)
     catalog.dropped_storages.pop(storage, None)
     catalog.quotas.pop(storage, None)
     return True

@@ -44,10 +44,17 @@ async def create(transaction: Transaction, call: Call) -> Result:
     )
     transaction.put(SYSTEM_NAMESPACE, NAMESPACE + name, encode(record), None)
     if not (command.fields or command.constraints or command.HasField("select") or command.table):
-        return Result()
+        return _with_doubt(Result(), call, record, given)
     from kvql_server.statements.admin.tables import creating
 
-    return await creating.table(transaction, call)
+    return _with_doubt(await creating.table(transaction, call), call, record, given)
+
+
+def _with_doubt(result: Result, call: Call, record: Namespace, given: dict[str, Any]) -> Result:
+    """Add a notice if the statement has asked for more history than the engine is likely to keep."""
+    if given.get(retention.HISTORY) and (notice := retention.doubt(call.engine, record)) is not None:
+        result.notices = [*result.notices, notice]
+    return result
 
 
 async def _check_options(transaction: Transaction, call: Call, given: dict[str, Any]) -> None:
@@ -84,7 +91,7 @@ async def alter(transaction: Transaction, call: Call) -> Result:
     published = record.published if PUBLIC in record.options else transaction.revision
     record = msgspec.structs.replace(record, options=kept, published=published if PUBLIC in kept else 0)
     transaction.put(SYSTEM_NAMESPACE, NAMESPACE + name, encode(record), None)
-    return Result()
+    return _with_doubt(Result(), call, record, given)
 
 
 async def _alter_table(transaction: Transaction, call: Call, command: pb.AlterNamespaceCommand) -> Result:

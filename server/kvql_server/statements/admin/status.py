@@ -63,6 +63,9 @@ def gauges(engine: ManagedEngine, sessions: Sessions, watches: Sized) -> Iterato
     yield "locks", len(sessions.locks.holders)
     yield "lock_waiters", sum(map(len, sessions.locks.queues.values()))
     status = engine.status()
+    yield "history_default_seconds", engine.history_defaults[0] // 1_000_000
+    if "history" in status:
+        yield from _history(list(status["history"].values()), now, engine.history_defaults[0])
     if "last_checkpoint" in status:
         last = status["last_checkpoint"]
         yield "checkpoint_age_seconds", uptime_s if last is None else max(0, round((now - last) / 1_000_000, 3))
@@ -71,3 +74,10 @@ def gauges(engine: ManagedEngine, sessions: Sessions, watches: Sized) -> Iterato
         yield "erasure_waits", int(status["erasure_waits"])
     for source in figures.sources:
         yield from source()
+
+
+def _history(histories: list[dict[str, Any]], now: int, default_us: int) -> Iterator[Gauge]:
+    reaches = [min(one["period"], now - (one["oldest_time"] or 0)) for one in histories]
+    yield "history_disk_bytes", sum(one["disk_bytes"] for one in histories)
+    yield "history_reach_seconds", min(reaches, default=default_us) // 1_000_000
+    yield "history_shortened", sum(reach < one["period"] for reach, one in zip(reaches, histories, strict=True))

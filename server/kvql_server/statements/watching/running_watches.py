@@ -43,9 +43,9 @@ _KEPT_MIN_BYTES: Final = 16 << 20
 bytes. With less history, a commit might be deleted during the pause, before a watch has read it."""
 
 
-def may_rest(record: Namespace) -> bool:
+def may_rest(record: Namespace, defaults: retention.Limits = retention.IN_MEMORY) -> bool:
     """Return whether the namespace keeps enough history. Only then may its watches pause between two messages."""
-    keep_us, bytes_max = retention.of(record)
+    keep_us, bytes_max = retention.of(record, defaults)
     return keep_us >= _KEPT_MIN_US and bytes_max >= _KEPT_MIN_BYTES
 
 

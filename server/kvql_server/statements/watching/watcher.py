@@ -362,7 +362,7 @@ class Watcher:
         transaction = Transaction(call.engine, call.principal.name, tracked=False, read_only=True)
         try:
             record = await call.access.existing(transaction, call.principal, self.namespace)
-            self._may_rest = may_rest(record)
+            self._may_rest = may_rest(record, call.engine.history_defaults)
             self._where.limit(transaction.reach(self.namespace))
             since = await call.access.catalog.since(transaction, self.namespace)
             if self._since and since != self._since:

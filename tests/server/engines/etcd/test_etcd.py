@@ -230,7 +230,7 @@ def test_a_standby_keeps_as_much_history_as_the_leader(monkeypatch: pytest.Monke
     clock: Any = ManualClock()
     monkeypatch.setattr(files_module, "EtcdMember", lambda place, address: fake.member())
     old = HashTableEngine.open("etcd://fake/store", files=files(fake), clock=clock)
-    old.keep_history("a", *retention.of(week))
+    old.keep_history("a", *retention.of(week, old.history_defaults))
     commit(old, Put(SYSTEM_NAMESPACE, NAMESPACE + "a", encode(week)), Put("a", "k", 1), Put("purged", "k", 1))
     clock.advance(3 * 3600)
     revision = commit(old, Put("a", "k", 2))

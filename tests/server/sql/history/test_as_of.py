@@ -122,8 +122,9 @@ def test_compacted_history_cannot_be_read(store: TimedStore) -> None:
     store.clock.advance(300)
     error = store.first.refusal("SELECT * FROM s AS OF REVISION ?", [first])
     assert (error.sqlstate, error.message) == ("72000", f"revision {first} has been compacted")
+    size = "67,108,864 bytes at most" if store.kind == "memory" else "as far as its share of the disk allows"
     assert error.hint == (
-        f"the oldest revision kept is {second}; namespace s keeps 10 minutes, 67,108,864 bytes at most; "
+        f"the oldest revision kept is {second}; namespace s keeps 10 minutes, {size}; "
         "to change that: ALTER NAMESPACE s SET (history = …, history_bytes = …)"
     )
     error = store.first.refusal("SELECT * FROM s AS OF TIMESTAMP ?", [at])

@@ -67,7 +67,7 @@ async def _may_keep_rows(schema: Schema, table: str, mapping: Mapping) -> bool:
         schema.call.request.mode == pb.MODE_DRY_RUN  # it lists the written rows
         or PUBLIC in record.options  # caches know a row by its revision
         or MAX_BYTES in record.options  # the quota counts stored bytes
-        or not all(retention.of(record))  # a watch finds the changed rows in the history
+        or not all(retention.of(record, engine.history_defaults))  # a watch finds the changed rows in the history
         or any(reads_whole_row(index, record.fields) for index in record.indexes)
     )
 
