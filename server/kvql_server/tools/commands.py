@@ -20,6 +20,7 @@ import click
 import msgspec
 
 from kvql.names import counted
+from kvql.values import from_micros, timestamp_text
 from kvql_server.engines import base
 from kvql_server.system.exits import DAMAGED, FAILED, FOLDER, LOCKED, TORN, USAGE, fail, load_settings
 from kvql_server.system.settings import MONGODB
@@ -256,12 +257,43 @@ def reset_time(folder: str, yes: bool) -> None:
 @click.command()
 @click.argument("target", metavar="DIR|URL")
 @click.argument("to", metavar="TO")
-def backup(target: str, to: str) -> None:
+@click.option("--as-of", metavar="TIME|REVISION", help="Copy the store as it was then: 42, or '2 hours ago'.")
+@click.option("--partial", is_flag=True, help="With --as-of, leave namespaces empty whose history is too short.")
+def backup(target: str, to: str, as_of: str | None, partial: bool) -> None:
     """Copy a store to the new folder TO. The store may be in use.
 
     The store is in the folder DIR, in etcd (etcd://HOST:PORT/PREFIX), or in MongoDB (mongodb://HOST:PORT/DATABASE).
     """
-    _copy(target, to)
+    if as_of is not None:
+        _copy_earlier(target, to, as_of, is_partial=partial)
+    elif partial:
+        fail("--partial needs --as-of", USAGE)
+    else:
+        _copy(target, to)
+
+
+def _copy_earlier(target: str, to: str, as_of: str, *, is_partial: bool) -> None:
+    import asyncio
+
+    from kvql_server.tools import earlier_store
+
+    try:
+        point = earlier_store.point_of(as_of)
+    except ValueError as e:
+        fail(f"--as-of: {e}", USAGE)
+    if "://" in to:
+        fail("with --as-of, TO must be a folder; kvql-server copy can then move it", USAGE)
+    _exit_at_sigterm()
+    with _exit_codes(target), _progress() as show:
+        done, empty = asyncio.run(earlier_store.copy(target, to, point, show, is_partial=is_partial))
+    click.echo(f"{to}: store {done.store}, up to revision {done.revision}, {done.size:,} bytes, verified")
+    if empty:
+        click.echo(f"left empty, because their history is too short: {', '.join(empty)}", err=True)
+
+
+def _exit_at_sigterm() -> None:
+    """Turn SIGTERM into an exception, so that an unfinished copy is removed before the program ends."""
+    signal.signal(signal.SIGTERM, lambda number, frame: sys.exit(128 + number))
 
 
 @click.command()
@@ -282,8 +314,7 @@ def _copy(target: str, to: str) -> bool:
     from kvql_server.tools import places
     from kvql_server.tools.backup import copy_store
 
-    # turn SIGTERM into an exception, so that the unfinished copy is removed before the program ends
-    signal.signal(signal.SIGTERM, lambda number, frame: sys.exit(128 + number))
+    _exit_at_sigterm()
     name = to.partition("?")[0]
     if target.startswith(MONGODB) or to.startswith(MONGODB):
         import asyncio
@@ -390,7 +421,10 @@ def _status_lines(found: dict[str, Any]) -> Iterator[tuple[str, str]]:
     )
     for namespace, kept in found["history"].items():
         changes = counted(kept["changes"], "change")
-        yield "history", f"{namespace} {changes}, {kept['bytes']:,} bytes, from revision {kept['oldest_revision']} on"
+        reach = f"from revision {kept['oldest_revision']} on"
+        if kept["oldest_time"] is not None:
+            reach += f" ({timestamp_text(from_micros(kept['oldest_time']))})"
+        yield "history", f"{namespace} {changes}, {kept['bytes']:,} bytes, {reach}"
 
 
 def _cluster_lines(found: dict[str, Any]) -> Iterator[tuple[str, str]]:

@@ -7,7 +7,6 @@ temporary folder, so that the tools for files check it, and so that it can be in
 from __future__ import annotations
 
 import os
-import secrets
 import tempfile
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -20,12 +19,7 @@ from msgspec.structs import replace
 
 from kvql_server.catalog.records import DROPPED, NAMESPACE, Catalog, Dropped, Namespace, decode, encode
 from kvql_server.engines import base, mongodb, opening
-from kvql_server.engines.disk import manifest
-from kvql_server.engines.disk.os_files import OsFiles, OsReader
-from kvql_server.engines.entries import ChangedEntry, Entry, Meta
-from kvql_server.engines.hashtable.layers.file import NO_PAIRS, Directory, Section
-from kvql_server.engines.hashtable.layers.stack import BEFORE_ALL
-from kvql_server.engines.hashtable.layers.writer import Writer
+from kvql_server.engines.disk.os_files import OsReader
 from kvql_server.engines.index_entries import Definition
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.engines.mongodb import address, loading
@@ -34,7 +28,7 @@ from kvql_server.engines.mongodb.log import SKEW_US
 from kvql_server.sql.expressions.index_terms import definition
 from kvql_server.system.clock import SystemClock
 from kvql_server.system.settings import MONGODB
-from kvql_server.tools import places
+from kvql_server.tools import new_folder, places
 from kvql_server.tools.backup import copy_store
 from kvql_server.transaction import Transaction
 
@@ -101,7 +95,8 @@ async def copy(source: str, to: str, show: Show) -> tuple[str, bool]:
         if to.startswith(MONGODB):
             store = await loading.fill(database, transaction.revision, transaction.time, pages.read())
         else:
-            await _write_folder(folder, transaction, pages)
+            read = ((storage, page) async for storage, _, page in pages.read())
+            await new_folder.write(folder, transaction.revision, transaction.time, pages.storages, read)
             store = copy_store(OsReader(), folder, target, show).store
         return f"store {store}, up to revision {transaction.revision}, {pages.count:,} pairs", in_use
 
@@ -136,31 +131,3 @@ def _without_changes(key: str, entry: Any) -> tuple[str, Any]:
         record = replace(kept.namespace, changes=(), layouts=())
         return key, replace(entry, value=encode(replace(kept, namespace=record)))
     return key, entry
-
-
-async def _write_folder(folder: str, transaction: Transaction, pages: _Pages) -> None:
-    """Write a store that consists of one layer."""
-    files, store, revision, time = OsFiles(), secrets.token_hex(8), transaction.revision, transaction.time
-    os.mkdir(folder, 0o700)
-    writer = Writer.create(files, folder, 0, store, revision)
-    sections = {name: Section(name, NO_PAIRS, True, False, revision, time) for name in pages.storages}
-    section = sections[base.SYSTEM_NAMESPACE]
-    with closing(writer.file):
-        async for storage, _, page in pages.read():
-            if storage != section.namespace:
-                writer.end_part(section)
-                section = sections[storage]
-            writer.add_pairs(section, page.keys, list(map(_entry, page.entries)))
-            values, ends = [one.value for one in page.entries], [one.expires_at for one in page.entries]
-            section.totals = section.totals.plus(page.keys, values, ends)
-        writer.end_part(section)
-        writer.finish(Directory(0, revision, time, BEFORE_ALL, list(sections.values())))
-    layer = manifest.Layer(writer.name, revision)
-    manifest.write(files, folder, manifest.Manifest(store=store, layers=(layer,)))
-
-
-def _entry(one: base.Entry) -> Entry:
-    meta = Meta(one.updated_at, one.updated_by, one.comment)
-    if one.version == 1 and one.expires_at is None and one.created_at == one.updated_at:
-        return Entry(one.value, one.revision, meta)
-    return ChangedEntry(one.value, one.revision, meta, one.version, one.created_at, one.expires_at, None)

@@ -1,0 +1,210 @@
+"""Copy a store as it was at an earlier revision or time, for ``kvql-server backup --as-of``.
+
+Pairs and definitions come from the history. Other records of the catalog, such as users and counters, have none: those
+that existed then are copied as they are now. A namespace that was removed permanently does not come back.
+"""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, closing, suppress
+from typing import Any
+
+from msgspec.structs import replace
+
+from kvql.errors import Error
+from kvql.values import Json, from_micros, parse_past, timestamp_text, to_micros
+from kvql_server.catalog.records import (
+    DROPPED,
+    NAMESPACE,
+    SEQUENCE,
+    STORAGE,
+    Catalog,
+    Dropped,
+    Namespace,
+    decode,
+    encode,
+)
+from kvql_server.engines import base, definitions, opening
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Compacted, Page
+from kvql_server.engines.disk.os_files import OsReader
+from kvql_server.engines.entries import Entry, Meta
+from kvql_server.engines.hashtable.table import ALWAYS
+from kvql_server.engines.management import ManagedEngine
+from kvql_server.model.key_ranges import prefix_end
+from kvql_server.sql.history import retention
+from kvql_server.system.clock import SystemClock
+from kvql_server.system.settings import MONGODB
+from kvql_server.tools import new_folder, places
+from kvql_server.tools.backup import Backup, copy_store
+from kvql_server.tools.targets import NoBackup
+
+
+def point_of(text: str) -> tuple[int | None, int | None]:
+    """Return the revision or the time that a text names. Raises ValueError if it is neither."""
+    number = text.strip().lower().removeprefix("revision").strip()
+    if number.isascii() and number.isdigit():
+        return int(number), None
+    try:
+        return None, to_micros(parse_past(text, from_micros(SystemClock().now())))
+    except Error:
+        examples = "42, 2026-01-02T03:04:05Z or '5 minutes ago'"
+        raise ValueError(f"{text!r} is neither a revision nor a time; write it like {examples}") from None
+
+
+async def copy(
+    source: str, to: str, point: tuple[int | None, int | None], show: Callable[[str], None], *, is_partial: bool
+) -> tuple[Backup, list[str]]:
+    """Write the copy to a new folder. If it ``is_partial``, also return the namespaces that it leaves empty, because
+    their history is too short. Otherwise these raise :class:`NoBackup`."""
+    (target := places.target_at(to)).check()
+    async with AsyncExitStack() as stack:
+        # beside the copy, because the folder for temporary files may be small
+        beside, name = os.path.split(target.folder)
+        work = stack.enter_context(tempfile.TemporaryDirectory(prefix=f"{name}-", dir=beside))
+        engine = await _opened(source, os.path.join(work, "now"), show)
+        stack.push_async_callback(engine.close)
+        earlier = _Earlier(engine, stack.enter_context(closing(engine.snapshot())))
+        await earlier.find(*point)
+        if earlier.lacking and not is_partial:
+            raise NoBackup(
+                f"the history of {', '.join(earlier.lacking.values())} does not reach back so far; choose a later "
+                "time, or pass --partial to leave these namespaces empty"
+            )
+        show(f"reading revision {earlier.revision}")
+        folder = os.path.join(work, "then")
+        await new_folder.write(folder, earlier.revision, earlier.time, earlier.storages, earlier.pages())
+        return copy_store(OsReader(), folder, target, show), list(earlier.lacking.values())
+
+
+async def _opened(source: str, folder: str, show: Callable[[str], None]) -> ManagedEngine:
+    """Open a store for reading. A server locks its files, so these are first copied to ``folder``."""
+    if source.startswith(MONGODB):
+        return await opening.in_mongodb(source, SystemClock(), creates=False)
+    with places.opened(source) as place:
+        copy_store(place.reader, place.folder, places.target_at(folder), show)
+    return opening.beside_others(folder, SystemClock(), read_only=True, wait_s=0)
+
+
+class _Earlier:
+    """A store at an earlier revision. Call :meth:`find` first."""
+
+    def __init__(self, engine: ManagedEngine, newest: base.Snapshot) -> None:
+        self.revision = 0
+        self.time = 0
+        self.storages = [SYSTEM_NAMESPACE]
+        self.lacking: dict[str, str] = {}
+        """The storages whose history is too short, each with the name of its namespace."""
+        self._engine = engine
+        self._newest = newest
+        self._catalog = Catalog()
+        self._system: dict[str, Any] = {}
+
+    async def find(self, revision: int | None, time: int | None) -> None:
+        engine, newest = self._engine, self._newest
+        await retention.begin(engine, self._catalog)
+        for storage, record in self._catalog.records.items():
+            if not all(retention.of(record, engine.history_defaults)):
+                engine.keep_history(storage, 1, 1)  # it can then be read back to its last change
+        if (revision or 0) > newest.revision or (time or 0) > newest.time:
+            now = timestamp_text(from_micros(newest.time))
+            raise NoBackup(f"--as-of is in the future: the newest revision is {newest.revision}, and the time is {now}")
+        try:
+            self.revision = (revision or 0) if time is None else await self._revision_at(time)
+            self.time = await self._time_of(self.revision) if time is None else time
+            if not self.revision:
+                raise NoBackup("the store had no namespace at that time")
+            await self._read_system()
+        except Compacted as e:
+            raise NoBackup(f"the history does not reach back so far: it begins at revision {e.oldest}") from None
+        await self._choose_namespaces()
+
+    async def _revision_at(self, time: int) -> int:
+        revision = await self._engine.find_revision(SYSTEM_NAMESPACE, time)
+        for storage in self._catalog.records:
+            with suppress(Compacted):  # ``_choose_namespaces`` reports it
+                revision = max(revision, await self._engine.find_revision(storage, time))
+        return revision
+
+    async def _time_of(self, revision: int) -> int:
+        """Return the time of the last known commit up to a revision."""
+        time = 0
+        for storage in (SYSTEM_NAMESPACE, *self._catalog.records):
+            floor, floor_time = await self._engine.find_oldest(storage)
+            if floor <= revision:
+                time = max(time, floor_time or 0)
+            async for page in self._newest.commits(storage, 0, revision):
+                if page:
+                    time = max(time, page[0].meta.time)
+                    break
+        return time
+
+    async def _read_system(self) -> None:
+        revision, system = self.revision, self._system
+        async for page in self._newest.scan(SYSTEM_NAMESPACE):
+            for key, entry in page:
+                existed = entry.created_at <= self.time and not key.startswith(definitions.PREFIXES)
+                if entry.revision <= revision or existed:
+                    system[key] = entry
+        async for changes in self._newest.changes(SYSTEM_NAMESPACE, revision, self._newest.revision):
+            for change in changes:
+                if change.previous is not None and change.key.startswith(definitions.PREFIXES):
+                    system[change.key] = change.previous
+        # a counter that was removed since, as by RESTART IDENTITY, continues after its last value
+        async for page in self._newest.history(SYSTEM_NAMESPACE, SEQUENCE, prefix_end(SEQUENCE), revision):
+            system.update({key: entry for key, entry in page if entry.version and entry.created_at <= self.time})
+
+    async def _choose_namespaces(self) -> None:
+        """Find the storages, and remove the records of those that were removed permanently."""
+        system = self._system
+        for key, entry in list(system.items()):
+            if not key.startswith((NAMESPACE, DROPPED)):
+                continue
+            name = key.split("/")[1]
+            record = (
+                decode(entry.value, Namespace) if key.startswith(NAMESPACE) else decode(entry.value, Dropped).namespace
+            )
+            storage = record.storage_of(name)
+            if record.view is None and self._is_purged(storage):
+                del system[key]
+                continue
+            self.storages.append(storage)
+            if key != NAMESPACE + storage:
+                system.setdefault(STORAGE + storage, Entry(Json.dump({}), entry.revision, Meta(self.time, "", "")))
+            if record.view is None and self.revision < (await self._engine.find_oldest(storage))[0]:
+                self.lacking[storage] = name
+        for key in [key for key in system if key.startswith(NAMESPACE)]:
+            system[key] = self._without_purged(system[key])
+
+    def _is_purged(self, storage: str) -> bool:
+        key = self._catalog.dropped_storages.get(storage)
+        return storage not in self._catalog.records or (0, key) in self._catalog.ends
+
+    def _without_purged(self, entry: Any) -> Any:
+        """Remove the references to tables that the copy does not have from the record of a namespace."""
+
+        def exists(name: str) -> bool:
+            return NAMESPACE + name in self._system
+
+        record = decode(entry.value, Namespace)
+        kept = replace(
+            record,
+            children=tuple(filter(exists, record.children)),
+            readers=tuple(filter(exists, record.readers)),
+            constraints=tuple(one for one in record.constraints if not one.parent or exists(one.parent)),
+        )
+        return entry if kept == record else replace(entry, value=encode(kept))
+
+    async def pages(self) -> AsyncIterator[tuple[str, Page]]:
+        system = sorted(self._system.items())
+        yield (
+            SYSTEM_NAMESPACE,
+            Page.of((key, replace(one, revision=min(one.revision, self.revision))) for key, one in system),
+        )
+        with closing(self._engine.snapshot(self.revision, ALWAYS)) as snapshot:
+            for storage in self.storages[1:]:
+                if storage not in self.lacking:
+                    async for page in snapshot.scan(storage):
+                        yield storage, page

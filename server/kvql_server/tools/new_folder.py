@@ -1,0 +1,48 @@
+"""Write pairs as a new store in a folder. It has one layer, and its history begins with it."""
+
+from __future__ import annotations
+
+import os
+import secrets
+from collections.abc import AsyncIterator, Sequence
+from contextlib import closing
+
+from kvql_server.engines import base
+from kvql_server.engines.definitions import journal_name
+from kvql_server.engines.disk import manifest
+from kvql_server.engines.disk.os_files import OsFiles
+from kvql_server.engines.entries import ChangedEntry, Entry, Meta
+from kvql_server.engines.hashtable.layers.file import NO_PAIRS, Directory, Section
+from kvql_server.engines.hashtable.layers.stack import BEFORE_ALL
+from kvql_server.engines.hashtable.layers.writer import Writer
+
+
+async def write(
+    folder: str, revision: int, time: int, storages: Sequence[str], pages: AsyncIterator[tuple[str, base.Page]]
+) -> None:
+    """Create the folder. ``pages`` has the pairs of one storage after the other, in the order of their keys."""
+    files, store = OsFiles(), secrets.token_hex(8)
+    os.mkdir(folder, 0o700)
+    writer = Writer.create(files, folder, 0, store, revision)
+    sections = {name: Section(name, NO_PAIRS, True) for name in storages}
+    section = sections[base.SYSTEM_NAMESPACE]
+    with closing(writer.file):
+        async for storage, page in pages:
+            if storage != section.namespace:
+                writer.end_part(section)
+                section = sections[storage]
+            writer.add_pairs(section, page.keys, list(map(_entry, page.entries)))
+            values, ends = [one.value for one in page.entries], [one.expires_at for one in page.entries]
+            section.totals = section.totals.plus(page.keys, values, ends)
+        writer.end_part(section)
+        writer.finish(Directory(0, revision, time, BEFORE_ALL, list(sections.values())))
+    layers = (manifest.Layer(writer.name, revision),)
+    history = tuple(manifest.History(journal_name(name), revision, time) for name in storages)
+    manifest.write(files, folder, manifest.Manifest(store=store, layers=layers, history=history))
+
+
+def _entry(one: base.Entry) -> Entry:
+    meta = Meta(one.updated_at, one.updated_by, one.comment)
+    if one.version == 1 and one.expires_at is None and one.created_at == one.updated_at:
+        return Entry(one.value, one.revision, meta)
+    return ChangedEntry(one.value, one.revision, meta, one.version, one.created_at, one.expires_at, None)

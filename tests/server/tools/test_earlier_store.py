@@ -1,0 +1,102 @@
+"""``kvql-server backup --as-of``, and reading a backup without changing it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import kvql
+from tests.server.tools.test_store_tools import run
+
+SHOP = """
+    CREATE TABLE people (id serial PRIMARY KEY, name text UNIQUE, city text);
+    CREATE TABLE cards (id serial PRIMARY KEY, person int REFERENCES people);
+    CREATE VIEW names AS SELECT name FROM people;
+    INSERT INTO people (name, city) VALUES ('ann', 'Oslo'), ('bob', 'Rome');
+    ALTER TABLE people ADD COLUMN points int DEFAULT 5;
+    CREATE NAMESPACE gone; INSERT INTO gone VALUES ('k', 1); DROP NAMESPACE gone;
+    CREATE NAMESPACE quiet WITH (history = '0s'); INSERT INTO quiet VALUES ('k', 1);
+    INSERT INTO cards (person) VALUES (2);
+"""
+ACCIDENTS = """
+    UPDATE people SET points = 0; ALTER TABLE people DROP COLUMN city; DROP VIEW names;
+    TRUNCATE people RESTART IDENTITY CASCADE; INSERT INTO people (name) VALUES ('eve');
+    DROP TABLE cards; ALTER TABLE people RENAME TO folk; CREATE TABLE later (n int); RESTORE NAMESPACE gone;
+"""
+
+
+@pytest.fixture
+def shop(tmp_path: Path) -> Iterator[kvql.Connection]:
+    with kvql.connect(str(tmp_path / "shop"), autocommit=True) as connection:
+        connection.executescript(SHOP)
+        yield connection
+
+
+def rows(connection: kvql.Connection, text: str) -> list[tuple[Any, ...]]:
+    return [tuple(row) for row in connection.execute(text)]
+
+
+def revision_of(shop: kvql.Connection) -> int:
+    return rows(shop, "SELECT key.revision FROM cards")[0][0]
+
+
+def content(connection: kvql.Connection) -> dict[str, Any]:
+    asked = ["SHOW NAMESPACES", "SELECT * FROM names"]
+    for name in ("people", "cards", "quiet"):
+        asked += [f"SELECT *, key.revision, key.updated_at FROM {name}", f"SHOW CREATE TABLE {name}"]
+    return {text: rows(connection, text) for text in asked}
+
+
+@pytest.mark.parametrize(("by", "upkeep"), [("revision", "VACUUM"), ("time", "VACUUM"), ("time", "")])
+def test_the_copy_is_the_store_as_it_was(by: str, upkeep: str, shop: kvql.Connection, tmp_path: Path) -> None:
+    before, revision = content(shop), revision_of(shop)
+    point = revision if by == "revision" else rows(shop, "SELECT now()")[0][0].isoformat()
+    shop.executescript(ACCIDENTS + upkeep)
+    done = run("backup", tmp_path / "shop", tmp_path / "copy", "--as-of", point)
+    assert f"up to revision {revision}," in done.output, done
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["copy", "shop"]
+    with kvql.connect(str(tmp_path / "copy"), autocommit=True) as copy:
+        assert content(copy) == before
+        assert rows(copy, "INSERT INTO people (name) VALUES ('cid') RETURNING id")[0][0] > 2
+        for wrong in ("INSERT INTO people (name) VALUES ('ann')", "DELETE FROM people"):
+            with pytest.raises(kvql.IntegrityError):
+                copy.execute(wrong)
+        copy.executescript("CREATE NAMESPACE gone; RESTORE NAMESPACE gone AS back")
+        assert (rows(copy, "SELECT * FROM gone"), rows(copy, "SELECT * FROM back")) == ([], [("k", 1)])
+
+
+def test_a_history_that_is_too_short_is_named(shop: kvql.Connection, tmp_path: Path) -> None:
+    shop.execute("UPDATE quiet SET value = 2")
+    command = "backup", tmp_path / "shop", tmp_path / "copy", "--as-of", revision_of(shop)
+    done = run(*command)
+    assert done.exit_code == 1 and "the history of quiet does not reach back so far" in done.output
+    assert [path.name for path in tmp_path.iterdir()] == ["shop"]
+    assert "left empty, because their history is too short: quiet" in run(*command, "--partial").output
+    with kvql.connect(str(tmp_path / "copy")) as copy:
+        assert rows(copy, "SELECT * FROM quiet") == [] and len(rows(copy, "SELECT * FROM people")) == 2
+
+
+def test_a_purged_table_does_not_come_back(shop: kvql.Connection, tmp_path: Path) -> None:
+    revision = revision_of(shop)
+    shop.execute("DROP NAMESPACE cards PURGE")
+    assert run("backup", tmp_path / "shop", tmp_path / "copy", "--as-of", revision).exit_code == 0
+    with kvql.connect(str(tmp_path / "copy"), autocommit=True) as copy:
+        assert copy.execute("DELETE FROM people").rowcount == 2
+        copy.execute("CREATE TABLE cards (id serial)")
+
+
+@pytest.mark.parametrize(
+    ("point", "code", "message"),
+    [
+        ("soon", 2, "'soon' is neither a revision nor a time"),
+        ("9999", 1, "is in the future"),
+        ("2999-01-01", 1, "is in the future"),
+        ("3 days ago", 1, "had no namespace at that time"),
+    ],
+)
+def test_a_wrong_point_is_refused(point: str, code: int, message: str, shop: kvql.Connection, tmp_path: Path) -> None:
+    done = run("backup", tmp_path / "shop", tmp_path / "copy", "--as-of", point)
+    assert done.exit_code == code and message in done.output
