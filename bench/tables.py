@@ -1,4 +1,4 @@
-"""ROW=tables: read by a primary key, and load rows with a primary and a foreign key."""
+"""ROW=tables: read by a primary key, and load and update rows with a primary and a foreign key."""
 
 from __future__ import annotations
 
@@ -34,6 +34,11 @@ def _load(connection: Any, count: int, *definitions: str) -> float:
     return cpu_us(load, count)
 
 
+def _update(folder: Path) -> float:
+    with kvql.connect(folder, autocommit=True) as connection:
+        return cpu_us(lambda: connection.execute("UPDATE orders SET item = item || '!'"), ROWS)
+
+
 def _ask(connection: Any, column: str, asked: list[Any]) -> float:
     statement = f"SELECT item FROM orders WHERE {column} = ?"
     return cpu_us(lambda: [connection.execute(statement, [one]).fetchone()[0] for one in asked], len(asked))
@@ -41,6 +46,7 @@ def _ask(connection: Any, column: str, asked: list[Any]) -> float:
 
 def measure() -> list[Figure]:
     loads, reads, numbers = list[dict[str, float]](), list[dict[str, float]](), list(range(ASKED))
+    updates = []
     for _ in range(ROUNDS):
         loads.append({})
         with tempfile.TemporaryDirectory() as folder:
@@ -53,6 +59,7 @@ def measure() -> list[Figure]:
             ):
                 with closing(connect(Path(folder, name))) as connection:
                     loads[-1][name] = _load(connection, count, *definitions)
+            updates.append({name: _update(Path(folder, name)) for name in ("kvql", "without constraints")})
             with kvql.connect(Path(folder, "a tenth of the rows"), autocommit=True) as connection:
                 keys = [f"{number:012d}" for number in numbers]
                 _ask(connection, "key", keys)
@@ -60,4 +67,5 @@ def measure() -> list[Figure]:
     return [
         compare("one row by its primary key", "µs", reads, more_is_better=False),
         compare("load one of 100,000 rows with a primary and a foreign key", "µs", loads, more_is_better=False),
+        compare("UPDATE of all these rows, for each", "µs", updates, more_is_better=False),
     ]

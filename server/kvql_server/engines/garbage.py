@@ -11,6 +11,8 @@ changes. This also makes the objects of running statements old, so avoid referen
 from __future__ import annotations
 
 import gc
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
 LARGE: Final = 4_096
@@ -22,3 +24,15 @@ shortages = 0
 def settle() -> None:
     """Let the collector visit all new containers now, while they are small. From then on they count as old."""
     gc.collect(1)
+
+
+@contextmanager
+def without_collector() -> Iterator[None]:
+    """Turn the garbage collector off while many pairs are read or made. It would examine them repeatedly."""
+    was_on = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_on:
+            gc.enable()

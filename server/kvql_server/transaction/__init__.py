@@ -645,7 +645,11 @@ class Transaction(Moving):
             return
         texts = [value.text for value in values] if set(map(type, values)) == {Json} else None
         size = sum(map(len, map(str.encode, texts)) if texts else map(encoded_size, values))
+        before = self.writes.bytes
         self.writes.add_new(list(map(Put, repeat(storage), keys, values, ends)), keys, size)
+        if effect == INSERTED and self.is_block and self.writes.held is None:
+            # a program commits new pairs faster to the log, so they count a quarter
+            self.writes.weigh((before - self.writes.bytes) * 3 // 4)
         self._note_page(namespace, keys, is_checked, effect)
 
     def delete_many(self, namespace: str, keys: Sequence[str], is_checked: bool = False) -> None:

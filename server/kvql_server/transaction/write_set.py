@@ -147,9 +147,29 @@ class WriteSet:
     """
 
     __slots__ = (
-        "_count", "_followed", "_log", "_marks", "_moved", "_removed_bytes", "_savepoints", "_taken", "bytes",
-        "bytes_max", "cleared", "comment", "file", "held", "is_full", "limits_spilled", "modes", "new_file",
-        "savepoints_max", "seen", "statements", "writes", "writes_max",
+        "_count",
+        "_followed",
+        "_log",
+        "_marks",
+        "_moved",
+        "_savepoints",
+        "_taken",
+        "_weight",
+        "bytes",
+        "bytes_max",
+        "cleared",
+        "comment",
+        "file",
+        "held",
+        "is_full",
+        "limits_spilled",
+        "modes",
+        "new_file",
+        "savepoints_max",
+        "seen",
+        "statements",
+        "writes",
+        "writes_max",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -168,8 +188,8 @@ class WriteSet:
         self.limits_spilled = False
         """Whether ``writes_max`` and ``bytes_max`` also count the writes in the file."""
         self._moved = _NONE_MOVED
-        self._removed_bytes = 0
-        """The size of the values that were deleted since the last spill. An ordinary commit would load them."""
+        self._weight = 0
+        """The sum for ``weigh`` since the last spill."""
         self.is_full = False
         """Whether a write was refused because the transaction would be too large."""
         self._taken = 0
@@ -325,11 +345,12 @@ class WriteSet:
         if self.new_file is None:
             return False
         moved = self._moved
-        is_heavy = self.bytes - moved.bytes + self._removed_bytes >= SPILL_BYTES
+        is_heavy = self.bytes - moved.bytes + self._weight >= SPILL_BYTES
         return is_heavy or 0 < moved.writes <= self._count - BATCH_WRITES
 
-    def note_removed(self, size: int) -> None:
-        self._removed_bytes += size
+    def weigh(self, size: int) -> None:
+        """Let the writes spill as if they had ``size`` more bytes, such as those of the values that they delete."""
+        self._weight += size
 
     @contextmanager
     def without_spills(self) -> Iterator[None]:
@@ -378,7 +399,7 @@ class WriteSet:
         self.cleared.clear()  # the check of unique indexes shares this set
         self.cleared |= cleared
         self._moved = moved
-        self._removed_bytes = 0
+        self._weight = 0
         self._followed.clear()
 
     def take_back(self) -> bool:

@@ -187,7 +187,7 @@ def test_without_a_temporary_folder_the_writes_stay_in_memory(tmp_path, monkeypa
 def test_a_commit_in_between_is_noticed(tmp_path, monkeypatch, reads_max, other, sqlstate):
     with kvql.connect(tmp_path, autocommit=True) as con, kvql.connect(tmp_path) as loader:
         con.executescript(SCHEMA)
-        commits = spill_early(monkeypatch, 5000)
+        commits = spill_early(monkeypatch, 2000)
         monkeypatch.setattr(transaction, "READS_MAX", reads_max)
         loader.execute("INSERT INTO orders (id, shop, ref) SELECT i, 1, 'r' || i FROM generate_series(300, 399) i")
         con.execute(other)

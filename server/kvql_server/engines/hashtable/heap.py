@@ -5,9 +5,7 @@ The C library glibc keeps memory that Python no longer uses. For example, it kep
 
 from __future__ import annotations
 
-import gc
-from collections.abc import Iterator
-from contextlib import contextmanager
+from kvql_server.engines.garbage import without_collector as without_collector
 
 
 def give_back() -> None:
@@ -19,15 +17,3 @@ def give_back() -> None:
     except (AttributeError, OSError, TypeError):  # only glibc has malloc_trim, not musl, macOS or Windows
         return
     trim(0)
-
-
-@contextmanager
-def without_collector() -> Iterator[None]:
-    """Turn the garbage collector off while a store is read. It would examine the same millions of pairs repeatedly."""
-    was_on = gc.isenabled()
-    gc.disable()
-    try:
-        yield
-    finally:
-        if was_on:
-            gc.enable()

@@ -114,8 +114,8 @@ def _many_terms(
 
 
 def _parts(column: list[Any]) -> list[str]:
-    if set(map(type, column)) == {int} and min(column) > 0 and max(column) < 2**63:
-        return [_BEFORE_DIGITS[len(digits)] + digits.rstrip("0") for digits in map(str, column)]
+    if set(map(type, column)) == {int} and min(column) >= 0 and max(column) < 2**63:
+        return [_BEFORE_DIGITS[len(text)] + text.rstrip("0") if text != "0" else part(0) for text in map(str, column)]
     return list(map(part, column))
 
 

@@ -13,6 +13,7 @@ from kvql import errors
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE, SEQUENCE, Index, Namespace, encode
+from kvql_server.engines import garbage
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict, Entry, Put, Unchanged, WholeEntry
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import denied
@@ -41,6 +42,7 @@ from kvql_server.transaction.write_set import has_none
 _REPLACE: Final = "to replace the values of keys that exist, add ON CONFLICT DO UPDATE SET value = EXCLUDED.value"
 GENERATED_DIGITS: Final = 12
 _MANY: Final = 32
+_MANY_VALUES: Final = 2048
 
 
 class Conflicts:
@@ -133,6 +135,13 @@ class Conflicts:
 
 async def insert(transaction: Transaction, call: Call) -> Result:
     """Carry out ``INSERT INTO ns …``: insert all rows in one commit. Create the namespace if it does not exist."""
+    if call.work.yields or len(call.request.insert.values.types) < _MANY_VALUES:
+        return await _insert(transaction, call)
+    with garbage.without_collector():  # it would take a fifth of a program's load
+        return await _insert(transaction, call)
+
+
+async def _insert(transaction: Transaction, call: Call) -> Result:
     started = time.perf_counter()
     command = call.request.insert
     if command.ttl_ms:

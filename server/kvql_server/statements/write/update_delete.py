@@ -106,7 +106,7 @@ class Change:
                 continue
             keys, olds, rows = zip(*page, strict=True)
             if assignments is None:
-                transaction.writes.note_removed(run_bytes((), [old.value for old in olds]))
+                transaction.writes.weigh(run_bytes((), [old.value for old in olds]))
                 async for piece in work.pieces(list(keys)):
                     transaction.delete_many(namespace, piece, is_checked)
                 await self.returning.add(page)
