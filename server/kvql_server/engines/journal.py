@@ -320,6 +320,12 @@ class Journal:
             last += 1
         return records[first:last]
 
+    def time_after(self, revision: int) -> int | None:
+        """Return the time of the first change after a revision, or None if the journal does not have it."""
+        at = bisect_right(self._records, revision, lo=self._start, key=_revision)
+        is_known = max(self.floor, self.archived) <= revision and at < len(self._records)
+        return self._records[at].meta.time if is_known else None
+
     def last_records(self, after: int, until: int, limit: int) -> list[Record]:
         """Return the records of the last commits between two revisions: about ``limit``, or one bulk load."""
         records = self._records

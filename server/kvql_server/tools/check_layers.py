@@ -6,7 +6,7 @@ A damaged block cannot be left out, because an older layer would then show outda
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import closing, contextmanager
 from functools import partial
 
@@ -14,11 +14,26 @@ import msgspec
 
 from kvql.names import counted
 from kvql_server.engines import base
+from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import Files, Reader
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.entries import Entry
 from kvql_server.engines.hashtable.layers import writer
-from kvql_server.engines.hashtable.layers.file import GONE, HEADER_BYTES, INDEX, PIECE, Damaged, Layer, Part, Section
+from kvql_server.engines.hashtable.layers.draft import Draft
+from kvql_server.engines.hashtable.layers.file import (
+    GONE,
+    HEADER_BYTES,
+    INDEX,
+    NO_PAIRS,
+    PIECE,
+    Damaged,
+    Layer,
+    Part,
+    Section,
+    span,
+)
+from kvql_server.engines.hashtable.layers.levels import Slice, slices_of
+from kvql_server.engines.hashtable.layers.output import Output
 from kvql_server.engines.hashtable.layers.stack import PAGE_MAX, Stack, stored_pages, why_not_named
 from kvql_server.tools.findings import Effect, FileLine, Finding, refusal
 from kvql_server.tools.values import why_no_entries, why_unordered
@@ -32,21 +47,36 @@ class LayersCheck:
         self.lines: list[FileLine] = []
         self.rebuildable: list[Finding] = []
         """The findings that :func:`rebuild` repairs."""
-        layers, after = [], 0
-        for named in found.layers:
+        self._slices: dict[tuple[Layer, int], list[Slice]] | None = None
+        """The slices of each part, by its layer and offset."""
+        layers = []
+        for at, named in enumerate(found.layers):
             try:
                 layer = Layer.open(files, path := os.path.join(folder, named.file))
             except (base.Corrupted, OSError) as e:
                 self.findings.append(refusal(path, e))
             else:
-                if (why := why_not_named(layer, found, after, named.revision)) is not None:
+                if (why := why_not_named(layer, found, at)) is not None:
                     reason = f"it is not the layer that MANIFEST names: {why}"
                     self.findings.append(Finding(named.file, 0, reason, Effect.REFUSED))
-                self._layer(layer)
                 layers.append(layer)
-            after = named.revision
-        if not self.findings:
-            self._totals(Stack(layers))
+        stack = None if self.findings else self._stack(layers)
+        for layer in layers:
+            self._layer(layer, has_history=found.history is None)
+        if stack is not None and not self.findings:
+            self._totals(stack)
+
+    def _stack(self, layers: list[Layer]) -> Stack | None:
+        try:
+            stack = Stack(layers)
+        except Damaged as e:
+            self.findings.append(refusal(e.path, e))
+            return None
+        self._slices = {}
+        for name in stack.sections:
+            for one in slices_of(stack.parts(name)):
+                self._slices.setdefault((one.layer, one.part.offset), []).append(one)
+        return stack
 
     @contextmanager
     def _noted(self, layer: Layer, lost: Callable[[int], str] | None = None) -> Iterator[None]:
@@ -58,31 +88,32 @@ class LayersCheck:
             self.findings.append(Finding(layer.name, e.offset, reason, Effect.READ))
             self.rebuildable += self.findings[-1:] if lost is None else ()
 
-    def _layer(self, layer: Layer) -> None:
+    def _layer(self, layer: Layer, *, has_history: bool) -> None:
         sections, known = layer.directory.sections, len(self.findings)
         for section in sections:
             last = None
             for part in section.parts:
                 self._part(layer, section.namespace, part, last)
-                last = part.last
-            for block in section.history:
+                last = part.last if layer.is_old else None  # a merge writes several levels
+            for block in section.history if has_history else ():
                 with self._noted(layer, lambda _: f"a part of the history of {section.namespace!r} is lost"):  # noqa: B023 - called at once
                     if len(layer.steps(block)) != block.steps:
                         raise Damaged(layer.path, block.offset, "a block has another number of steps")
-        with self._noted(layer):  # this also reads the notes of a merge, which nothing else needs
+        with self._noted(layer):  # this also reads the pieces of older formats that nothing needs
             offset = HEADER_BYTES
             while offset < layer.size and len(self.findings) == known:
                 offset += PIECE.size + len(layer.piece(offset))
         keys = sum(part.keys for section in sections if INDEX not in section.namespace for part in section.parts)
         steps = sum(block.steps for section in sections for block in section.history)
         past = f", {counted(steps, 'step')} of history" if steps else ""
-        self.lines.append(
-            FileLine(layer.name, layer.size, f"{counted(keys, 'key')}{past}, revision {layer.directory.revision}")
-        )
+        content = f"{counted(keys, 'key')}{past}" if layer.directory.map is None else "the map"
+        self.lines.append(FileLine(layer.name, layer.size, f"{content}, revision {layer.directory.revision}"))
 
     def _part(self, layer: Layer, namespace: str, part: Part, last: str | None) -> None:
         firsts, offsets, slots, expiring, blocks, known = [], [], [], [], [], len(self.findings)
-        with self._noted(layer, None if INDEX in namespace else partial(_lost_keys, layer, namespace, part)):
+        slices = [Slice.of(layer, part)] if self._slices is None else self._slices.get((layer, part.offset), [])
+        is_spare = INDEX in namespace or not (slices or layer.is_old)
+        with self._noted(layer, None if is_spare else partial(_lost_keys, layer, namespace, part)):
             for offset, keys, entries in layer.blocks(part):
                 if (why := why_unordered(last, keys) or _why_wrong(entries, part)) is not None:
                     raise Damaged(layer.path, offset, why)
@@ -101,6 +132,12 @@ class LayersCheck:
                 part.keys,
             ) or not 0 < part.buckets <= part.keys:
                 raise Damaged(layer.path, part.offset, "the directory does not match the blocks")
+            keys = [key for some, _ in blocks for key in some]
+            for one in slices:
+                rows = keys[one.start : one.start + one.keys]
+                if (len(rows), rows[:1], rows[-1:]) != (one.keys, [one.first], [one.last]):
+                    reason = "the map does not match the blocks"
+                    self.findings.append(Finding(layer.name, part.offset, reason, Effect.UNSEEN))
             for number, bucket in enumerate(writer.hash_table(slots, part.buckets)):
                 if layer.piece(at := part.buckets_at + number * part.bucket_bytes, part.bucket_bytes) != bucket:
                     raise Damaged(layer.path, at, "the hash table does not match the blocks")
@@ -114,8 +151,8 @@ class LayersCheck:
                 columns.check(layer, part, blocks)
 
     def _totals(self, stack: Stack) -> None:
-        for namespace, sections in stack.sections.items():
-            layer = sections[-1][0]
+        for namespace in stack.sections:
+            layer = stack.layers[-1]
             pairs = sum(len(keys) for keys, _ in stored_pages(stack.parts(namespace), PAGE_MAX // 4))
             if pairs != (recorded := stack.totals(namespace).pairs):
                 reason = f"namespace {namespace!r} has {counted(pairs, 'pair')} instead of {recorded:,}"
@@ -138,11 +175,44 @@ def _lost_keys(layer: Layer, namespace: str, part: Part, offset: int) -> str:
     return f"the keys of {namespace!r} from {first!r} to {last} cannot be read"
 
 
-def rebuild(files: Files, folder: str, name: str) -> str:
-    """Write the blocks of a layer into a new one. Return its name. Call ``sync_folder`` afterwards.
+def rebuild(files: Files, folder: str, found: Manifest, names: Collection[str]) -> tuple[manifest.Layer, ...]:
+    """Write the blocks of some layers into new ones. Return the layers for MANIFEST; they are on the disk.
 
-    The indexes are left out. The next program that needs one builds it from the pairs.
+    The indexes of these layers are left out. The next program that needs one builds it from the pairs.
     """
+    stack = Stack.open(files, folder, found)
+    if not stack.number:
+        new = {name: _rebuild_old(files, folder, name) for name in names}
+        files.sync_folder(folder)
+        return tuple(manifest.Layer(new.get(one.file, one.file), one.revision) for one in found.layers)
+    draft = Draft(stack)
+    draft.count_replaced()
+    output = Output(files, folder, found, stack, stack.revision, stack.erased_at)
+    for name, levels in list(draft.levels.items()):
+        if INDEX in name and any(one.layer.name in names for one in slices_of(levels)):
+            draft.cut(name, range(len(levels)), "", None, stack.time)
+            del draft.levels[name]
+        for at, level in enumerate(levels):
+            copies = [_copy(draft, output, name, one) if one.layer.name in names else [one] for one in level.slices]
+            levels[at] = level.having(one for some in copies for one in some)
+    return draft.write(output)
+
+
+def _copy(draft: Draft, output: Output, name: str, old: Slice) -> list[Slice]:
+    section, known = Section(name, NO_PAIRS, False), len(output.layers)
+    for _, keys, entries in old.layer.blocks(old.part):
+        rows = slice(*span(keys, old.first, old.end))
+        output.add_pairs(section, keys[rows], entries[rows])
+    output.end_part(section)
+    layers = output.opened(known)
+    if (time := draft.outdated_at(old.layer, name)) is not None:
+        for layer in layers:
+            draft.note(layer, name, time)
+    return [Slice.of(layer, part) for layer in layers for part in layer.parts.values()]
+
+
+def _rebuild_old(files: Files, folder: str, name: str) -> str:
+    """Write a layer again in a store that is not converted, with its history. Return the new name."""
     old = Layer.open(files, os.path.join(folder, name))
     new = writer.Writer.create(files, folder, old.header.epoch, old.header.store.hex(), old.directory.revision)
     with closing(new.file):
@@ -152,6 +222,8 @@ def rebuild(files: Files, folder: str, name: str) -> str:
             for _, keys, entries in (block for part in section.parts for block in old.blocks(part)):
                 new.add_pairs(sections[-1], keys, entries)
             new.end_part(sections[-1])
-            new.add_history(sections[-1], (step for block in section.history for step in old.steps(block)))
+            for block in section.history:
+                offset = new.add_piece(bytes(old.piece(block.offset)))
+                sections[-1].history.append(msgspec.structs.replace(block, offset=offset))
         new.finish(msgspec.structs.replace(old.directory, sections=sections))
     return new.name

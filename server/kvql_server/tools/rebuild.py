@@ -39,6 +39,9 @@ class _Found(NamedTuple):
     """The number of a log file, or the revision of a checkpoint. Files are sorted by it."""
     after: int | None = None
     """For a layer, the revision of the layer before it."""
+    number: int = 0
+    before: list[str] | None = None
+    """For a layer, these fields of its directory."""
 
 
 def rebuilt(files: Reader, folder: str, store: str | None = None) -> Examination | None:
@@ -57,7 +60,9 @@ def rebuilt(files: Reader, folder: str, store: str | None = None) -> Examination
         return None
     own = [found for found in described if found.store == store]
     segments = [found for found in own if found.name.startswith("log-")]
-    points = sorted((found for found in own if found not in segments), key=lambda found: -found.position)
+    points = sorted(
+        (found for found in own if found not in segments), key=lambda found: (-found.position, -found.number)
+    )
     fallback: Examination | None = None
     for candidate in _candidates(files, folder, store, segments, points):
         done = examine(files, folder, _with_history(files, folder, candidate))
@@ -78,7 +83,7 @@ def _with_history(files: Reader, folder: str, found: Manifest) -> Manifest:
             return without_files(found, [finding.file for finding in HistoryCheck(files, folder, found).findings])
     with suppress(base.Corrupted, OSError):
         stack = Stack.open(files, folder, found)
-        if stack.layers and any(name == manifest.SPARE or name.endswith(".kvh") for name in files.names(folder)):
+        if stack.number:
             names, time = sorted(map(journal_name, stack.namespaces)), stack.layers[-1].directory.time
             return replace(found, history=tuple(manifest.History(name, stack.revision, time) for name in names))
     return found
@@ -116,11 +121,29 @@ def _point(file: File, path: str) -> _Found | None:
 def _layer(file: File, path: str) -> _Found | None:
     layer = Layer(file, path)
     header, directory = layer.header, layer.directory
-    return _Found(layer.name, header.store.hex(), header.epoch, directory.revision, directory.after)
+    return _Found(
+        layer.name,
+        header.store.hex(),
+        header.epoch,
+        directory.revision,
+        directory.after,
+        directory.number,
+        directory.before,
+    )
 
 
 def _chain(points: list[_Found], last: _Found) -> tuple[manifest.Layer, ...] | None:
-    """Return the fewest successive layers that end with ``last``, or None if one is missing."""
+    """Return the layers that end with ``last``, or None if one is missing."""
+    if not last.number:
+        return _old_chain([one for one in points if not one.number], last)
+    revisions = {one.name: one.position for one in points}
+    if last.before is None or not revisions.keys() >= set(last.before):
+        return None
+    return tuple(manifest.Layer(name, revisions[name]) for name in (*last.before, last.name))
+
+
+def _old_chain(points: list[_Found], last: _Found) -> tuple[manifest.Layer, ...] | None:
+    """Layers of older formats do not name the others, so choose the fewest successive ones."""
     chain = [last]
     while after := chain[0].after:
         before = [one for one in points if one.position == after and one.after is not None and one.after < after]

@@ -103,7 +103,7 @@ def plan(files: Reader, done: Examination) -> Plan:
         _cut(made, chosen)
     if layers and chosen is done:
         made.layers, made.rewrite = layers, True
-        made.aside += [*layers, *(merge.file for merge in made.manifest.merges if merge.file in done.names)]
+        made.aside += layers
     if lost:
         _shorten_history(made, done, [finding.file for finding in lost])
     _tidy(made, done, chosen)
@@ -245,10 +245,10 @@ def carry_out(files: Files, made: Plan) -> list[str]:
         manifest.write_whole(files, os.path.join(folder, made.manifest.segments[-1].file), made.reservation)
         files.sync_folder(folder)
     if made.layers:
-        names = {name: check_layers.rebuild(files, folder, name) for name in made.layers}
-        files.sync_folder(folder)
-        layers = tuple(manifest.Layer(names.get(one.file, one.file), one.revision) for one in made.manifest.layers)
-        made.manifest = msgspec.structs.replace(made.manifest, layers=layers, merges=())
+        layers = check_layers.rebuild(files, folder, made.manifest, made.layers)
+        unneeded = {one.file for one in made.manifest.layers if one not in layers}
+        made.aside += sorted(unneeded - set(made.aside))
+        made.manifest = msgspec.structs.replace(made.manifest, layers=layers)
     if made.rewrite:
         manifest.write(files, folder, made.manifest)
     store = bytes.fromhex(made.manifest.store)

@@ -10,7 +10,6 @@ later times, and AS OF TIMESTAMP works.
 
 from __future__ import annotations
 
-import contextlib
 import os
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
@@ -27,10 +26,10 @@ from kvql_server.engines.entries import ChangedEntry, Entry
 from kvql_server.engines.hashtable import HashTableEngine, recovery
 from kvql_server.engines.hashtable.archive.keeper import Keeper
 from kvql_server.engines.hashtable.archive.reading import Archive
-from kvql_server.engines.hashtable.layers.file import Directory, Section
+from kvql_server.engines.hashtable.layers.file import Section
+from kvql_server.engines.hashtable.layers.output import Output
 from kvql_server.engines.hashtable.layers.saving import Changes
 from kvql_server.engines.hashtable.layers.stack import BEFORE_ALL, Stack
-from kvql_server.engines.hashtable.layers.writer import Writer
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.journal import Journal
 from kvql_server.engines.journal_records import steps_in
@@ -75,20 +74,18 @@ def _replace(files: Files, found: Found) -> list[str]:
     folder, before, store = found.folder, found.manifest, found.store
     store.start(found.revision)
     right = max((time for time in _times(store) if time <= found.now), default=0)
-    writer = _Writer.create(files, folder, before.epoch, before.store, found.revision)
+    writer = _Writer(files, folder, before, Stack(), found.revision, found.now)
     writer.moved = _Moved(found.now, found.time - found.now, right)
     try:
-        with contextlib.closing(writer.file):
-            Changes(store, Stack(), found.now, 2**62).write(writer)
+        directory = Changes(store, Stack(), found.now, 2**62).write(writer)
+        layers = writer.finish(replace(directory, expired=BEFORE_ALL), ())
         history = _save_history(Folder(files, folder, replace(before, history=()), Lock()), found, writer)
         copies = copy_all(files, folder, [manifest.NAME, *sorted(before.files)])
         files.sync_folder(folder)
     except BaseException:
-        with contextlib.suppress(OSError):
-            files.remove(writer.path)
+        writer.abandon()
         raise
-    layers = (manifest.Layer(os.path.basename(writer.path), found.revision),)
-    new = replace(before, checkpoint=None, segments=(), layers=layers, merges=(), history=history)
+    new = replace(before, checkpoint=None, segments=(), layers=layers, history=history)
     Folder(files, folder, before, Lock()).write(new)
     for name in sorted(before.files):
         files.remove(os.path.join(folder, name))
@@ -131,15 +128,15 @@ class _Moved(NamedTuple):
         return time if time <= self.now else max(time - self.by, self.right)
 
 
-class _Writer(Writer):
-    """Writes a layer, and moves times in the future back."""
+class _Writer(Output):
+    """Writes layers, and moves times in the future back."""
 
     moved: _Moved
 
-    def add_pairs(self, section: Section, keys: Sequence[str], entries: Sequence[Entry]) -> None:
+    def add_pairs(self, section: Section, keys: Sequence[str], entries: Sequence[Entry]) -> int:
         if section.namespace == SYSTEM_NAMESPACE:
             entries = [replace(one, value=self._record(key, one.value)) for key, one in zip(keys, entries, strict=True)]
-        super().add_pairs(section, keys, list(map(self._entry, entries)))
+        return super().add_pairs(section, keys, list(map(self._entry, entries)))
 
     def move_history(self, journal: Journal) -> None:
         """Correct the times in a journal, before it is saved."""
@@ -147,9 +144,6 @@ class _Writer(Writer):
         journal.floor_time = journal.floor_time and self.moved(journal.floor_time)
         steps = [step for record in journal.records(journal.floor, journal.newest) for step in steps_in(record)]
         journal.replace([replace(one, meta=self._meta(one.meta), previous=self._entry(one.previous)) for one in steps])
-
-    def finish(self, directory: Directory) -> None:
-        super().finish(replace(directory, expired=BEFORE_ALL))
 
     def _meta(self, meta: Any) -> Any:
         return replace(meta, time=self.moved(meta.time))

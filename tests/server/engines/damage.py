@@ -105,7 +105,7 @@ def _named(disk: Disk) -> dict[str, bytes]:
     if path not in files:
         return {}
     found = manifest.decode(files[path], path)
-    names = [manifest.NAME, *(each.file for each in (*found.segments, *found.saved, *found.merges))]
+    names = [manifest.NAME, *(each.file for each in (*found.segments, *found.saved))]
     return {os.path.join(FOLDER, name): files[os.path.join(FOLDER, name)] for name in names}
 
 

@@ -141,8 +141,6 @@ class _Forger(Writer):
                 for _, keys, entries in layer.blocks(part):
                     self.add_pairs(section, keys, entries)
                 self.end_part(section)
-            for block in old.history:
-                self.add_steps(section, layer.steps(block), block.bytes)
             sections.append(section)
         self.finish(msgspec.structs.replace(layer.directory, sections=sections))
 

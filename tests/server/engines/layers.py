@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 from kvql_server.engines.hashtable.archive import draft, encoding, reading
-from kvql_server.engines.hashtable.layers import merging, writer
+from kvql_server.engines.hashtable.layers import draft as map_draft
+from kvql_server.engines.hashtable.layers import merging, output, writer
 from kvql_server.engines.hashtable.layers.served import ServedEngine
 from kvql_server.system.budget import BUDGET_VARIABLE
 
@@ -27,7 +28,9 @@ def tiny_layers(patch: pytest.MonkeyPatch, pairs: int = 8, budget: int = 0) -> N
     patch.setattr(draft, "VOLUME_BYTES", 200 * pairs)
     patch.setattr(reading, "SCAN_BYTES", 30 * pairs)
     patch.setattr(merging, "PAGE_PAIRS", pairs // 2)
-    patch.setattr(merging, "STEP_PAIRS", 3 * pairs)
+    patch.setattr(merging, "STEP_KEYS", 6 * pairs)
+    patch.setattr(output, "FILE_BYTES", 500 * pairs)
+    patch.setattr(map_draft, "GAP_KEYS", 2)
 
 
 def restless(engine: Any) -> Any:

@@ -25,7 +25,7 @@ from tests.folders import as_program, as_server, with_checkpoints
 from tests.openers import BOTH
 from tests.server.engines.damage import harm
 from tests.server.engines.disk.test_log_ends import test_data_that_a_failed_sync_left_in_the_cache_is_written_again
-from tests.server.engines.hashtable.layers import test_layers, test_served, test_stored_indexes
+from tests.server.engines.hashtable.layers import test_layers, test_proportion, test_served, test_stored_indexes
 from tests.server.engines.hashtable.test_crash import (
     test_a_checkpoint_is_read_back,
     test_a_layer_is_read_back,
@@ -386,10 +386,6 @@ MUTANTS: Final = (
         "self._folder.files.sync_folder(self._folder.path)", "pass", "bulk",
     ),
     Mutant(
-        "the layer of a bulk commit keeps its temporary name", "hashtable.shared", "SharedEngine._commit_layer",
-        "folder.files.rename(path, os.path.join(folder.path, name))", "pass", "bulk",
-    ),
-    Mutant(
         "other programs follow the log past a bulk commit", "hashtable.shared", "SharedEngine._commit_layer",
         "next_number=found.next_number + 1", "next_number=found.next_number", "bulk",
     ),
@@ -397,17 +393,13 @@ MUTANTS: Final = (
     Mutant("a layer is not synced", "hashtable.layers.writer", "Writer.sync", "self.file.sync()", "pass", "layers"),
     Mutant("a layer is not finished on the disk", "hashtable.layers.writer", "Writer.finish", "self.sync()",
            "self.flush()", "layers"),
-    Mutant("a step of a merge is not synced", "hashtable.layers.merging", "Merge.step", "writer.sync()",
-           "writer.flush()", "layers"),
-    Mutant("the name of a layer is not synced", "hashtable.layers.engine", "LayeredEngine._writer",
-           "folder.files.sync_folder(folder.path)", "pass", "layers"),
+    Mutant("the name of a layer is not synced", "hashtable.layers.output", "Output.finish",
+           "self._files.sync_folder(self._folder)", "pass", "layers"),
     Mutant("the removal of merged layers is not synced", "hashtable.layers.engine", "LayeredEngine._remove_unlisted",
            "folder.files.sync_folder(folder.path)", "pass", "layers"),
     Mutant("merged layers go before MANIFEST is written", "hashtable.layers.engine", "LayeredEngine._publish_files",
            "folder.write(new)", "folder.manifest = new; self._remove_unlisted(keeps_log=False); folder.write(new)",
            "layers"),
-    Mutant("a merge drops removals that older layers need", "hashtable.layers.merging", "Merge.step",
-           "if section.is_whole else", "if True else", "layers"),
     Mutant("a layer forgets TRUNCATE", "hashtable.layers.saving", "_TableChanges.__init__", "or table.born > after",
            "", "layers"),
     Mutant("a save has commits that came while it was written", "hashtable.layers.saving", "_TableChanges._pages",
@@ -422,12 +414,12 @@ MUTANTS: Final = (
            "before ^ after", "after - before", "indexes"),
     Mutant("a stored entry counts though its pair has changed", "hashtable.layers.stored_index",
            "StoredEntries._stored", "if key_of(entry) not in unsaved", "", "indexes"),
-    Mutant("an index is used though a layer lacks its changes", "hashtable.layers.stack", "Stack._has_all_changes",
-           "return section is not None", "return True", "indexes"),
+    Mutant("an index is used though a layer lacks its changes", "hashtable.layers.stack", "Stack._add_batch",
+           "if index in last.sections:", "if True:", "indexes"),
     # ── saving a layer ────────────────────────────────────────────────────────────────────────────────────────────
     Mutant("a layer is not read back", "hashtable.layers.writer", "Writer.sync", "crc != self._crc", "0", "tests"),
-    Mutant("a layer that has failed keeps its file", "hashtable.layers.engine", "LayeredEngine._writer",
-           "folder.files.remove(writer.path)", "pass", "tests"),
+    Mutant("a layer that has failed keeps its file", "hashtable.layers.output", "Output.abandon",
+           "self._files.remove(path)", "pass", "tests"),
     Mutant("a save leaves out history", "hashtable.archive.editing", "Edit._steps_of", "yield record", "pass"),
     Mutant("with each save history begins anew", "hashtable.archive.keeper", "Keeper.unsaved",
            "if journal.keep_us:", "if 0:"),
@@ -442,18 +434,23 @@ MUTANTS: Final = (
     # ── merging layers ────────────────────────────────────────────────────────────────────────────────────────────
     Mutant("a merge of volumes leaves out history", "hashtable.archive.editing", "Edit.save",
            "chain(steps, ", "chain(", "layers"),
-    Mutant("a merge forgets its earlier steps", "hashtable.layers.merging", "Merge._finish",
-           "steps.append(note.sections)", "pass", "layers"),
-    Mutant("a merge skips keys when it goes on", "hashtable.layers.merging", "Merge.step",
-           "last.key if", "last.key[:-1] + '~' if", "layers"),
-    Mutant("a merge takes the figures of its oldest layer", "hashtable.layers.merging", "Merge.step",
-           "inputs[-1].totals", "inputs[0].totals", "layers"),
-    Mutant("a merge of new layers hides the old ones", "hashtable.layers.merging", "Merge.step",
-           "self._is_full or any(one.is_whole for one in inputs)", "True", "layers"),
-    Mutant("a merge forgets TRUNCATE", "hashtable.layers.merging", "Merge.step",
-           " or any(one.is_whole for one in inputs)", "", "layers"),
-    Mutant("a merge keeps what an interrupted step has left", "hashtable.layers.engine", "LayeredEngine._writer",
-           "written.file.truncate(length)", "pass", "layers"),
+    Mutant("a merge drops removals that lower levels need", "hashtable.layers.merging", "Merge._needed",
+           "held |= found", "pass", "aging"),
+    Mutant("a merge copies values that a higher level has replaced", "hashtable.layers.merging", "Merge._needed",
+           "levels[: chosen.start]", "()", "aging"),
+    Mutant("a merge skips keys when it goes on", "hashtable.layers.merging", "Merge._copy",
+           "following = keys[taken]", "pass", "aging"),
+    Mutant("a cut leaves a row too few", "hashtable.layers.draft", "Draft._rests",
+           "(high, min(", "(high + 1, min(", "aging"),
+    Mutant("a gap includes the next pair", "hashtable.layers.draft", "_gap", "return key,", "return key + '0',",
+           "aging"),
+    Mutant("a replaced value gets no deadline", "hashtable.layers.draft", "Draft._count_in",
+           "self.note(one.layer, name, time)", "pass", "aging"),
+    Mutant("a removed key gets no deadline", "hashtable.layers.draft", "Draft._count", "if gone:", "if 0:", "aging"),
+    Mutant("rows that were cut out get no deadline", "hashtable.layers.draft", "Draft.cut",
+           "self.note(one.layer, name, time)", "pass", "aging"),
+    Mutant("a scan reads rows that were cut out", "hashtable.layers.levels", "Level._block",
+           "one.keys == one.part.keys", "True", "aging"),
     # ── reading layers ────────────────────────────────────────────────────────────────────────────────────────────
     Mutant("a look-up asks the oldest layer first", "hashtable.layers.stack", "look_up",
            "in layers:", "in reversed(layers):", "layers"),
@@ -461,18 +458,19 @@ MUTANTS: Final = (
            "for run in runs:", "for run in reversed(runs):", "layers"),
     Mutant("a look-up goes on below a removal", "hashtable.layers.file", "_entry_in",
            "return GONE if", "return None if", "layers"),
-    Mutant("layers before a TRUNCATE are read", "hashtable.layers.stack", "Stack.parts",
-           "if section.is_whole:", "if 0:", "layers"),
+    Mutant("layers before a TRUNCATE are read", "hashtable.layers.stack", "Stack._add_section",
+           "if section.is_whole and name in self.sections:", "if 0:", "layers"),
     Mutant("the header of a layer is not checked", "hashtable.layers.file", "Pieces.__init__",
            "data != self.header.encode()", "0", "damage"),
     Mutant("the layer of another store is accepted", "hashtable.layers.stack", "Stack.open",
            "why is not None", "0", "layers"),
     Mutant("the clock is not moved to the time of the layers", "hashtable.recovery", "_read_saved",
-           "stack.layers[-1].directory.time", "0"),
+           "stack.time", "0"),
     Mutant("an opening forgets when the pairs of layers expire", "hashtable.layers.resident", "Resident.attach",
            "store.wheel.follow(StoredExpiry(stack))", "pass"),
-    Mutant("nobody looks for the first puts that no layer records", "hashtable.layers.resident", "Resident._shed",
-           "partial(self._store.first_puts, namespace), stack.revision", "None, 0"),
+    Mutant("a file of history is not synced", "hashtable.archive.draft", "Draft._write_file", "file.sync()", "pass"),
+    Mutant("the name of a file of history is not synced", "hashtable.archive.draft", "Draft.finish",
+           "self._files.sync_folder(self._folder)", "pass"),
 )  # fmt: skip
 
 
@@ -543,12 +541,16 @@ def judges(seeds: int) -> dict[str, list[Callable[[], object]]]:
     ]
     found["layers"] = [
         partial(test_layers.test_a_merge_of_new_layers_keeps_a_truncation, as_server),
-        test_layers.test_a_merge_cuts_off_what_an_interrupted_step_has_left,
+        test_layers.test_a_manifest_that_lacks_a_layer_is_refused,
         partial(test_layers.test_a_layer_of_another_store_is_refused, as_server),
     ]
     found["layers"] += [
         partial(test_layers.with_tiny_layers, test)
         for test in (test_layers.lose_power_during_merges, test_layers.compare_with_memory, test_layers.damage_bytes)
+    ]
+    found["aging"] = [
+        partial(test_layers.with_tiny_layers, partial(test_proportion.age_and_compare, BOTH[seed % 2], seed))
+        for seed in range(4)
     ]
     found["served"] = [
         test_served.test_a_layer_lacks_the_commits_that_came_while_it_was_written,

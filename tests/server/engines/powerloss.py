@@ -25,6 +25,7 @@ from kvql_server.engines.base import Put, Transaction
 from kvql_server.engines.disk import log
 from kvql_server.engines.disk.log import SyncMode
 from kvql_server.engines.hashtable import HashTableEngine
+from kvql_server.engines.hashtable.layers.file import HEADER_BYTES
 from kvql_server.system.clock import ManualClock
 
 from tests.folders import Opener, add_layer
@@ -179,7 +180,8 @@ class Explorer:
         except base.EngineError as e:
             raise Violation(f"recovery refuses what a crash can leave: {e}") from e
         self.counts.layered += bool(engine._folder.manifest.layers)
-        self.counts.merging += bool(engine._folder.manifest.merges)
+        if engine._folder.manifest.layers:
+            self.counts.merging += any(usage.cut > HEADER_BYTES for usage in engine._stack.usage.values())
         revision, pairs = engine.status()["revision"], picture(engine)
         if revision < photo.given_out:
             raise Violation(f"revision {photo.given_out} was given out, and the store begins again at {revision}")

@@ -19,11 +19,12 @@ CACHE_BYTES = 12 << 20
 
 
 class Keyed(Protocol):
-    """``size`` rows with ascending keys, from ``first`` to ``last``."""
+    """``size`` rows with ascending keys. Only ``rows`` count; their keys are those from ``first`` to ``last``."""
 
     first: str
     last: str
     size: int
+    rows: range
 
     def keys(self) -> Array:
         """Return the keys as ``key_array`` does."""

@@ -55,14 +55,14 @@ class _Level:
     def _next(self) -> None:
         self.segment: Any
         self._place, self.segment = next(self._segments, (0, None))
-        self._at = 0
+        self._at = 0 if self.segment is None else self.segment.rows.start
 
     def take(self, last: str) -> tuple[Array, Keyed, slice] | None:
         """Return the next rows up to a key: their places, which are -1 for removed keys, and where they are."""
         segment, low = self.segment, self._at
         if segment.first > last:
             return None
-        place, high = self._place, segment.size
+        place, high = self._place, segment.rows.stop
         if segment.last <= last:
             self._next()
         else:
@@ -78,6 +78,7 @@ class _Page:
 
     def __init__(self, keys: list[str], entries: list[Any]) -> None:
         self.first, self.last, self.size = keys[0], keys[-1], len(keys)
+        self.rows = range(len(keys))
         self._keys, self._gone = key_array(keys), np.array([type(entry) is Tombstone for entry in entries])
 
     def keys(self) -> Array:

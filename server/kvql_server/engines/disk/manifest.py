@@ -55,24 +55,13 @@ class Checkpoint(msgspec.Struct, frozen=True):
 
 
 _LayerName: TypeAlias = Annotated[str, msgspec.Meta(pattern=r"^layer-[0-9]{16}-[0-9a-f]{8}\.kvt$")]
-_Offset: TypeAlias = Annotated[int, msgspec.Meta(gt=0, le=2**62)]
 
 
 class Layer(msgspec.Struct, frozen=True):
-    """A file with the changes after the layer before it, up to ``revision``."""
+    """A file with pairs, written when the layers had all commits up to ``revision``."""
 
     file: _LayerName
     revision: Annotated[int, msgspec.Meta(ge=0, lt=10**16)]
-
-
-class Merge(msgspec.Struct, frozen=True):
-    """An unfinished layer that will replace the layers ``inputs``. The store is complete without it."""
-
-    file: _LayerName
-    inputs: tuple[_LayerName, ...]
-    note: _Offset
-    """The offset of the note with which the last step ended."""
-    length: _Offset
 
 
 _Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=2**62)]
@@ -160,16 +149,12 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     segments: tuple[Segment, ...] = ()
     layers: tuple[Layer, ...] = ()
     """A store has either layers or a checkpoint. The oldest layer comes first."""
-    merges: tuple[Merge, ...] = ()
     history: tuple[History, ...] | None = None
     """The history up to the newest layer. It is None if the checkpoint or older layers contain the history."""
 
     def __post_init__(self) -> None:
-        names = "/".join(["", *(layer.file for layer in self.layers), ""])
         if self.checkpoint is not None and self.layers:
             raise ValueError("it names a checkpoint and layers")
-        if not all(merge.inputs and "/".join(["", *merge.inputs, ""]) in names for merge in self.merges):
-            raise ValueError("the inputs of a merge are not successive layers")
 
     @property
     def saved(self) -> Sequence[Checkpoint | Layer]:
@@ -187,7 +172,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def files(self) -> set[str]:
-        return {each.file for files in (self.segments, self.saved, self.merges) for each in files} | self.history_files
+        return {each.file for files in (self.segments, self.saved) for each in files} | self.history_files
 
 
 class _Format(msgspec.Struct):

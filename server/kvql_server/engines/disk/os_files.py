@@ -22,6 +22,7 @@ T = TypeVar("T")
 
 SPARE_BYTES = 64 << 20
 """The space that programs, and the upkeep of a server, leave on a disk. On a small one, they leave an eighth."""
+_FEW_FILES: Final = 32
 _ZEROS_MAX: Final = 1 << 20
 _NO_FULL_SYNC: Final = (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY)
 
@@ -43,6 +44,18 @@ def _sync(fd: int) -> None:
     os.fsync(fd)
 
 
+def _allow_files(count: int) -> None:
+    """Raise the limit of open files, as far as the process may. Each layer is open, and the rest of the program must
+    not run out of descriptors because of them."""
+    with suppress(ImportError, OSError, ValueError):  # nothing can be imported while Python exits
+        import resource
+
+        soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+        if 0 <= soft < count:
+            wanted = 2 * count if hard == resource.RLIM_INFINITY else min(2 * count, hard)
+            resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+
+
 class OsFile:
     """An open file of the operating system. If an operation fails, the OSError contains the path of the file."""
 
@@ -51,6 +64,8 @@ class OsFile:
     def __init__(self, fd: int, path: str) -> None:
         self._fd = fd
         self._path = path
+        if fd >= _FEW_FILES:
+            _allow_files(2 * fd)
 
     def write_at(self, data: bytes, offset: int) -> int:
         return self._call(os.pwrite, data, offset)
@@ -372,17 +387,11 @@ class ProgramFiles(OsFiles, SparingFiles):
 
 
 class _SparingFile(OsFile):
-    __slots__ = ("_files", "_is_layer")
+    __slots__ = ("_files",)
 
     def __init__(self, fd: int, path: str, files: SparingFiles) -> None:
         super().__init__(fd, path)
         self._files = files
-        self._is_layer = path.endswith(".kvt")
-
-    def write_at(self, data: bytes, offset: int) -> int:
-        if self._is_layer:  # a log has allocated its space
-            self._check_room(offset + len(data))
-        return super().write_at(data, offset)
 
     def allocate(self, offset: int, length: int) -> None:
         self._check_room(offset + length)

@@ -57,9 +57,7 @@ class Job:
         kept = tuple(segment for segment in before.segments if segment.number >= first_segment)
         named = manifest.Checkpoint(os.path.basename(path), revision)
         # If writing MANIFEST fails, keep the new checkpoint: the MANIFEST on the disk may already contain its name.
-        folder.write(
-            msgspec.structs.replace(before, checkpoint=named, segments=kept, layers=(), merges=(), history=None)
-        )
+        folder.write(msgspec.structs.replace(before, checkpoint=named, segments=kept, layers=(), history=None))
         for name in sorted(before.files - folder.manifest.files):
             with contextlib.suppress(FileNotFoundError):
                 files.remove(os.path.join(folder.path, name))

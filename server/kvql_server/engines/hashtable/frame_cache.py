@@ -170,7 +170,7 @@ class Frames:
         enough = few if table.frame is not None else max(least, table.live // 16)
         count = 0 if start or end is not None else table.live
         if not count and table.in_layers is not None:  # only whole parts count, so that no file is read
-            parts = (part for _, some in table.in_layers.layers for part in some)
+            parts = (part for level in table.in_layers.layers for part in level.slices)
             count = sum([part.keys for part in parts if part.first >= start and (end is None or part.last < end)])
         with self._store.mutex:
             while count < min(enough, table.live) and (keys := table.order.page(start, end, enough)):

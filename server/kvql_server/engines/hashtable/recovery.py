@@ -119,8 +119,8 @@ def _read_saved(files: Reader, folder: str, state: Recovered, store: Store) -> N
         resident.attach(stack)
         if store.resident is None:
             resident.load_all()
-        state.revision, state.time = stack.revision, stack.layers[-1].directory.time
-        state.began = stack.layers[0].directory.time
+        state.revision, state.time = stack.revision, stack.time
+        state.began = stack.erased_at
     if found.checkpoint is not None:
         header = checkpoint_file.load(files, os.path.join(folder, found.checkpoint.file), store)
         if header.store.hex() != found.store or header.revision != found.checkpoint.revision:

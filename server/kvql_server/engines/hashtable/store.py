@@ -565,7 +565,7 @@ class Store:
         self.watchers.durable(revision)
         for table in self.tables.values():
             saved = self.resident.stack.sections.get(table.name) if is_known and self.resident is not None else None
-            table.changed = max(table.changed, saved[-1][0].directory.revision) if saved else revision
+            table.changed = max(table.changed, saved.revision) if saved else revision
             table.forgotten = revision
             table.removed.clear()
 
@@ -589,7 +589,7 @@ class Store:
         for namespace in list(self.abandoned):
             table = self.tables.get(namespace)
             if self.threads.is_on and self.resident is not None and self.resident.stack.has_values(namespace):
-                continue  # the next merge of all layers needs its journal
+                continue  # the next erasure needs its journal
             if table is None or not (
                 table.live or table.entries or table.older or table.unapplied or table.born > revision
             ):

@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from kvql.values import Json
 from kvql_server.engines.base import Order, Page, Write
 from kvql_server.engines.entries import Entry, Meta, Tombstone, part, visible
-from kvql_server.engines.hashtable.layers.file import Damaged, Layer, Part, Run
+from kvql_server.engines.hashtable.layers.file import Damaged, Run
+from kvql_server.engines.hashtable.layers.levels import Levels
 from kvql_server.engines.hashtable.layers.stack import LayerPairs, Source, merged, sources_of, stored_pages
 from kvql_server.engines.hashtable.order import KeyOrder
 from kvql_server.engines.index_entries import Index
@@ -266,7 +267,7 @@ class Table:
             following = keys[-1] + "\0" if keys else None
         return self.pairs(keys, revision, time), following
 
-    async def stored(self, threads: Threads, read: Callable[[list[tuple[Layer, list[Part]]]], T]) -> T | None:
+    async def stored(self, threads: Threads, read: Callable[[Levels], T]) -> T | None:
         """Read the layers of this table while other requests run. The result fits the present ``entries``. It is None
         if the table is loaded."""
         while (in_layers := self.in_layers) is not None:
@@ -279,7 +280,7 @@ class Table:
     async def fetch_page(self, threads: Threads, start: str, end: str | None, order: Order, limit: int) -> Run | None:
         """Read what :meth:`page` needs of the layers, while other requests run."""
 
-        def read(layers: list[tuple[Layer, list[Part]]]) -> Run:
+        def read(layers: Levels) -> Run:
             keys, entries, following = merged(sources_of(layers), start, end, limit, reverse=order == "reverse")
             step = -1 if order == "reverse" else 1
             return keys[::step], entries[::step], following is not None

@@ -14,6 +14,7 @@ import atexit
 import os
 import sys
 import threading
+import weakref
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -123,11 +124,29 @@ def open_folder(
             message = f"this program has opened the store in {place} with sync={found.sync_mode!r}"
             raise errors.error(errors.CANNOT_CONNECT, message, hint="pass the same sync to all its connections")
         found.users += 1
+        if found.users == 1 and found.sharing is not None:
+            _watch_layers(found)
     store = LocalStore(found, key, given)
     store.reopen = partial(
         open_folder, place, read_only=read_only, sync=sync, timeout=max(timeout, 10.0), limits=limits
     )
     return store
+
+
+def _watch_layers(shared: Shared) -> None:
+    """As soon as the store is large, let a thread close its removed layers."""
+    engine: Any = shared.engine
+    store = weakref.ref(shared)
+
+    def start() -> None:
+        engine.on_large_layers = None
+        with suppress(ImportError):  # Python is exiting
+            from kvql_server.frontends.local import idle
+
+            idle.start(store)
+
+    engine.on_large_layers = start
+    engine.report_layers()
 
 
 def _open_engine(place: str, clock: SystemClock, read_only: bool, sync: str, timeout: float) -> ManagedEngine:

@@ -392,7 +392,7 @@ def test_a_layer_is_read_back(open_folder: Opener, job: str) -> None:
     disk = Disk()
     engine = open_folder("/store", files=disk)
     for number in range(4):
-        commit(engine, Put("a", f"k{number}", number))
+        commit(engine, *[Put("a", f"k{n}", n) for n in range(number + 1)])
         engine.save()
     commit(engine, Put("a", "k4", 4))
     before = set(disk.names_now)

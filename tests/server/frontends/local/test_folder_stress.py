@@ -506,7 +506,7 @@ def test_damage_stays_in_its_namespace(folder: Path, piece: str, last: str, cure
         connection.execute("VACUUM")
         connection.execute(last)
         right = answers(connection)
-    (path,) = folder.glob("*.kvt")
+    (path,) = [path for path in folder.glob("*.kvt") if b"value150" in path.read_bytes()]
     (part,) = Layer.open(os_files.OsReader(), str(path)).sections["cache"].parts
     places = {"block": [part.offset], "expiry": [part.expiry[0].offset]}
     data = bytearray(path.read_bytes())

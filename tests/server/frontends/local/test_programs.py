@@ -281,7 +281,7 @@ def test_an_idle_program_follows_the_log_that_layers_have_replaced(program: Prog
     for _ in range(3):
         one.execute("UPDATE a (value + 1)")
         engine(one).save()
-    assert not engine(one).merge() and len(list(folder.glob("layer-*"))) == 1
+    assert not engine(one).merge() and engine(one)._stack.depth == 1
     assert other.get("a") == 3 and engine(other)._store is store
     assert program().get("a") == 3
 

@@ -170,17 +170,17 @@ def test_another_program_sees_the_commit_and_goes_on(con, tmp_path, history):
 
 def test_a_full_disk_fails_only_the_statement(con, commits, tmp_path, monkeypatch):
     def full(self):
-        if self.path.endswith(".tmp"):
-            raise OSError(errno.ENOSPC, "No space left on device")
-        sync(self)
+        self.writer.end_file()
+        written.extend(tmp_path / layer.file for layer in self.writer.layers)
+        raise OSError(errno.ENOSPC, "No space left on device")
 
-    sync = writer.Writer.sync
+    written = []
     with monkeypatch.context() as patch:
-        patch.setattr(writer.Writer, "sync", full)
+        patch.setattr("kvql_server.engines.hashtable.layers.bulk.BulkLayer.finish", full)
         assert con.execute("UPDATE t SET n = 1").rowcount == COUNT  # it fits into the log
         patch.setattr("kvql_server.transaction.write_set.WriteSet.take_back", lambda _: False)
         assert outcome(con, "UPDATE t SET g = 1") == "53100"
-    assert not list(tmp_path.glob("*.tmp"))
+    assert written and not any(path.exists() for path in written)
     assert con.execute("SELECT sum(g) FROM t").fetchall() == [(600,)]
     assert con.execute("UPDATE t SET g = 1").rowcount == COUNT and len(commits) == 1
 

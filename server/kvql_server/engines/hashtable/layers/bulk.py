@@ -1,30 +1,29 @@
-"""Write one large commit as a layer of its own, without the log and the tables.
+"""Write one large commit as layers of its own, without the log and the tables.
 
-The layer is the one that a save would write after the commit: pairs and entries of indexes. It has a temporary
-name until it is complete. The commit happens when MANIFEST names it (``docs/format/layer.md``).
+They are those that a save would write after the commit: pairs and entries of indexes. The commit happens when MANIFEST
+names them (``docs/format/layer.md``).
 """
 
 from __future__ import annotations
 
-import os
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from itertools import compress
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, Put
 from kvql_server.engines.bulk import Bulk, SortedWrites
+from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.log import FULL
 from kvql_server.engines.entries import ChangedEntry, Entry, Meta
 from kvql_server.engines.hashtable.layers.bulk_indexes import IndexChanges, Twins, touched
 from kvql_server.engines.hashtable.layers.file import GONE, Directory, Section, Totals
+from kvql_server.engines.hashtable.layers.output import Output
 from kvql_server.engines.hashtable.layers.sorting import Sorter
 from kvql_server.engines.hashtable.layers.stack import Stack, look_up, stored_pages
 from kvql_server.engines.hashtable.layers.stored_index import section_name
-from kvql_server.engines.hashtable.layers.writer import Writer
 from kvql_server.engines.index_entries import Index
 from kvql_server.engines.index_guards import dropping
 from kvql_server.engines.sizes import run_bytes
@@ -34,7 +33,6 @@ if TYPE_CHECKING:
     from kvql_server.engines.hashtable.archive.editing import BulkHistory
     from kvql_server.engines.hashtable.store import Store
 
-TEMPORARY: Final = "layer.tmp"
 _PAGE_PAIRS: Final = 768
 _DENSE: Final = 16
 """A scan reads so many pairs in the time of one look-up."""
@@ -78,8 +76,8 @@ class BulkLayer:
         self.temporary = bulk.temporary()
         self._folder = folder
         self._sections: list[Section] = []
-        path, found = os.path.join(folder.path, TEMPORARY), folder.manifest
-        self.writer = Writer.create(folder.files, folder.path, found.epoch, found.store, self.revision, path)
+        self._is_finished = False
+        self.writer = Output(folder.files, folder.path, folder.manifest, stack, self.revision, meta.time)
 
     def write(self, namespaces: Sequence[SortedWrites]) -> base.Duplicate | None:
         """Add the writes to some namespaces. Return one that a unique index forbids."""
@@ -91,15 +89,18 @@ class BulkLayer:
             return base.Duplicate(index.namespace, index.definition, key, None, other)
         return None
 
-    def finish(self) -> None:
-        self.writer.finish(Directory(self.stack.revision, self.revision, self.meta.time, self.expired, self._sections))
+    def finish(self) -> tuple[manifest.Layer, ...]:
+        """Return the layers for MANIFEST. From now on, :meth:`close` leaves their files."""
+        directory = Directory(self.stack.revision, self.revision, self.meta.time, self.expired, self._sections)
+        layers = self.writer.finish(directory, self._folder.manifest.layers)
+        self._is_finished = True
+        return layers
 
     def close(self) -> None:
         """Free all that the commit holds. Unless it was published, nothing has changed."""
         self.temporary.close()
-        self.writer.file.close()
-        with suppress(OSError):  # so does the next save
-            self._folder.files.remove(self.writer.path)
+        if not self._is_finished:
+            self.writer.abandon()
 
     def indexes_of(self, writes: SortedWrites) -> list[Index]:
         """Return the indexes whose entries the layer gets. Others are built when a query needs them."""

@@ -21,6 +21,7 @@ from kvql_server.engines.columns.segments import Cache, joined_keys, key_array, 
 from kvql_server.engines.columns.stored_frame import StoredFrame
 from kvql_server.engines.entries import Entry
 from kvql_server.engines.hashtable.layers.file import GONE, Damaged, Layer, Part, entry_at
+from kvql_server.engines.hashtable.layers.levels import Slice
 from kvql_server.system.logs import logger
 
 if TYPE_CHECKING:
@@ -83,23 +84,25 @@ def frame_of(table: Table) -> StoredFrame:
     """Return a frame for a table that is not loaded. This reads no file."""
     assert table.in_layers is not None
     cache = Cache()
-    layers = [[PartRows(layer, part, cache) for part in parts] for layer, parts in table.in_layers.layers]
+    layers = [[PartRows(one, cache) for one in level.slices] for level in table.in_layers.layers]
     return StoredFrame(table, layers, cache)
 
 
 class PartRows:
-    """A part of a layer as a ``Segment``."""
+    """A slice as a ``Segment``. Its rows have the numbers that they have in their part."""
 
-    def __init__(self, layer: Layer, part: Part, cache: Cache) -> None:
-        self.part, self.first, self.last, self.size = part, part.first, part.last, part.keys
-        self._layer, self._cache = layer, cache
+    def __init__(self, one: Slice, cache: Cache) -> None:
+        self.part = part = one.part
+        self.first, self.last, self.size = one.first, one.last, part.keys
+        self.rows = range(one.start, one.start + one.keys)
+        self._layer, self._cache = one.layer, cache
         self._has_columns = bool(part.columns)
         self._blocks_read = 0
         self._bytes = part.buckets_at - part.offset + _ENTRY_BYTES * part.keys
         """The memory of all its pairs."""
 
     def _kept(self, name: Hashable, make: Callable[[], tuple[T, int]]) -> T:
-        return self._cache.get((id(self), name), make)
+        return self._cache.get((id(self.part), name), make)
 
     def _optional(self, name: Hashable, offset: int, decode: Callable[[Any], tuple[T, int]]) -> T | None:
         try:
@@ -151,9 +154,9 @@ class PartRows:
 
     def entries(self, rows: Array) -> list[Entry]:
         """Read only the blocks that have these rows, until it is faster to keep all of them."""
-        if (fetched := self._cache.take((id(self), rows.tobytes()))) is not None:
+        if (fetched := self._cache.take((id(self.part), rows.tobytes()))) is not None:
             return cast("list[Entry]", fetched)
-        listing = None if (id(self), "pairs") in self._cache else self._listing()
+        listing = None if (id(self.part), "pairs") in self._cache else self._listing()
         is_worth = (
             listing is not None and self._blocks_read > 2 * len(listing.counts) and self._cache.has_room(self._bytes)
         )
@@ -187,7 +190,7 @@ class PartRows:
         return self._kept(name, read) if name == "revision" or self.part.expiry else np.full(self.size, NEVER)
 
     def column(self, steps: Steps) -> Packed | None:
-        if (id(self), steps) in self._cache:
+        if (id(self.part), steps) in self._cache:
             return self._kept(steps, lambda: self._sized(self._from_pairs([steps])[0]))
         if (listing := self._listing()) is None:
             return None

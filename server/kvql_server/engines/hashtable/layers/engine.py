@@ -8,9 +8,9 @@ from __future__ import annotations
 import os
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
-from typing import Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self
 
 import msgspec
 
@@ -24,29 +24,34 @@ from kvql_server.engines.hashtable.archive import space
 from kvql_server.engines.hashtable.archive.keeper import Keeper, Unsaved
 from kvql_server.engines.hashtable.engine import RETRY_US, HashTableEngine
 from kvql_server.engines.hashtable.follower import Follower
-from kvql_server.engines.hashtable.layers import merging, room, saving, stored_index
-from kvql_server.engines.hashtable.layers.file import Damaged, Layer, Pieces
+from kvql_server.engines.hashtable.layers import room, saving, stored_index
+from kvql_server.engines.hashtable.layers.erasure import Deadlines
+from kvql_server.engines.hashtable.layers.file import Damaged
 from kvql_server.engines.hashtable.layers.resident import default_budget
 from kvql_server.engines.hashtable.layers.stack import LOOK_UP_PAIRS, Stack
-from kvql_server.engines.hashtable.layers.writer import Writer
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.hashtable.table import Table
 from kvql_server.system.clock import Clock
 from kvql_server.system.logs import logger
 
+if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.layers.merger import Merger
+    from kvql_server.engines.hashtable.layers.merging import Job
+    from kvql_server.engines.row_layouts import Scrub
+
 RUNNING = (2048, 1 << 20)
 CLOSING = (256, 32 << 10)
 """The commits, or the bytes of log, from which a running and a closing program write a layer."""
 LOAD_BYTES: Final = 32 << 20
-"""The same in bytes during a bulk load, if the memory allows it."""
+"""The same in bytes during a bulk load, if the memory and the disk allow it."""
 IMPORT_PAIRS = 8192
 """If few commits of a bulk load have written so many pairs of a table, as IMPORT does, it leaves the memory."""
 LOG_FILES: Final = 16
 """The same in log files. Each opening of the store that writes anything adds a file."""
 NEW_INDEX_PAIRS = 1024
 """From this size of a namespace on, a program writes a layer after it has built an index."""
-MANY_LAYERS: Final = 16
-"""From this number of layers on, merging keeps pace with a bulk load."""
+MANY_LEVELS: Final = 16
+"""From this number of levels on, merging keeps pace with a bulk load."""
 SPARE_BYTES = 16 << 20
 SPARE_FILES: Final = 64
 """How much of the log stays after layers have its commits, so that idle programs can still follow it."""
@@ -63,6 +68,8 @@ class LayeredEngine(HashTableEngine):
     on_growth: Callable[[], None] | None = None
     """A function that is called if the log has grown so much that upkeep should run before the next statement."""
     keeps_spare_log = False
+    erases_catalog = False
+    """Whether replaced records of the catalog have a deadline. PURGE and VACUUM remove them in any case."""
 
     def __init__(
         self, folder: Folder, store: Store, log: Log, clock: Clock, interval_s: float, recovered: recovery.Recovered
@@ -79,9 +86,10 @@ class LayeredEngine(HashTableEngine):
         self._has_written = False
         self._owes_erasure = False
         self._looked_at = clock.steady() - _LOOK_US
-        self._damaged: set[str] = set()
-        """The paths of layers that cannot be merged."""
         self._room = room.Room(folder, clock, self._interval_us)
+        self._loaded_merger: Merger | None = None
+        self._disk_bytes = _ALL
+        """The free disk space at the last look."""
         self._keeper = Keeper(folder, store, self._room.allowed, self._interval_us)
 
     @classmethod
@@ -157,15 +165,25 @@ class LayeredEngine(HashTableEngine):
         try:
             super()._reserve(size, revisions)
         except base.StoreFull:
-            with suppress(OSError):
-                self._give_way()
+            with suppress(OSError, base.EngineError):
+                self._give_way(size)
             self._keeper.space.attempt(partial(super()._reserve, size, revisions), size)
         self._has_written = True
         self._note_growth(size)
 
-    def _give_way(self) -> None:
-        """Free the disk space that upkeep has taken, because a write needs it."""
-        room.remove_merges(self._folder.files, self._folder.path)
+    def _give_way(self, size: int) -> None:
+        """Remove unneeded files and dead rows, because a write needs ``size`` bytes of disk space."""
+        with self._changing(saves=False, waits=True):
+            self._make_room()
+            while self._is_converted and self._room.allowed() < size + self._merger.budget:
+                if not self._step(self._merger.freeing_job(self._stack), self._merger.budget):
+                    break
+
+    def _reserve_layer(self, written: int, size: int) -> None:
+        """Make room for ``size`` more bytes of a save or a bulk commit, or raise OSError."""
+        while (missing := written + size - self._room.for_saves(written)) > 0:
+            if not self._keeper.space.give_way(missing):
+                raise room.NoRoom(missing)
 
     def _note_growth(self, size: int) -> None:
         if self._log.segment.end + size - self._tended[1] >= RUNNING[1] and self.on_growth is not None:
@@ -199,6 +217,8 @@ class LayeredEngine(HashTableEngine):
         store, end = self._store, self._log.segment.end
         is_loading = store.revision - self._tended[0] >= _LOAD_COMMITS or end - self._tended[1] >= RUNNING[1]
         has_written, self._has_written = self._has_written, self._has_written and is_loading
+        if is_loading:
+            self._disk_bytes = self._room.allowed()
         limits = (_ALL, self._load_bytes) if is_loading else RUNNING
         is_time = self._clock.steady() >= self._looked_at + _LOOK_US
         imported: list[Table] = []
@@ -209,13 +229,16 @@ class LayeredEngine(HashTableEngine):
             if self._clock.steady() >= self._retry_at and store.backlog is None:
                 if is_time and self._keeper.is_due(self._history_time()):
                     self._tend_history(_HISTORY_STEP_BYTES)
-                if is_time and (self._owes_erasure or not self._folder.manifest.merges) and self._may_erase():
-                    self._erase(steps=_ALL if self._owes_erasure else 1)
+                if is_time and self._is_overdue():
+                    is_late = self._owes_erasure or self._deadlines(2 * self._interval_us).any_file()
+                    self._erase(_ALL if is_late else self._merger.budget)
                 elif (has_written and self._is_log_long(*limits)) or self._has_new_index():
                     if is_loading and store.revision - self._saved < RUNNING[0]:
                         imported = [one for one in store.tables.values() if len(one.all_unsaved()) > IMPORT_PAIRS]
-                    self._save_and_merge(steps=0 if is_loading else 1)
-                elif (has_written and not is_loading and self._next_merge()) or self._is_erasing():
+                    self._save_and_merge(0 if is_loading else self._merger.budget)
+                elif self._has_erasure:
+                    self._erase(self._merger.budget)
+                elif has_written and not is_loading and self._next_merge():
                     self.merge()
         with store.mutex:
             self._resident.adopt(self._stack)
@@ -224,20 +247,20 @@ class LayeredEngine(HashTableEngine):
 
     def _prepare_close(self) -> None:
         """Write a layer if the next opening would take long without it, and erase values whose time has come."""
-        with self._optional():
+        with self._optional(), suppress(ImportError):  # nothing can be imported while Python exits
             self._look()
             with self._using_spare():
                 if self._keeper.is_due(self._history_time()):
                     self._tend_history(_ALL)
-                erases = (self.has_purged or self._is_overdue()) and self._erasure_lack() is None
-            if erases and self.has_purged:
+            if self.has_purged and self._merger.purge_lack(self._stack) is None:
                 self.shorten_log()
-            elif erases:
+            elif self._is_overdue():
                 self._erase()
-            elif self._stack.indexes and not self.indexes.are_declared:
+            if self._stack.indexes and not self.indexes.are_declared:
                 pass  # the layer would lack the entries of the indexes
             elif self._is_log_long(*CLOSING) or self._folder.manifest.checkpoint is not None or self._has_new_index():
-                self._save_and_merge(steps=int(self._store.revision - self._saved < 16 * RUNNING[0]))
+                has_loaded = self._store.revision - self._saved >= 16 * RUNNING[0]
+                self._save_and_merge(0 if has_loaded else self._merger.budget)
 
     @contextmanager
     def _optional(self) -> Iterator[None]:
@@ -255,7 +278,7 @@ class LayeredEngine(HashTableEngine):
 
     @property
     def _load_bytes(self) -> int:
-        return min(LOAD_BYTES, max(self._resident.budget // 16, RUNNING[1]))
+        return min(LOAD_BYTES, max(min(self._resident.budget // 16, self._disk_bytes // 8), RUNNING[1]))
 
     def _is_log_long(self, commits: int, size: int) -> bool:
         segments, current = self._folder.manifest.segments, self._log.segment
@@ -273,67 +296,49 @@ class LayeredEngine(HashTableEngine):
             for name in stored_index.storable(table, (), builds=False)
         )
 
-    def _has_waited(self) -> bool:
-        """Return whether the interval has passed since all layers were last merged."""
-        layers = self._stack.layers
-        return self._clock.now() >= (layers[0].directory.time if layers else self._began) + self._interval_us
+    @property
+    def _is_converted(self) -> bool:
+        """Whether the layers can be merged. Those of older formats contain the history until the next save."""
+        return self._folder.manifest.history is not None
+
+    def _deadlines(self, ago_us: int = 0) -> Deadlines:
+        return Deadlines(self._stack, self._store, self._history_time() - ago_us, with_catalog=self.erases_catalog)
 
     def _is_overdue(self) -> bool:
         """Return whether values must leave the disk now."""
-        if self._owes_erasure or not self._has_waited():
-            return self._owes_erasure
-        now = self._history_time()
-        for table in self._store.tables.values():
-            table.journal.trim(now)
-            if saving.is_stale(table, self._saved) or self._stack.has_ended(table.journal, now):
-                return True
-            history, layers = self._keeper.archive.of(table.name), self._stack.layers
-            ended = max([history.floor, *(volume.last for volume in self._keeper.ended(history, now, now))])
-            if len(layers) > 1 and ended > layers[0].directory.revision:
-                return True
-        return False
-
-    def _may_erase(self) -> bool:
-        """Return whether erasure is overdue, and has room. Otherwise the other upkeep must go on without it."""
-        return self._is_overdue() and self._erasure_lack() is None
-
-    def _erasure_bytes(self) -> int:
-        saved = room.merged_bytes(self._stack, self._store, self._history_time())
-        return saved + room.unsaved_bytes(self._stack, self._store)
-
-    def _erasure_lack(self) -> OSError | None:
-        """Return an error if there is no room to merge all layers, and then report that erasure waits."""
-        lack = self._room.lack(self._erasure_bytes(), self._unfinished_bytes)
-        if lack is not None:
-            self._room.delay_erasure(lack)
-        return lack
-
-    @property
-    def _unfinished_bytes(self) -> int:
-        return sum(merge.length for merge in self._folder.manifest.merges)
+        stack = self._stack
+        if self._has_erasure or (self._owes_erasure and self._merger.purge_lack(stack) is None):
+            return True
+        if self._clock.now() >= (stack.erased_at if stack.layers else self._began) + self._interval_us:
+            return self._deadlines().any_file()
+        left = self._deadlines().layers()
+        return bool(left) and self._room.erasure_waits and self._merger.lack(stack, left) is None
 
     def status(self) -> dict[str, Any]:
         return super().status() | {"erasure_waits": self._room.erasure_waits}
 
-    def _is_erasing(self) -> bool:
-        return bool(self._folder.manifest.merges) and self._is_overdue()
-
     # ── erasing ───────────────────────────────────────────────────────────────────────────────────────────────
 
-    def checkpoint(self) -> None:
-        """Merge the log and all layers into one layer now. Raises :class:`base.EngineError` if this fails."""
+    def scrub(self, namespace: str, scrubs: Sequence[Scrub] | None) -> None:
+        """Declare the dropped columns of a namespace, whose values must leave the files."""
+        if scrubs:
+            self._store.scrubs[namespace] = list(scrubs)
+        else:
+            self._store.scrubs.pop(namespace, None)
+
+    def checkpoint(self, *, everything: bool = True) -> None:
+        """Save the log, and rewrite all layers now, or only the overdue ones. Raises :class:`base.EngineError`."""
         self._check()
         self._finish_job()
-        self._room.forget_failure()
         try:
             try:
-                self._erase(waits=True)
+                self._erase(waits=True, everything=everything)
             except OSError as e:
                 if e.errno not in FULL or self._sparing is None:
                     raise
                 with self._changing(saves=False, waits=True):
                     self._make_room()
-                self._erase(waits=True)
+                self._erase(waits=True, everything=everything)
         except OSError as e:
             kind = base.StoreFull if e.errno in FULL else base.DiskFailed
             raise kind(f"cannot rewrite the files in {self._folder.path}: {e.strerror or e}") from None
@@ -347,13 +352,11 @@ class LayeredEngine(HashTableEngine):
                 self._publish_files(msgspec.structs.replace(self._folder.manifest, history=history), keeps_log=False)
 
     def _make_room(self) -> None:
-        """Remove the files that the store does not need: spare log files, and unfinished merges."""
+        """Remove the files that the store does not need, such as spare log files."""
         folder = self._folder
         if manifest.read(folder.files, folder.path) != folder.manifest:
             return  # a change of MANIFEST has failed half-way, so the files of both must stay
         room.remove_unneeded(folder.files, folder.path)
-        if folder.manifest.merges:
-            self._publish_files(msgspec.structs.replace(folder.manifest, merges=()))
 
     @contextmanager
     def _returning_space(self, *, erases: bool) -> Iterator[None]:
@@ -364,6 +367,8 @@ class LayeredEngine(HashTableEngine):
             if e.errno in FULL:
                 with suppress(OSError):
                     self._make_room()
+                if (old := self._keeper.archive.old) is not None:
+                    self._room.report_conversion(old.bytes + self._stack.old_bytes - self._room.allowed())
                 if erases:
                     self._room.delay_erasure(e)
             raise
@@ -374,52 +379,88 @@ class LayeredEngine(HashTableEngine):
     def shorten_log(self) -> None:
         """Remove purged values from the files. If this fails, raise :class:`base.EngineError`; upkeep tries again."""
         self._store.purged, self._owes_erasure = False, True
-        self.checkpoint()
+        self.checkpoint(everything=False)
 
-    def _erase(self, steps: int = _ALL, *, waits: bool = False) -> None:
-        """Merge everything, or make some steps of it. If ``waits``, the caller needs this now."""
+    def _erase(self, size: int = _ALL, *, waits: bool = False, everything: bool = False) -> None:
+        """Begin an erasure, or go on with it, and write about ``size`` bytes. If ``waits``, the caller needs it now."""
         self._check_whole()
-        if self._folder.manifest.merges and not (waits or self._owes_erasure):  # these may be all that is needed
-            with self._changing(saves=False) as may_change:
-                while may_change and self._folder.manifest.merges:
-                    self._merge(1)
-            if not may_change or not self._is_overdue():
-                return
-        while self._store.wheel.earliest <= self._clock.now() and self.expire_due():
-            pass
-        # a merge in steps must not use the spare space, because it would keep it between them
-        spare = self._using_spare() if steps == _ALL else nullcontext()
-        with self._changing(saves=True, waits=waits) as may_change, spare:
+        is_asked = waits or self._owes_erasure
+        begins = is_asked or not self._has_erasure
+        if begins and (is_asked or self._has_unkept_expiry()):
+            while self._store.wheel.earliest <= self._clock.now() and self.expire_due():
+                pass
+        saves = begins and (is_asked or self._erasure_needs_save())
+        with self._changing(saves=saves, waits=waits) as may_change, self._using_spare():
             if not may_change:
                 return
-            had_layers = bool(self._stack.layers)
-            self._save(erases=True)
-            if had_layers:
-                self._step(self._stack.layers, None)
-            while (steps := steps - 1) and self._folder.manifest.merges:
-                self._merge(1)
+            if begins:
+                self._begin_erasure(saves=saves, with_catalog=is_asked, everything=everything)
+            self._continue_erasure(size, is_asked=is_asked)
         self._owes_erasure = False
         with self._store.mutex:
             self._resident.adopt(self._stack)
             self._store.forget_unkept(self._resident.stack.revision)
 
+    def _has_unkept_expiry(self) -> bool:
+        """Return whether expired pairs may be overdue at once. Otherwise a reader should not wait for their removal."""
+        tables = [table for table in self._store.tables.values() if table.name != base.SYSTEM_NAMESPACE]
+        return any(table.expiring and not table.journal.keep_us for table in tables)
+
+    def _erasure_needs_save(self) -> bool:
+        return not self._is_converted or self._deadlines().needs_save()
+
+    def _begin_erasure(self, *, saves: bool, with_catalog: bool, everything: bool) -> None:
+        had_layers = bool(self._stack.layers)
+        self._room.forget_failure()
+        if saves:
+            self._save(erases=True)
+        if had_layers:
+            now = max(self._history_time(), self._stack.time)
+            self._merger.begin_erasure(self._stack, now, with_catalog=with_catalog, everything=everything)
+
+    def _continue_erasure(self, size: int, *, is_asked: bool) -> None:
+        """If layers had to be left out, raise the reason at the end. A lack of room is an error only if somebody has
+        asked for the erasure."""
+        merger, least = self._merger, 0 if size == _ALL else size // 2
+        while merger.is_erasing and size > least:
+            with self._returning_space(erases=True):
+                written = self._step(merger.erasure_job(self._stack), size)
+            size -= written
+            if not written or merger.erasure_job(self._stack) is None:
+                why = merger.end_erasure(self._stack)
+                if why is not None and (is_asked or isinstance(why, Damaged)):
+                    raise why
+
     # ── writing layers ────────────────────────────────────────────────────────────────────────────────────────
 
     def save(self) -> None:
-        """Write the commits since the newest layer as another layer."""
-        self._save_and_merge(steps=0)
-
-    def _save_and_merge(self, steps: int) -> None:
+        """Write the commits since the newest layer as further layers."""
         self._check_whole()
         with self._changing(saves=True) as may_change:
             if may_change:
                 self._save(erases=False)
-                layers = self._stack.layers
-                behind = 1 + 4 * layers[-1].size // merging.STEP_BYTES if len(layers) >= MANY_LAYERS else 0
-                self._merge(steps + behind)
+
+    def _save_and_merge(self, size: int) -> None:
+        """Save, and merge with what is left of a budget of ``size`` bytes."""
+        self._check_whole()
+        with self._changing(saves=True) as may_change:
+            if may_change:
+                before = self._stack.bytes
+                self._save(erases=False)
+                self._merge_after(self._stack.bytes - before, size)
+
+    def _merge_after(self, saved: int, size: int) -> None:
+        """Merge after ``saved`` bytes of new layers. If merging is far behind, a large write pays for its share."""
+        self._adopt()
+        if self._stack.depth >= MANY_LEVELS:
+            self._merge(max(size, 4 * saved))
+        elif size:
+            self._merge(max(size - 2 * saved, size // 4))  # the history of the save has about its size
+        else:
+            self._step(self._merger.counting_job(self._stack), 0)
 
     def _save(self, *, erases: bool) -> None:
-        """Write a layer, and remove the log before it. If it ``erases``, also drop the unfinished merges."""
+        """Write layers, and remove the log before them. If it ``erases``, also remove the spare log files."""
         is_first = not self._stack.layers
         with self._returning_space(erases=erases):
             self._save_changes(erases=erases)
@@ -430,19 +471,16 @@ class LayeredEngine(HashTableEngine):
         self._check_whole()
         changes, unsaved = self._changes()
         try:
-            with self._writer(None, changes.revision) as writer:
-                changes.write(writer)
+            with self._merger.output(self._stack, changes.revision, changes.now) as output:
+                output.reserve = self._reserve_layer
+                layers = output.finish(changes.write(output), self._folder.manifest.layers)
                 history = self._keeper.save(unsaved, erases=erases)
         finally:
             self._store.threads.inside(changes.close)
         found = self._folder.manifest
-        layers = (*found.layers, manifest.Layer(writer.name, changes.revision))
         segments = tuple(segment for segment in found.segments if segment.number >= self._log.segment.number)
-        merges = () if erases else found.merges
-        new = msgspec.structs.replace(
-            found, checkpoint=None, layers=layers, merges=merges, segments=segments, history=history
-        )
-        # the first layer is a full merge, so older log files must not outlive it
+        new = msgspec.structs.replace(found, checkpoint=None, layers=layers, segments=segments, history=history)
+        # the first save counts as an erasure, so older log files must not outlive it
         self._publish_files(new, keeps_log=not erases and bool(found.layers))
         self._last_save = changes.now
 
@@ -456,36 +494,13 @@ class LayeredEngine(HashTableEngine):
         for table in list(self._store.tables.values()):
             table.check_whole()
 
-    @contextmanager
-    def _writer(self, written: Pieces | None, revision: int, length: int = 0) -> Iterator[Writer]:
-        """Yield a writer for a new layer, or for the end of one that was begun. The name of a new one is on the disk
-        afterwards."""
-        folder = self._folder
-        if written is not None:
-            written.file.truncate(length)
-            writer = Writer(written.file, written.path, written.header.salt, length)
-            writer.allowed = self._room.allowed
-            yield writer
-            return
-        writer = Writer.create(folder.files, folder.path, folder.manifest.epoch, folder.manifest.store, revision)
-        writer.allowed = self._room.allowed
-        try:
-            yield writer
-            folder.files.sync_folder(folder.path)
-        except BaseException:
-            with suppress(OSError):
-                folder.files.remove(writer.path)
-            raise
-        finally:
-            writer.file.close()
-
     def _publish_files(self, new: manifest.Manifest, *, keeps_log: bool = True) -> None:
         """Replace MANIFEST, and then remove the files that it does not name."""
         folder = self._folder
         stack = Stack.open(folder.files, folder.path, new, self._stack.layers)
         folder.write(new)
         self._keeper.archive.follow(new, stack)
-        # a step of a merge changes no layer, so the tables need not move
+        # if no layer has changed, the tables need not move
         self._stack, self._error = self._stack if stack.layers == self._stack.layers else stack, None
         self._remove_unlisted(keeps_log=keeps_log)
 
@@ -508,92 +523,52 @@ class LayeredEngine(HashTableEngine):
 
     # ── merging ───────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _next_merge(self) -> tuple[Sequence[Layer], manifest.Merge | None] | None:
-        """Return the layers to merge next, and the merge if it has begun. The newest layers come first."""
-        layers, merges = self._stack.layers, self._folder.manifest.merges
-        busy = {name for merge in merges for name in merge.inputs}
-        free = max(
-            (at + 1 for at, one in enumerate(layers) if one.name in busy or one.path in self._damaged), default=0
-        )
-        chosen = merging.similar(layers[free:])
-        for start in range(len(chosen) - merging.FAN + 1)[: merging.FAN]:  # it may fit without the oldest ones
-            if self._room.lack(self._merged_bytes(chosen[start:])) is None:
-                return chosen[start:], None
-        return ([layer for layer in layers if layer.name in merges[-1].inputs], merges[-1]) if merges else None
+    @property
+    def _merger(self) -> Merger:
+        if self._loaded_merger is None:  # most short programs write no layer
+            from kvql_server.engines.hashtable.layers.merger import Merger
 
-    def _merged_bytes(self, inputs: Sequence[Layer]) -> int:
-        return room.merged_bytes(Stack(inputs), self._store, self._history_time())
+            self._loaded_merger = Merger(self._folder, self._store, self._room, self._interval_us)
+        return self._loaded_merger
+
+    @property
+    def _has_erasure(self) -> bool:
+        """Whether an erasure has begun, and needs further steps."""
+        return self._loaded_merger is not None and self._loaded_merger.is_erasing
+
+    def _next_merge(self) -> Job | None:
+        return self._merger.next_job(self._stack, self._history_time()) if self._is_converted else None
 
     def merge(self) -> bool:
-        """Make a step of merging. Return whether there is more to do."""
+        """Merge within the budget of one statement. Return whether there is more to do."""
         with self._changing(saves=False) as may_change:
-            self._merge(int(may_change))
+            if may_change:
+                self._merge(self._merger.budget)
         return self._next_merge() is not None
 
-    def _merge(self, steps: int) -> None:
-        for _ in range(steps):
-            if (chosen := self._next_merge()) is None:
-                return
-            self._step(*chosen)
+    def _merge(self, size: int) -> None:
+        """Make steps until they have written about ``size`` bytes."""
+        least = min(size, self._merger.budget) // 2  # a short step would leave a small file
+        while size > least and (written := self._step(self._next_merge(), size)):
+            size -= written
 
-    def _step(self, inputs: Sequence[Layer], begun: manifest.Merge | None) -> None:
-        """Make a step of a merge. Without room for all of it, drop the merge and raise OSError."""
-        try:
-            with self._returning_space(erases=self._erases(inputs)):
-                if lack := self._room.lack(self._merged_bytes(inputs), 0 if begun is None else begun.length):
-                    raise lack
-                self._publish_step(inputs, begun)
-        except OSError as e:
-            if e.errno in FULL and not isinstance(e, room.NoRoom):
-                self._room.note_failure(self._merged_bytes(inputs))
-            raise
-
-    def _erases(self, inputs: Sequence[Layer]) -> bool:
-        """Return whether a merge of these layers removes values whose history has ended."""
-        if inputs[0].directory.after:
-            return False
-        old, now = Stack(inputs), self._history_time()
-        return any(old.has_ended(journal, now) for journal in list(self._store.journals.values()))
-
-    def _publish_step(self, inputs: Sequence[Layer], begun: manifest.Merge | None) -> None:
-        found, revision = self._folder.manifest, inputs[-1].directory.revision
-        others = tuple(merge for merge in found.merges if merge != begun)
+    def _step(self, job: Job | None, size: int) -> int:
+        """Make a step of about ``size`` bytes at most, if there is a job. Return the bytes written."""
+        if job is None:
+            return 0
         self._check_whole()
-        try:
-            name, note_at, length = self._write_step(inputs, begun)
-        except (Damaged, FileNotFoundError) as e:
-            if isinstance(e, Damaged):
-                self._damaged.add(e.path)
-            if begun is not None:
-                self._publish_files(msgspec.structs.replace(found, merges=others))
-            if begun is not None and isinstance(e, FileNotFoundError):
-                raise room.NoRoom("writes needed the disk space of a merge") from None
-            raise
-        names = tuple(layer.name for layer in inputs)
-        if note_at:
-            merges = (*others, manifest.Merge(name, names, note_at, length))
-            self._publish_files(msgspec.structs.replace(found, merges=merges))
-            return
-        at = [layer.file for layer in found.layers].index(names[0])
-        layers = (*found.layers[:at], manifest.Layer(name, revision), *found.layers[at + len(names) :])
-        has_erased = self._erases(inputs)
-        self._publish_files(msgspec.structs.replace(found, layers=layers, merges=others), keeps_log=not has_erased)
-        if at == 0:
-            self._room.end_delay()
+        layers, written = self._merger.step(self._stack, job, self._history_time(), size)
+        new = msgspec.structs.replace(self._folder.manifest, layers=layers)
+        self._publish_files(new, keeps_log=job.erases_at is None)
+        self._adopt()
+        return written
 
-    def _write_step(self, inputs: Sequence[Layer], begun: manifest.Merge | None) -> tuple[str, int, int]:
-        """Return the name of the new layer, the offset of its last note or 0 if it is complete, and its length."""
-        written, note_at, length = None, 0, 0
-        with ExitStack() as stack:
-            if begun is not None:
-                path, note_at, length = os.path.join(self._folder.path, begun.file), begun.note, begun.length
-                written = Pieces(self._folder.files.open(path), path)
-                stack.callback(written.close)  # an open file would keep its space after it was removed
-                if written.size < length:
-                    raise Damaged(path, written.size, "it is cut short")
-            writer = stack.enter_context(self._writer(written, inputs[-1].directory.revision, length))
-            note_at = merging.Merge(Stack(inputs), self._store, self._history_time()).step(writer, written, note_at)
-        return writer.name, note_at, writer.offset
+    def _adopt(self) -> None:
+        """Move the tables onto the newest layers. Removed ones keep their disk space as long as anything uses them."""
+        with self._store.mutex:
+            self._resident.adopt(self._stack)
+        for _ in self._store.frames.tidy(self._clock.now()):
+            pass
 
     # ── the end ───────────────────────────────────────────────────────────────────────────────────────────────
 

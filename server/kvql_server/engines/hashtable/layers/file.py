@@ -7,11 +7,10 @@ from __future__ import annotations
 
 import os
 import struct
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property
 from itertools import pairwise
-from operator import attrgetter
 from typing import Annotated, Any, Final, NamedTuple, TypeAlias, TypeVar
 from zlib import crc32
 
@@ -38,11 +37,12 @@ FOOTER_BYTES: Final = PIECE.size + 8
 EMPTY_SLOT: Final = b"\xff" * 8
 GONE: Final = Tombstone(None, 0, Meta(0, "", ""), None)
 """The entry of a key that a layer records as removed."""
+PRESENT: Final = Entry(None, 1, GONE.meta)
+"""The entry of each other key in the section of an index."""
 INDEX: Final = "\2"
 """In the name of a section with the entries of an index: the character between the namespace and the index's form."""
 _GUESS_BYTES: Final = 12 << 10
 """The number of bytes that are read for a piece of unknown length. Most blocks are shorter."""
-_PAGE_BYTES: Final = 1 << 20
 
 Expiry: TypeAlias = tuple[int, str, str]
 """The time at which a pair expires, its namespace and its key. Pairs are removed in this order."""
@@ -84,7 +84,7 @@ class Part(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 
 class HistoryBlock(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """The place of some steps of a namespace. ``first`` and ``last`` are the revision and time of two of them."""
+    """Up to format 10: the place of some steps. ``first`` and ``last`` are the revision and time of two of them."""
 
     offset: int
     steps: int
@@ -125,11 +125,45 @@ class Section(msgspec.Struct, array_like=True):
     is_whole: bool
     """Whether the section has all pairs, so that those of older layers do not count."""
     is_stale: bool = False
-    """Whether the files may have replaced values that are not in the history."""
+    """Up to format 10, like the floor and the history: whether the files have replaced values without history."""
     floor: int = 0
     floor_time: int | None = None
     parts: list[Part] = []
     history: list[HistoryBlock] = []
+    replaced_at: int | None = None
+    """If commits in the log have replaced or removed values: a time before all of these."""
+
+
+_Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
+
+
+class MappedSlice(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    layer: _Count
+    """An index into ``Directory.before``."""
+    offset: int
+    dead: _Count
+    rows: tuple[str, str, _Count, _Count, _Count] | None
+    """The fields of a ``Slice`` from ``first`` to ``bytes``, or None for the whole part."""
+
+
+class MappedLevel(msgspec.Struct, array_like=True, frozen=True):
+    drains: bool
+    slices: Annotated[list[MappedSlice], msgspec.Meta(min_length=1)]
+
+
+class MappedSection(msgspec.Struct, array_like=True, frozen=True):
+    name: str
+    totals: Totals
+    revision: int
+    levels: list[MappedLevel]
+
+
+class Map(msgspec.Struct, array_like=True, frozen=True):
+    """The rows of all earlier layers that still count. ``Stack`` describes the fields."""
+
+    erased_at: int
+    sections: list[MappedSection]
+    outdated: dict[str, dict[str, int]]
 
 
 class Directory(msgspec.Struct, array_like=True, frozen=True):
@@ -142,6 +176,20 @@ class Directory(msgspec.Struct, array_like=True, frozen=True):
     expired: Expiry
     """All pairs that come before this one in the order of expiry are removed."""
     sections: list[Section]
+    number: Annotated[int, msgspec.Meta(ge=0, le=2**62)] = 0
+    """The number of saves and merges up to this one. It is 0 in the layers of older formats."""
+    before: list[str] | None = None
+    """In the last layer of a save or merge: the names of all other layers of the store."""
+    map: Map | None = None
+    scrubbed: dict[str, int] = {}
+    """For some namespaces, the revision up to which dropped columns were left out."""
+
+
+class _Keys(msgspec.Struct, array_like=True, gc=False):
+    """The beginning of a block."""
+
+    keys: list[str]
+    gone: list[_Count]
 
 
 class Block(msgspec.Struct, array_like=True):
@@ -157,10 +205,9 @@ class Block(msgspec.Struct, array_like=True):
 
 _decode_directory: Final = msgspec.msgpack.Decoder(Directory).decode
 _decode_block: Final = msgspec.msgpack.Decoder(Block).decode
+_decode_keys: Final = msgspec.msgpack.Decoder(_Keys).decode
 _decode_list: Final = msgspec.msgpack.Decoder(tuple[list[str], list[int]]).decode
 _decode_expiry: Final = msgspec.msgpack.Decoder(list[tuple[int, str]]).decode
-_last: Final = attrgetter("last")
-_first: Final = attrgetter("first")
 
 
 class Header(NamedTuple):
@@ -176,6 +223,10 @@ class Header(NamedTuple):
 
 def layer_name(revision: int, salt: int) -> str:
     return f"layer-{revision:016d}-{salt:08x}.kvt"
+
+
+def namespace_of(section: str) -> str:
+    return section.partition(INDEX)[0]
 
 
 def checksum(payload: bytes | memoryview, salt: int, offset: int) -> int:
@@ -234,9 +285,9 @@ class Pieces:
             raise Damaged(self.path, offset, "a checksum does not match")
         return payload
 
-    def decoded(self, offset: int, decode: Callable[[Any], T]) -> T:
+    def decoded(self, offset: int, decode: Callable[[Any], T], guess: int = _GUESS_BYTES) -> T:
         try:
-            return decode(self.piece(offset))
+            return decode(self.piece(offset, guess))
         except UNREADABLE as e:
             raise Damaged(self.path, offset, f"a piece cannot be read ({e})") from None
 
@@ -267,9 +318,9 @@ class Layer(Pieces):
         self.sections = {section.namespace: section for section in self.directory.sections}
         if self.name != layer_name(self.directory.revision, self.header.salt):
             raise Damaged(path, 0, "it has the name of another layer")
-        self._listed: tuple[Part | None, list[str], list[int]] = None, [], []
-        self._blocks: dict[int, tuple[list[str], list[Entry]]] = {}
-        """The blocks of the last page of a scan, by their offsets. The next page often needs some of them."""
+        self.parts = {part.offset: part for section in self.directory.sections for part in section.parts}
+        self.is_old = not self.directory.number
+        """Whether it is of an older format, and so may have any size and all namespaces."""
 
     @classmethod
     def open(cls, files: Reader, path: str) -> Layer:
@@ -289,46 +340,23 @@ class Layer(Pieces):
 
     def listed(self, part: Part) -> tuple[list[str], list[int]]:
         """Return the first key and the offset of each block of a part. The last offset is the end of the blocks."""
-        listed = self._listed  # another thread may replace it
-        if listed[0] is not part:
-            firsts, offsets = self.decoded(part.list_at, _decode_list)
-            if len(firsts) != len(offsets):
-                raise Damaged(self.path, part.list_at, "the list of blocks has columns of different lengths")
-            listed = self._listed = part, firsts, [*offsets, part.buckets_at]
-        return listed[1:]
+        firsts, offsets = self.decoded(part.list_at, _decode_list)
+        offsets.append(part.buckets_at)
+        if firsts[:1] != [part.first] or len(firsts) + 1 != len(offsets) or offsets != sorted(offsets):
+            raise Damaged(self.path, part.list_at, "the list of blocks does not fit its part")
+        return firsts, offsets
 
-    def run(self, parts: list[Part], start: str, end: str | None, reverse: bool, limit: int) -> Run:
-        """Return about ``limit`` of the first keys in [start, end), or of the last ones. They include removed keys."""
-        cached, read, count, size, more = self._blocks, {}, 0, 0, False
-        for offset, length in self._places(parts, start, end, reverse):
-            if count >= limit or (size >= _PAGE_BYTES and count):
-                more = True
-                break
-            block = read[offset] = cached.get(offset) or self.block(offset)
-            if len(read) == 1:  # only the first block can begin or end outside the range without being the last one
-                low, high = span(block[0], start, end)
-                count += high - low
-            else:
-                count += len(block[0])
-            size += length
-        self._blocks = read or cached
-        keys: list[str] = []
-        entries: list[Entry] = []
-        for block in reversed(read.values()) if reverse else read.values():
-            keys += block[0]
-            entries += block[1]
-        low, high = span(keys, start, end)
-        return keys[low:high], entries[low:high], more and low < high
+    def keys(self, offset: int, length: int) -> tuple[list[str], list[int]]:
+        """Return the keys of a block, and the indexes of the removed ones."""
+        return self.decoded(offset, _keys_in, min(length, self.size))
 
-    def _places(self, parts: list[Part], start: str, end: str | None, reverse: bool) -> Iterator[tuple[int, int]]:
-        """Yield the offset and the length of each block that may have keys in [start, end)."""
-        order = slice(None, None, -1 if reverse else 1)
-        last = len(parts) if end is None else bisect_left(parts, end, key=_first)
-        for number in range(bisect_left(parts, start, key=_last), last)[order]:
-            firsts, offsets = self.listed(parts[number])
-            high = len(firsts) if end is None else bisect_left(firsts, end)
-            for at in range(max(0, bisect_right(firsts, start) - 1), high)[order]:
-                yield offsets[at], offsets[at + 1] - offsets[at]
+    def all_keys(self, part: Part) -> Iterator[tuple[int, list[str], list[int]]]:
+        """Yield the same for each block of a part, after its length."""
+        offset = part.offset
+        while offset < part.buckets_at:
+            length, found = self.decoded(offset, lambda payload: (PIECE.size + len(payload), _keys_in(payload)))
+            yield length, *found
+            offset += length
 
     def blocks(self, part: Part) -> Iterator[tuple[int, list[str], list[Entry]]]:
         """Yield the offset, keys and entries of each block of a part. This needs neither hash table nor list."""
@@ -352,10 +380,11 @@ def span(keys: list[str], start: str, end: str | None) -> tuple[int, int]:
     return low, len(keys) if end is None else bisect_left(keys, end, low)
 
 
-def part_of(parts: list[Part], key: str) -> Part | None:
-    """Return the part whose range contains a key."""
-    at = bisect_left(parts, key, key=_last)
-    return parts[at] if at < len(parts) and parts[at].first <= key else None
+def _keys_in(payload: memoryview) -> tuple[list[str], list[int]]:
+    block = _decode_keys(payload)
+    if len(block.keys) <= (max(block.gone) if block.gone else 0):
+        raise ValueError("the block has too few keys")
+    return block.keys, block.gone
 
 
 def decode_pairs(payload: memoryview) -> tuple[list[str], list[Entry]]:

@@ -10,6 +10,7 @@ import numpy as np
 
 from kvql_server.engines.columns.growing import Array
 from kvql_server.engines.hashtable.layers.file import Layer, Part
+from kvql_server.engines.hashtable.layers.levels import Levels, slices_of
 
 
 class Hashes:
@@ -19,14 +20,12 @@ class Hashes:
         self._hashes: Array = np.zeros(1, np.uint32)
         self._revision = 0
 
-    def among(self, layers: list[tuple[Layer, list[Part]]], keys: Sequence[str]) -> list[str]:
+    def among(self, layers: Levels, keys: Sequence[str]) -> list[str]:
         """Return those keys that the layers may have. Later calls must pass the same layers, or their successors."""
-        if new := [
-            (layer, part) for layer, parts in layers if layer.directory.revision > self._revision for part in parts
-        ]:
+        if new := {(one.layer, one.part) for one in slices_of(layers) if one.part.newest > self._revision}:
             hashes = np.concatenate([self._hashes, *[_of_part(*one) for one in new]])
             hashes.sort()
-            self._hashes, self._revision = hashes, layers[0][0].directory.revision
+            self._hashes, self._revision = hashes, max(part.newest for _, part in new)
         wanted = np.fromiter(map(crc32, map(str.encode, keys)), np.uint32, len(keys))
         order, is_known = wanted.argsort(), np.empty(len(keys), np.bool_)
         wanted = wanted[order]

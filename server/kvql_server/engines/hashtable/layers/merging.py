@@ -1,124 +1,197 @@
-"""Make one layer of several, in steps. Each step ends with a note in the file, from which any program can go on."""
+"""Make one step of merging: copy the newest entries of some ranges of keys to new layers, and write the map.
+
+Each step is complete. The map no longer has the rows that it has read, and a layer without rows is removed.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from typing import Final
+from collections.abc import Collection, Mapping
+from itertools import compress, groupby
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-import msgspec
+from kvql_server.engines.disk import manifest
+from kvql_server.engines.entries import Entry
+from kvql_server.engines.hashtable.layers.draft import Draft
+from kvql_server.engines.hashtable.layers.file import GONE, NO_PAIRS, Damaged, Layer, Section, namespace_of
+from kvql_server.engines.hashtable.layers.levels import Level, Slice
+from kvql_server.engines.hashtable.layers.output import Output
+from kvql_server.engines.hashtable.layers.stack import LOG, Stack, merged, sources_of
 
-from kvql_server.engines.hashtable.layers.file import INDEX, Directory, Layer, Pieces, Section
-from kvql_server.engines.hashtable.layers.stack import Stack, merged, sources_of, without_removed
-from kvql_server.engines.hashtable.layers.writer import Writer, encode
-from kvql_server.engines.hashtable.store import Store
-from kvql_server.engines.journal import Journal
-from kvql_server.engines.journal_records import Step
+if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.store import Store
 
-FAN: Final = 4
-"""The number of layers of similar size that are merged."""
-STEP_BYTES = 2 << 20
-STEP_PAIRS = 16_384
-"""A step ends when it has written so many bytes, or read so many keys."""
+STEP_KEYS = 1 << 17
+"""A step also ends when it has read so many keys."""
 PAGE_PAIRS = 1024
-_SMALL_BYTES: Final = 16 << 10
-"""All layers up to this size count as similar."""
+_CHEAP_BYTES: Final = 16 << 10
 
 
-class Note(msgspec.Struct, array_like=True, frozen=True):
-    """The result of a step. The next one begins with this namespace and key."""
+class Job(NamedTuple):
+    """The work of a step. It is chosen again for the next one."""
 
-    previous: int
-    """The offset of the note before it, or 0."""
-    namespace: str
-    key: str
-    sections: list[Section]
+    layers: Collection[Layer] = ()
+    """The layers whose rows should move to new ones."""
+    absorbs: bool = False
+    """Whether they take the newer entries of their ranges along, if these are few."""
+    levels: Mapping[str, range] = {}
+    """For some sections, successive levels that should become one."""
+    erases_at: int | None = None
+    """If the job belongs to an erasure, the time at which this began. The spare log files go with each step."""
 
 
-_decode_note: Final = msgspec.msgpack.Decoder(Note).decode
+class _Copy(NamedTuple):
+    """A range that was written, and the level in which it will lie."""
 
-
-def similar(layers: Sequence[Layer]) -> Sequence[Layer]:
-    """Return the newest successive layers that should be merged, or none."""
-    for end in range(len(layers), FAN - 1, -1):
-        start, largest = end - 1, max(layers[end - 1].size, _SMALL_BYTES)
-        while start and layers[start - 1].size <= 2 * largest:
-            start -= 1
-            largest = max(largest, layers[start].size)
-        if end - start >= FAN:
-            return layers[start:end]
-    return ()
+    name: str
+    level: int
+    keys: int
+    removed_at: int | None
+    """If it still has removed keys: the earliest time at which one may have been removed."""
 
 
 class Merge:
-    """Merges the layers of a stack. ``store`` has the limits of the histories."""
+    """A step. It ends when the job is done, or ``output`` has reached its limit."""
 
-    def __init__(self, stack: Stack, store: Store, now: int) -> None:
-        self._stack = stack
+    def __init__(self, stack: Stack, store: Store, output: Output, now: int) -> None:
+        self.draft = Draft(stack)
         self._store = store
+        self._output = output
         self._now = now
-        self._is_full = not stack.layers[0].directory.after
-        """Whether there is no older layer. Then nothing is left of old values but their history."""
+        self._keys_left = STEP_KEYS
+        self._copies: list[_Copy] = []
 
-    def step(self, writer: Writer, written: Pieces | None, note_at: int) -> int:
-        """Go on after the note at ``note_at`` of the file ``written``, or begin if there is none. Return the offset of
-        the new note, or 0 if the layer is complete. Either is on the disk."""
-        last = Note(0, "", "", []) if written is None else written.decoded(note_at, _decode_note)
-        sections: list[Section] = []
-        ends_at, left = writer.offset + STEP_BYTES, STEP_PAIRS
-        for namespace in sorted(name for name in self._stack.sections if name >= last.namespace):
-            inputs = [section for _, section in self._stack.sections[namespace]]
-            section = Section(namespace, inputs[-1].totals, self._is_full or any(one.is_whole for one in inputs))
-            sources = sources_of(self._stack.parts(namespace))
-            start: str | None = last.key if namespace == last.namespace else ""
-            while start is not None and writer.offset < ends_at and left > 0:
-                keys, entries, start = merged(sources, start, None, PAGE_PAIRS)
-                writer.add_pairs(section, *(without_removed(keys, entries) if section.is_whole else (keys, entries)))
-                left -= len(keys)
-            writer.end_part(section)
-            sections.append(section)
-            if start is not None:
-                note_at = writer.add_piece(encode(Note(note_at, namespace, start, sections)))
-                writer.sync()
-                return note_at
-            self._add_history(writer, section)
-            section.is_stale = not self._is_full and (section.is_stale or any(one.is_stale for one in inputs))
-        self._finish(writer, written, note_at, sections)
-        return 0
+    @property
+    def _is_spent(self) -> bool:
+        return self._output.written >= self._output.limit or self._keys_left <= 0
 
-    def _add_history(self, writer: Writer, section: Section) -> None:
-        """Write the steps of a namespace whose history has not ended."""
-        stack, journal = self._stack, self._store.journals.get(section.namespace)
-        section.floor, section.floor_time = stack.floor(section.namespace, None if journal is None else journal.limit)
-        blocks = stack.blocks(section.namespace)
-        if journal is not None and journal.keep_us:
-            if min(journal.floor, stack.revision) > section.floor:
-                section.floor, section.floor_time = min(journal.floor, stack.revision), journal.floor_time
-            writer.add_history(section, self._kept(section, journal))
-        elif section.floor < stack.revision:  # a store removes the journal of a purged namespace
-            section.floor, section.floor_time = stack.revision, self._now
-        section.is_stale = bool(blocks) and blocks[0][1].first[0] <= section.floor
+    def run(self, job: Job) -> tuple[manifest.Layer, ...]:
+        """Return the layers for MANIFEST. They are on the disk."""
+        draft, store = self.draft, self._store
+        draft.count_replaced()
+        for name, chosen in sorted(job.levels.items()):
+            self._drain(name, chosen)
+        for name in sorted({name for layer in job.layers for name in layer.sections} & draft.levels.keys()):
+            # the lowest level comes first, because its dead rows keep removed keys in the higher ones
+            for at in reversed(range(len(draft.levels[name]))):
+                self._move(name, at, job)
+        self._place_copies()
+        if job.erases_at is not None:
+            draft.outdated.pop(LOG, None)
+            if draft.layers.isdisjoint(job.layers):
+                draft.erased_at = max(draft.erased_at, job.erases_at)
+        unused = {name for name in draft.stack.namespaces if name in store.abandoned or name not in store.journals}
+        return draft.write(self._output, unused)
 
-    def _kept(self, section: Section, journal: Journal) -> Iterator[Step]:
-        for step in self._stack.steps(section.namespace, section.floor):
-            if step.meta.time <= self._now - journal.keep_us:
-                section.floor, section.floor_time = step.revision, step.meta.time
-            else:
-                yield step
+    def _drain(self, name: str, chosen: range) -> None:
+        """Merge levels into the lowest one. Its slices stay if no other level overlaps them."""
+        levels, upper = self.draft.levels[name], chosen[:-1]
+        for at in upper:
+            levels[at] = levels[at].draining(True)
+        while not self._is_spent and (firsts := [levels[at].slices[0].first for at in upper if levels[at].slices]):
+            start = min(firsts)
+            if (lowest := levels[chosen[-1]].slice_of(start)) is not None:
+                start = lowest.first
+            self._copy(name, chosen, start, _end_of_overlap([levels[at] for at in chosen], start))
 
-    def _finish(self, writer: Writer, written: Pieces | None, note_at: int, sections: list[Section]) -> None:
-        steps = [sections]
-        while written is not None and note_at:
-            note = written.decoded(note_at, _decode_note)
-            steps.append(note.sections)
-            note_at = note.previous if note.previous < note_at else 0
-        whole: dict[str, Section] = {}
-        for section in (section for step in reversed(steps) for section in step):
-            if section.namespace in whole:
-                section.parts = whole[section.namespace].parts + section.parts
-            whole[section.namespace] = section
-        store, newest = self._store, self._stack.layers[-1].directory
-        unused = store.abandoned | (set(self._stack.namespaces) - store.journals.keys()) if self._is_full else set()
-        gone = {name for name in unused & whole.keys() if not (whole[name].parts or whole[name].history)}
-        kept = [section for name, section in whole.items() if name.partition(INDEX)[0] not in gone]
-        after = self._stack.layers[0].directory.after
-        writer.finish(Directory(after, newest.revision, newest.time, newest.expired, kept))
+    def _move(self, name: str, at: int, job: Job) -> None:
+        """Copy the slices that the job's layers have in a level. Each range reaches up to the slices that stay."""
+        slices = self.draft.levels[name][at].slices
+        for moves, group in groupby(range(len(slices)), lambda number: slices[number].layer in job.layers):
+            if moves and not self._is_spent:
+                numbers = list(group)
+                start = slices[numbers[0] - 1].end if numbers[0] else ""
+                end = slices[numbers[-1] + 1].first if numbers[-1] + 1 < len(slices) else None
+                self._copy(name, range(self._highest(name, at, start, end, job), at + 1), start, end)
+
+    def _highest(self, name: str, at: int, start: str, end: str | None, job: Job) -> int:
+        """Return the highest level that a copy of a range should take along."""
+        levels = self.draft.levels[name]
+        spare = max(levels[at].bytes_within(start, end) // 2, _CHEAP_BYTES)
+        while at:
+            level = levels[at - 1]
+            if others := {level.slices[number].layer for number in level.within(start, end)}.difference(job.layers):
+                spare -= level.bytes_within(start, end)
+                if spare < 0 or not job.absorbs or any(self._is_bystander(layer, name) for layer in others):
+                    break
+            at -= 1
+        return at
+
+    def _is_bystander(self, layer: Layer, name: str) -> bool:
+        """Return whether a cut in this layer would later cause a rewrite of other namespaces."""
+        return len(self.draft.stack.usage[layer].namespaces) > 1 and self.draft.outdated_at(layer, name) is None
+
+    def _copy(self, name: str, chosen: range, start: str, end: str | None) -> None:
+        """Write the entries that some levels have in [start, end), as far as the step goes, and cut them out."""
+        levels, output = self.draft.levels[name], self._output
+        inputs = levels[chosen.start : chosen.stop]
+        section = Section(name, NO_PAIRS, False)
+        output.expect(name, inputs[-1].bytes_within(start, end))
+        following: str | None = start
+        count, times = 0, list[int]()
+        while following is not None and not self._is_spent:
+            keys, entries, following = merged(sources_of(inputs), following, end, PAGE_PAIRS)
+            self._keys_left -= len(keys)
+            keys, entries = self._needed(name, chosen, keys, entries, times)
+            taken = output.add_pairs(section, keys, entries)
+            count += taken
+            if taken < len(keys):
+                following = keys[taken]
+        output.end_part(section)
+        if following != start:
+            self.draft.cut(name, chosen, start, end if following is None else following, self._valid_until(name))
+            self._copies.append(_Copy(name, chosen[-1], count, min(times, default=None)))
+
+    def _needed(
+        self, name: str, chosen: range, keys: list[str], entries: list[Entry], times: list[int]
+    ) -> tuple[list[str], list[Entry]]:
+        """Leave out the keys that a higher level has, and the removed keys that no lower level has. For the other
+        removed keys, append to ``times`` since when the rows that they hide are outdated."""
+        levels = self.draft.levels[name]
+        hidden = {key for level in levels[: chosen.start] for _, found, _ in level.holders(keys) for key in found}
+        removed = [key for key, entry in zip(keys, entries, strict=True) if entry is GONE and key not in hidden]
+        try:
+            for level in levels[chosen.stop :]:
+                held: set[str] = set()
+                for number, found, _ in level.holders(removed):
+                    times.append(self.draft.outdated_at(level.slices[number].layer, name) or self._now)
+                    held |= found
+                removed = [key for key in removed if key not in held]
+            hidden.update(removed)
+        except Damaged:
+            times.append(self._now)
+        if not hidden:
+            return keys, entries
+        stays = [key not in hidden for key in keys]
+        return list(compress(keys, stays)), list(compress(entries, stays))
+
+    def _valid_until(self, name: str) -> int:
+        """Return a time before which no commit in the log has replaced a value of a section."""
+        stack, table = self.draft.stack, self._store.tables.get(namespace_of(name))
+        return stack.time if table is not None and table.outdated > stack.revision else self._now
+
+    def _place_copies(self) -> None:
+        """Put the new parts into their levels. They follow each other in the order of the copies."""
+        draft = self.draft
+        written = (Slice.of(layer, part) for layer in self._output.opened() for _, part in sorted(layer.parts.items()))
+        streaks: dict[str, list[list[str]]] = {}
+        for name, at, count, removed_at in self._copies:
+            slices: list[Slice] = []
+            while sum(one.keys for one in slices) < count:
+                slices.append(one := next(written))
+                if removed_at is not None:
+                    draft.note(one.layer, name, removed_at)
+                    streaks.setdefault(name, []).extend(draft.streaks(one))
+            level = draft.levels[name][at]
+            draft.levels[name][at] = level.having(level.slices + slices)
+        for name, some in streaks.items():
+            draft.cut_gaps(name, some)
+
+
+def _end_of_overlap(levels: list[Level], start: str) -> str | None:
+    """Return the first key of the next slice of the lowest level that no other level overlaps."""
+    *upper, lowest = levels
+    for number in lowest.within(start, None):
+        one = lowest.slices[number]
+        if not any(level.within(one.first, one.end) for level in upper):
+            return one.first
+    return None

@@ -214,9 +214,11 @@ class Resident:
             if stack.revision > newest:
                 return
         self._waiting = None
-        self.stack = stack
+        old, self.stack = self.stack, stack
         store.wheel.follow(StoredExpiry(stack))
         for table in store.tables.values():
+            if stack.has_same(old, table.name):  # it keeps its columns
+                continue
             table.unsaved_runs = [run for run in table.unsaved_runs if run[1] > stack.revision]
             if table.unsaved:
                 table.unsaved = {key: revision for key, revision in table.unsaved.items() if revision > stack.revision}

@@ -1,4 +1,4 @@
-"""Write the changes of a store since its newest layer as another layer."""
+"""Write the changes of a store since its newest layer as further layers."""
 
 from __future__ import annotations
 
@@ -7,15 +7,16 @@ from functools import partial
 from itertools import repeat
 from typing import TYPE_CHECKING, Final
 
-from kvql_server.engines import base, threads
+from kvql_server.engines import threads
 from kvql_server.engines.entries import Entry, visible
 from kvql_server.engines.hashtable.layers import stored_index
+from kvql_server.engines.hashtable.layers.erasure import unsaved_since
 from kvql_server.engines.hashtable.layers.file import GONE, Directory, Section, Totals
 from kvql_server.engines.hashtable.layers.stack import Stack, without_removed
-from kvql_server.engines.hashtable.layers.writer import Writer
 from kvql_server.engines.hashtable.table import ALWAYS
 
 if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.layers.output import Output
     from kvql_server.engines.hashtable.store import Store
     from kvql_server.engines.hashtable.table import Table
 
@@ -36,9 +37,10 @@ class Changes:
         self._tables = [table for table in tables if table.is_needed]
         self._snapshot, store.keep_unused = store.newest(now), True
 
-    def write(self, writer: Writer) -> None:
+    def write(self, writer: Output) -> Directory:
+        """Write the pairs, and return the directory for the last layer."""
         sections = [section for table in self._tables for section in table.write(writer, self)]
-        writer.finish(Directory(self.stack.revision, self.revision, self.now, self._expired, sections))
+        return Directory(self.stack.revision, self.revision, self.now, self._expired, sections)
 
     def close(self) -> None:
         self._snapshot.close()
@@ -49,7 +51,7 @@ class _TableChanges:
     """All that a save needs of one table, apart from the entries. The open snapshot keeps these."""
 
     def __init__(self, changes: Changes, table: Table) -> None:
-        store, after, journal = changes.store, changes.stack.revision, table.journal
+        store, after = changes.store, changes.stack.revision
         self._table, is_whole = table, not after or table.born > after
         self._keys = list(table.entries) if is_whole else []
         self._unsaved = {} if is_whole else (table.unsaved or {}).copy()
@@ -65,10 +67,11 @@ class _TableChanges:
         for name in sorted(indexes.keys() - stored):
             store.indexes.load(indexes[name])
             self._new[name] = indexes[name].entries.page("", None, 2**62)
-        journal.trim(changes.now)
-        self._section = Section(table.name, totals_of(table), is_whole, bool(after) and is_stale(table, after))
+        self._section = Section(table.name, totals_of(table), is_whole)
+        if 0 < after < table.outdated:
+            self._section.replaced_at = unsaved_since(table, changes.stack)
 
-    def write(self, writer: Writer, changes: Changes) -> list[Section]:
+    def write(self, writer: Output, changes: Changes) -> list[Section]:
         section, after = self._section, changes.stack.revision
         keys = self._keys or [key for key, at in self._unsaved.items() if at > after]
         for run in self._runs:  # a key that is in two runs was removed in between
@@ -93,13 +96,6 @@ class _TableChanges:
                     entries = [visible(entry, revision, ALWAYS) or GONE for entry in entries]
             yield some, entries
             threads.pace()
-
-
-def is_stale(table: Table, after: int) -> bool:
-    """Return whether a value was replaced or removed after a revision, and the history may not have it any more."""
-    journal = table.journal
-    is_unkept = not journal.keep_us or journal.floor > after
-    return table.outdated > after and is_unkept and table.name != base.SYSTEM_NAMESPACE
 
 
 def totals_of(table: Table) -> Totals:

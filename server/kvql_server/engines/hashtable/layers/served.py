@@ -6,8 +6,6 @@ Once the store is open, only the worker changes MANIFEST. It runs one job at a t
 from __future__ import annotations
 
 import asyncio
-import threading
-import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
@@ -17,12 +15,10 @@ from typing import Any, Final
 import msgspec
 
 from kvql_server.engines import base
-from kvql_server.engines.disk import manifest
 from kvql_server.engines.hashtable.archive.keeper import Unsaved
 from kvql_server.engines.hashtable.engine import HashTableEngine
-from kvql_server.engines.hashtable.layers import saving
-from kvql_server.engines.hashtable.layers.engine import CLOSING, RUNNING, LayeredEngine
-from kvql_server.engines.hashtable.layers.file import Layer
+from kvql_server.engines.hashtable.layers import choosing, saving
+from kvql_server.engines.hashtable.layers.engine import CLOSING, MANY_LEVELS, RUNNING, LayeredEngine
 from kvql_server.engines.hashtable.layers.resident import default_budget
 from kvql_server.engines.hashtable.layers.stored_index import StoredEntries
 from kvql_server.engines.hashtable.store import Store
@@ -35,12 +31,6 @@ wait for it."""
 BULK_WRITES: Final = 16
 REST: Final = 3
 """The worker sleeps so many times as long as it computes, unless it is behind or VACUUM waits for it."""
-MERGE_S: Final = 0.5
-"""The time after which a job begins no further step of a merge."""
-STEP_WAIT_S: Final = 2.0
-"""How long a write without space waits for a step of a merge, in order to take the space of the merge."""
-RECORDS_BYTES: Final = 1 << 30
-"""Old records of the server alone cause a merge of all layers after one interval for so many of their bytes."""
 _HISTORY_JOB_BYTES: Final = 16 << 20
 _ALL: Final = 2**62
 _LOOK_US: Final = 1_000_000
@@ -51,6 +41,7 @@ class ServedEngine(LayeredEngine):
     """A store in a folder that a server has opened. It has the methods of ``management.FileReading``."""
 
     abilities = base.Abilities(waits_for_files=True)
+    erases_catalog = True  # it has old signing keys, passwords, and the stored results of requests
     vacuum = HashTableEngine.vacuum
 
     def __init__(self, *arguments: Any) -> None:
@@ -60,12 +51,9 @@ class ServedEngine(LayeredEngine):
         self._now = self._clock.now()
         self._seen = store.revision, self._clock.steady()
         """The newest revision, and since when it is that."""
-        self._erased: str | None = None
-        """While all layers are being merged, the name of the oldest one."""
+        self._is_erasing = self._merger.is_erasing  # this loads the merger before two threads use it
         self._is_overrun = False
         self._tend_at = 0
-        self._stepping = threading.Lock()
-        """The worker holds it during each step of a merge."""
         self._waited = 0, 0
         """The number of reads that requests had waited for at the last commit, and the time when it last grew."""
 
@@ -122,19 +110,12 @@ class ServedEngine(LayeredEngine):
 
         return await super().commit_large(transaction, fetched(), pause)
 
-    def _give_way(self) -> None:
-        if not (self._stepping.locked() or self._folder.manifest.merges):
-            return
-        self._store.threads.rest = 0
-        if self._stepping.acquire(timeout=STEP_WAIT_S):  # this blocks all requests, but once for a merge
-            try:
-                super()._give_way()
-            finally:
-                self._stepping.release()
+    def _give_way(self, size: int) -> None:
+        """Do nothing: the worker removes dead rows early if the disk is nearly full."""
 
     def check_purge(self) -> None:
         has_purged, self._store.purged = self._store.purged, False
-        if has_purged and (lack := self._erasure_lack()) is not None:
+        if has_purged and (lack := self._merger.purge_lack(self._stack)) is not None:
             raise base.StoreFull(lack.strerror)
 
     # ── choosing the next job ─────────────────────────────────────────────────────────────────────────────────
@@ -160,24 +141,30 @@ class ServedEngine(LayeredEngine):
         store.threads.rest = 0 if is_behind else 1 if self._ended < self._requested else REST
 
     def _next_job(self) -> Callable[[], object] | None:
-        if self._erased is not None and self._stack.layers[0].name != self._erased:
-            self._end_erasure()
+        if self._is_erasing and not self._merger.is_erasing:
+            self._is_erasing, self._ended = False, self._begun
+            self._forget()
         if self._requested > self._begun:
-            self._room.forget_failure()
-            return self._begin_erasure()
+            return self._erasure(everything=True)
         steady = self._clock.steady()
         if steady >= self._retry_at:
             if self._is_erasure_due(steady):
-                return self._begin_erasure()
+                return self._erasure(everything=False)
             if steady >= self._tend_at:
                 self._tend_at = steady + min(self._interval_us, _LOOK_US)
                 if self._keeper.is_due(self._now):
                     return partial(self._tend_history, _HISTORY_JOB_BYTES)
             if self._is_save_due(steady):
-                return self.save
+                return partial(self._save_and_merge, 0)
         if (load := self._resident.next_load()) is not None:
             return load
-        return self._merge_some if steady >= self._retry_at and self._next_merge() else None
+        if steady < self._retry_at:
+            return None
+        size = choosing.step_bytes(self._stack.bytes)
+        if not (self._is_erasing and self._stack.depth < MANY_LEVELS) and self._next_merge():
+            return partial(self._merge, size)
+        is_asked = self._ended < self._requested
+        return partial(self._continue_erasure, size, is_asked=is_asked) if self._is_erasing else None
 
     def _is_save_due(self, steady: int) -> bool:
         store = self._store
@@ -186,7 +173,8 @@ class ServedEngine(LayeredEngine):
             self._forget()
             if store.revision > self._saved:
                 return True
-        if self._folder.manifest.checkpoint is not None or (self._error is not None and store.revision > self._saved):
+        is_old = self._folder.manifest.saved and not self._is_converted
+        if is_old or (self._error is not None and store.revision > self._saved):
             return True
         is_quiet = steady >= self._seen[1] + _LOOK_US
         if is_quiet and ((store.revision > self._saved and self._is_log_long(*RUNNING)) or self._has_new_index()):
@@ -196,30 +184,14 @@ class ServedEngine(LayeredEngine):
     def _is_erasure_due(self, steady: int) -> bool:
         if steady < self._looked_at + min(self._interval_us, _LOOK_US):
             return False
-        # each attempt merges all that comes before a damaged piece, so make them seldom
-        self._looked_at = steady + (self._interval_us if self._damaged else 0)
-        layers, merges = self._stack.layers, self._folder.manifest.merges
-        return not any(merge.inputs[0] == layers[0].name for merge in merges) and self._may_erase()
+        self._looked_at = steady
+        self._disk_bytes = self._room.allowed()
+        return not self._is_erasing and self._is_overdue()
 
-    def _is_overdue(self) -> bool:
-        """Also count the system namespace, which has old signing keys and the stored results of requests."""
-        layers, system = self._stack.layers, self._store.tables.get(base.SYSTEM_NAMESPACE)
-        if system is not None and layers:
-            first, later = layers[0].directory, [one.directory for one, _ in self._stack.sections.get(system.name, ())]
-            is_unknown = any(first.revision < one.revision <= self._store.opened for one in later)
-            waits = 1 + sum(layer.size for layer in layers) // RECORDS_BYTES
-            if (is_unknown or system.outdated > first.revision) and self._now >= first.time + waits * self._interval_us:
-                return True
-        return super()._is_overdue()
-
-    def _begin_erasure(self) -> Callable[[], None]:
+    def _erasure(self, *, everything: bool) -> Callable[[], None]:
         self._begun += 1
-        self._erased, self._retry_at = None, 0
-        return self._erase_first
-
-    def _end_erasure(self) -> None:
-        self._ended, self._erased = self._begun, None
-        self._forget()
+        self._is_erasing, self._retry_at = True, 0
+        return partial(self._erase_first, everything=everything)
 
     def _forget(self) -> None:
         with self._store.mutex:
@@ -229,23 +201,19 @@ class ServedEngine(LayeredEngine):
 
     # ── the jobs ──────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _erase_first(self) -> None:
-        """Write a layer, and begin to merge all layers. The next jobs go on with it."""
-        had_layers = bool(self._stack.layers)
+    def _erase_first(self, *, everything: bool) -> None:
+        """Save, and make the first step of an erasure. The next jobs go on with it."""
         self._store.threads.inside(partial(self._expire_all, self._now))
-        self._save(erases=True)
-        self._erased = self._stack.layers[0].name if had_layers else ""
-        if had_layers:
-            self._step(self._stack.layers, None)
+        self._begin_erasure(saves=True, with_catalog=True, everything=everything)
+        self._continue_erasure(choosing.step_bytes(self._stack.bytes), is_asked=everything)
 
-    def _merge_some(self) -> None:
-        ends_s = time.monotonic() + MERGE_S
-        while self._next_merge() is not None and time.monotonic() < ends_s:
-            self._merge(1)
+    def _adopt(self) -> None:
+        if self._room.allowed() < self._stack.bytes:  # otherwise the next upkeep is early enough
+            self._store.threads.inside(self._adopt_now)
 
-    def _step(self, inputs: Sequence[Layer], begun: manifest.Merge | None) -> None:
-        with self._stepping:
-            super()._step(inputs, begun)
+    def _adopt_now(self) -> None:
+        with self._store.mutex:
+            self._resident.adopt(self._stack)
 
     def _changing(self, *, saves: bool, waits: bool = False) -> AbstractContextManager[bool]:
         return nullcontext(True)
@@ -258,7 +226,7 @@ class ServedEngine(LayeredEngine):
 
     def status(self) -> dict[str, Any]:
         damaged = next(
-            (f"{layer.path} is damaged" for layer in self._stack.layers if layer.path in self._damaged), None
+            (f"{layer.path} is damaged" for layer in self._stack.layers if layer.path in self._merger.damaged), None
         )
         status = super().status()
         waits = "erasure waits for room" if status["erasure_waits"] else None

@@ -1,4 +1,4 @@
-"""Read the layers of a store together: its pairs, its history, and the times at which pairs expire."""
+"""Read the layers of a store together: its pairs, and the times at which pairs expire."""
 
 from __future__ import annotations
 
@@ -6,15 +6,16 @@ import heapq
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from functools import partial
-from typing import TYPE_CHECKING, Final, TypeAlias
+from functools import cached_property
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 from zlib import crc32
+
+import msgspec
 
 from kvql_server.engines import base
 from kvql_server.engines.disk.files import SEE, Reader
 from kvql_server.engines.disk.manifest import Manifest
 from kvql_server.engines.entries import Entry, Tombstone
-from kvql_server.engines.hashtable.checkpoint_history import linked
 from kvql_server.engines.hashtable.layers.file import (
     GONE,
     INDEX,
@@ -22,17 +23,17 @@ from kvql_server.engines.hashtable.layers.file import (
     Damaged,
     Expiry,
     ExpiryBlock,
-    HistoryBlock,
     Layer,
+    Map,
+    MappedSlice,
     Part,
     Run,
     Section,
     Totals,
-    part_of,
+    namespace_of,
     span,
 )
-from kvql_server.engines.journal import Journal
-from kvql_server.engines.journal_records import Step
+from kvql_server.engines.hashtable.layers.levels import Level, Levels, Slice, slices_of, stacked
 from kvql_server.engines.sizes import pair_bytes, run_bytes
 
 if TYPE_CHECKING:
@@ -41,145 +42,246 @@ if TYPE_CHECKING:
 PAGE_MAX: Final = 4096
 LOOK_UP_PAIRS: Final = 4
 """The number of pairs that can be loaded in the time that one look-up of a missing key takes."""
+_UNMAPPED_SAVES: Final = 16
 _MANY_KEYS: Final = 64
 _HASHES_PER_LOOK_UP: Final = 50
 _IMPORT_HASHES = 1_000_000
 """So many hashes can be read in the time of one look-up, and in the time that the import of numpy takes."""
 BEFORE_ALL: Final[Expiry] = (-(2**63), "", "")
+LOG: Final = "log"
+"""In ``Stack.outdated``: the log files that stay for idle programs after a save."""
 
 Source: TypeAlias = Callable[[str, str | None, bool, int], Run]
-"""A function like ``Layer.run``, for one namespace."""
+"""A function like ``Level.run``."""
+
+
+class Stored(NamedTuple):
+    """A namespace or an index in the layers."""
+
+    totals: Totals
+    revision: int
+    """The revision of the last save that has changed it."""
+    levels: Levels
+
+
+class Usage(msgspec.Struct):
+    """The bytes of a layer: those that are not in the map, those of newest entries, and those of replaced ones."""
+
+    cut: int
+    live: int = 0
+    dead: int = 0
+    namespaces: set[str] = set()
 
 
 class Stack:
-    """Successive layers, the oldest one first."""
+    """The layers of a store, in the order of MANIFEST: those of the map, the map, and the saves since."""
 
     def __init__(self, layers: Sequence[Layer] = ()) -> None:
         self.layers = layers
+        self.bytes = sum(layer.size for layer in layers)
+        self.number = max((layer.directory.number for layer in layers), default=0)
         self.revision = layers[-1].directory.revision if layers else 0
-        self.sections: dict[str, list[tuple[Layer, Section]]] = {}
-        """The sections of each namespace, and of each index that shows all changes of its namespace."""
-        for layer in layers:
-            for section in layer.directory.sections:
-                self.sections.setdefault(section.namespace, []).append((layer, section))
-        self.namespaces = [name for name in self.sections if INDEX not in name]
+        self.time = layers[-1].directory.time if layers else 0
+        self.expired = layers[-1].directory.expired if layers else BEFORE_ALL
+        self.erased_at = layers[0].directory.time if layers else 0
+        """The time at which the last complete erasure began."""
+        self.sections: dict[str, Stored] = {}
+        """Each namespace, and each index that shows all changes of its namespace."""
         self.indexes: dict[str, set[str]] = {}
         """For each namespace with indexes, the names of their sections."""
-        for name in [name for name in self.sections if INDEX in name]:
-            namespace = name.partition(INDEX)[0]
-            if self._has_all_changes(name, namespace):
-                self.indexes.setdefault(namespace, set()).add(name)
-            else:
-                del self.sections[name]
+        self.outdated: dict[str, dict[str, int]] = {}
+        """By file and namespace, the earliest time at which a value in the file may have been replaced."""
+        self.uncounted: dict[str, int] = {}
+        """The same for the saves since the map, whose replaced values may be in any layer."""
+        mapped = max((at + 1 for at, layer in enumerate(layers) if layer.directory.map is not None), default=0)
+        if mapped and (found := layers[mapped - 1].directory.map) is not None:
+            self._read_map(layers[mapped - 1], found)
+        saves = list(_batches(layers[mapped:], layers[mapped - 1].directory.revision if mapped else 0))
+        for batch in saves:
+            self._add_batch(batch)
+        self.namespaces = [name for name in self.sections if INDEX not in name]
+        self.needs_map = bool(self.uncounted) or len(saves) > _UNMAPPED_SAVES
 
-    def _has_all_changes(self, index: str, namespace: str) -> bool:
-        for layer, _ in reversed(self.sections.get(namespace, ())):
-            section = layer.sections.get(index)
-            if section is None or section.is_whole:
-                return section is not None
-        return namespace in self.sections
+    def _read_map(self, holder: Layer, found: Map) -> None:
+        self.erased_at = found.erased_at
+        self.outdated = {file: dict(times) for file, times in found.outdated.items()}
+        try:
+            for section in found.sections:
+                is_index = INDEX in section.name
+                levels = [
+                    Level(map(self._slice, level.slices), is_index=is_index, drains=level.drains)
+                    for level in section.levels
+                ]
+                self._put(section.name, Stored(section.totals, section.revision, levels))
+        except LookupError:
+            raise Damaged(holder.path, holder.directory_at, "the map names a part that does not exist") from None
+
+    def _slice(self, mapped: MappedSlice) -> Slice:
+        layer = self.layers[mapped.layer]
+        part = layer.parts[mapped.offset]
+        rows = mapped.rows or (part.first, part.last, 0, part.keys, layer.lengths[part.offset])
+        return Slice(layer, part, *rows, mapped.dead)
+
+    def _put(self, name: str, stored: Stored) -> None:
+        self.sections[name] = stored
+        if INDEX in name:
+            self.indexes.setdefault(namespace_of(name), set()).add(name)
+
+    def _add_batch(self, batch: list[Layer]) -> None:
+        last = batch[-1]
+        parts: dict[str, list[tuple[Layer, Part]]] = {}
+        for layer in batch:
+            for section in layer.directory.sections:
+                parts.setdefault(section.namespace, []).extend([(layer, part) for part in section.parts])
+        for name, section in last.sections.items():
+            time = _replaced_at(last, last.sections.get(namespace_of(name), section))
+            if INDEX not in name or section.is_whole or name in self.sections:
+                self._add_section(section, parts[name], last.directory.revision, time)
+            else:
+                self._note_dropped(name, [layer for layer, _ in parts[name]], time)
+            for index in self.indexes.pop(name, ()):
+                if index in last.sections:
+                    self._put(index, self.sections[index])
+                else:  # it lacks these changes
+                    self._drop(index, time)
+            if section.replaced_at is not None:
+                note_outdated(self.outdated, LOG, name, time)
+            if last.is_old and (section.history or section.is_stale):
+                note_outdated(self.outdated, last.name, name, time)
+        _, namespace, key = last.directory.expired
+        if key:  # the directory itself contains a key that is about to be removed
+            note_outdated(self.outdated, last.name, namespace, last.directory.time)
+
+    def _add_section(self, section: Section, parts: list[tuple[Layer, Part]], revision: int, time: int) -> None:
+        name = section.namespace
+        if section.is_whole and name in self.sections:
+            self._drop(name, time)
+        replaces = self.totals(name).pairs + sum(part.keys for _, part in parts) != section.totals.pairs
+        if replaces:
+            self.uncounted.setdefault(namespace_of(name), time)
+        slices = [Slice.of(layer, part, time if replaces else None) for layer, part in parts]
+        self._put(name, Stored(section.totals, revision, stacked(self.parts(name), slices, is_index=INDEX in name)))
+
+    def _drop(self, name: str, time: int) -> None:
+        self._note_dropped(name, [one.layer for one in slices_of(self.sections.pop(name).levels)], time)
+
+    def _note_dropped(self, name: str, layers: list[Layer], time: int) -> None:
+        namespace = namespace_of(name)
+        for layer in layers:
+            note_outdated(self.outdated, layer.name, namespace, min(time, self.uncounted.setdefault(namespace, time)))
 
     @classmethod
     def open(cls, files: Reader, folder: str, found: Manifest, known: Iterable[Layer] = ()) -> Stack:
         """Open the layers that MANIFEST names, unless they are ``known``. Raises FileNotFoundError or
         :class:`base.Corrupted`."""
-        opened, layers, after = {layer.name: layer for layer in known}, [], 0
-        for named in found.layers:
+        opened, layers = {layer.name: layer for layer in known}, []
+        for at, named in enumerate(found.layers):
             layer = opened.get(named.file) or Layer.open(files, os.path.join(folder, named.file))
-            why = why_not_named(layer, found, after, named.revision)
+            why = why_not_named(layer, found, at)
             if why is not None:
                 raise base.Corrupted(f"{layer.path} is not the layer that MANIFEST names: {why}; {SEE}")
             layers.append(layer)
-            after = named.revision
         return cls(layers)
 
-    def parts(self, namespace: str) -> list[tuple[Layer, list[Part]]]:
-        """Return the parts that have the pairs of a namespace, the newest layer first."""
-        found = []
-        for layer, section in reversed(self.sections.get(namespace, ())):
-            if section.parts:
-                found.append((layer, section.parts))
-            if section.is_whole:
-                break
-        return found
+    def parts(self, name: str) -> Levels:
+        """Return the levels of a namespace or an index."""
+        return self.sections[name].levels if name in self.sections else []
 
     def totals(self, name: str) -> Totals:
-        return self.sections[name][-1][1].totals if name in self.sections else NO_PAIRS
+        return self.sections[name].totals if name in self.sections else NO_PAIRS
 
     def has_values(self, namespace: str) -> bool:
-        return any(section.parts or section.history for _, section in self.sections.get(namespace, ()))
+        return bool(self.parts(namespace)) or any(namespace in times for times in self.outdated.values())
 
-    # ── the history ───────────────────────────────────────────────────────────────────────────────────────────
+    def has_same(self, other: Stack, namespace: str) -> bool:
+        """Return whether no save and no merge between two stacks has changed a namespace or its indexes."""
+        return namespace in self.sections and self._state(namespace) == other._state(namespace)
 
-    def blocks(self, namespace: str) -> list[tuple[Layer, HistoryBlock]]:
-        return [(layer, block) for layer, section in self.sections.get(namespace, ()) for block in section.history]
+    def _state(self, namespace: str) -> dict[str, tuple[int, list[Slice]]]:
+        names = [name for name in (namespace, *self.indexes.get(namespace, ())) if name in self.sections]
+        return {name: (self.sections[name].revision, slices_of(self.parts(name))) for name in names}
 
-    def floor(self, namespace: str, bytes_max: int | None = None) -> tuple[int, int | None]:
-        """Return the revision after which the history of a namespace is complete, and its time. With ``bytes_max``,
-        leave out the oldest blocks that a journal of this size does not need."""
-        floors = [(section.floor, section.floor_time) for _, section in self.sections.get(namespace, ())]
-        blocks = [] if bytes_max is None else [block for _, block in self.blocks(namespace)]
-        excess = sum(block.bytes for block in blocks) - (bytes_max or 0)
-        for block in blocks:
-            excess -= block.bytes
-            if excess < 0 or block.last[0] == blocks[-1].last[0]:  # a journal always keeps its newest commit
-                break
-            floors.append(block.last)
-        return max(reversed(floors), key=lambda floor: floor[0], default=(0, None))
+    @property
+    def old_bytes(self) -> int:
+        """The space that is needed to divide the layers of older formats. They stay until all their rows are copied."""
+        return sum(usage.live for layer, usage in self.usage.items() if layer.is_old)
 
-    def steps(self, namespace: str, after: int) -> Iterator[Step]:
-        """Yield the steps after a revision, without their new states."""
-        for layer, block in self.blocks(namespace):
-            if block.last[0] > after:
-                yield from (step for step in layer.steps(block) if step.revision > after)
+    def outdated_layers(self, namespace: str) -> list[Layer]:
+        return [layer for layer in self.layers if namespace in self.outdated.get(layer.name, ())]
 
-    def history(self, journal: Journal, after: int) -> tuple[int, int | None, list[Step]]:
-        """Return the floor of a journal, its time, and the steps after both it and the revision ``after``."""
-        floor, time = self.floor(journal.namespace, journal.limit)
-        steps = list(self.steps(journal.namespace, max(after, floor)))
-        try:
-            return floor, time, linked(steps, partial(look_up, self.parts(journal.namespace)))
-        except ValueError as e:
-            raise Damaged(self.layers[-1].path, self.layers[-1].directory_at, str(e)) from None
+    @cached_property
+    def depth(self) -> int:
+        return max((len(stored.levels) for stored in self.sections.values()), default=0)
 
-    def has_ended(self, journal: Journal, now: int) -> bool:
-        """Return whether the layers have old values of a namespace whose history has ended."""
-        namespace = journal.namespace
-        if any(section.is_stale for _, section in self.sections.get(namespace, ())):
-            return True
-        blocks = self.blocks(namespace)
-        if not blocks:
-            return False
-        revision, time = blocks[0][1].first
-        floor = max(journal.floor, self.floor(namespace, journal.limit)[0])
-        return not journal.keep_us or revision <= floor or time <= now - journal.keep_us
+    @cached_property
+    def usage(self) -> dict[Layer, Usage]:
+        """The usage of each layer that has rows in a level."""
+        found: dict[Layer, Usage] = {}
+        for name, stored in self.sections.items():
+            for one in slices_of(stored.levels):
+                usage = found.get(one.layer) or found.setdefault(one.layer, Usage(one.layer.directory_at))
+                usage.cut -= one.bytes
+                usage.live += one.bytes - one.dead
+                usage.dead += one.dead
+                usage.namespaces.add(namespace_of(name))
+        return found
 
 
-def why_not_named(layer: Layer, found: Manifest, after: int, revision: int) -> str | None:
-    """Return why a layer does not fit its place in MANIFEST, or None."""
+def _batches(layers: Sequence[Layer], after: int) -> Iterator[list[Layer]]:
+    """Yield the layers of each save. The first one must follow the revision ``after``."""
+    batch: list[Layer] = []
+    for layer in layers:
+        batch.append(layer)
+        if layer.is_old or layer.directory.before is not None:
+            if layer.directory.after != after:
+                raise Damaged(layer.path, layer.directory_at, f"it does not follow revision {after}")
+            yield batch
+            batch, after = [], layer.directory.revision
+
+
+def note_outdated(outdated: dict[str, dict[str, int]], file: str, namespace: str, time: int) -> None:
+    times = outdated.setdefault(file, {})
+    times[namespace] = min(time, times.get(namespace, time))
+
+
+def _replaced_at(layer: Layer, section: Section) -> int:
+    """Return a time before which the changes of a section have replaced no value."""
+    if layer.is_old and section.is_stale:
+        return 0
+    if layer.is_old and section.history:
+        return section.history[0].first[1]
+    return layer.directory.time if section.replaced_at is None else section.replaced_at
+
+
+def why_not_named(layer: Layer, found: Manifest, at: int) -> str | None:
+    """Return why a layer does not fit the place ``at`` in MANIFEST, or None."""
+    directory = layer.directory
     if layer.header.store.hex() != found.store:
         return f"it belongs to store {layer.header.store.hex()}"
-    if (layer.directory.after, layer.directory.revision) != (after, revision):
-        return f"it has the changes after revision {layer.directory.after}, up to {layer.directory.revision}"
+    if directory.revision != found.layers[at].revision:
+        return f"it has the changes after revision {directory.after}, up to {directory.revision}"
+    is_last = at == len(found.layers) - 1
+    if is_last and not layer.is_old and directory.before != [one.file for one in found.layers[:at]]:
+        return "it was written after other layers"
     return None
 
 
 # ── pairs ─────────────────────────────────────────────────────────────────────────────────────────────────────────
 
 
-def look_up(layers: list[tuple[Layer, list[Part]]], key: str) -> Entry | None:
+def look_up(layers: Levels, key: str) -> Entry | None:
     """Return the entry of a key from the newest layer that has it, or None if it does not exist. A damaged layer raises
     an error, because an older one may have an outdated entry."""
     hashed = crc32(key.encode(errors="surrogatepass"))
-    for layer, parts in layers:
-        part = part_of(parts, key)
-        if part is not None and (entry := layer.find(part, key, hashed)) is not None:
+    for level in layers:
+        one = level.slice_of(key)
+        if one is not None and (entry := one.layer.find(one.part, key, hashed)) is not None:
             return None if entry is GONE else entry
     return None
 
 
-def sources_of(layers: list[tuple[Layer, list[Part]]]) -> list[Source]:
-    return [partial(layer.run, parts) for layer, parts in layers]
+def sources_of(layers: Levels) -> list[Source]:
+    return [level.run for level in layers]
 
 
 def merged(
@@ -193,7 +295,8 @@ def merged(
         if more:
             start, end = (keys[0], end) if reverse else (start, keys[-1] + "\0")
             is_cut = True
-        runs.append((keys, entries))
+        if keys:
+            runs.append((keys, entries))
     spans = [(keys, entries, slice(*span(keys, start, end))) for keys, entries in runs]
     runs = [(keys[within], entries[within]) for keys, entries, within in spans if within.start < within.stop]
     if len(runs) == 1:
@@ -219,7 +322,7 @@ def without_removed(keys: list[str], entries: list[Entry]) -> tuple[list[str], l
 
 
 def stored_pages(
-    layers: list[tuple[Layer, list[Part]]], limit: int = PAGE_MAX // 2, start: str | None = "", end: str | None = None
+    layers: Levels, limit: int = PAGE_MAX // 2, start: str | None = "", end: str | None = None
 ) -> Iterator[tuple[list[str], list[Entry]]]:
     """Yield the keys and entries of the pairs in these layers, in order, and about ``limit`` at a time."""
     sources = sources_of(layers)
@@ -245,7 +348,7 @@ class LayerPairs:
         "read",
     )
 
-    def __init__(self, layers: list[tuple[Layer, list[Part]]], pairs: int, cache_max: int) -> None:
+    def __init__(self, layers: Levels, pairs: int, cache_max: int) -> None:
         self.layers = layers
         self.pairs = pairs
         """The number of pairs whose keys are not in the table's ``entries``."""
@@ -280,7 +383,7 @@ class LayerPairs:
             self.keep(key, entry)
         return entry
 
-    def look_up_all(self, keys: Sequence[str], layers: list[tuple[Layer, list[Part]]]) -> dict[str, Entry]:
+    def look_up_all(self, keys: Sequence[str], layers: Levels) -> dict[str, Entry]:
         """Return the entries of keys in these layers, with ``GONE`` for missing ones. Any thread may call this."""
         if any(key in self.lost for key in keys):
             self.check_whole()
@@ -316,7 +419,7 @@ class LayerPairs:
         if set(map(type, map(self.cache.get, keys))) == {Tombstone}:
             return True
         low, high, doubtful = min(keys), max(keys), keys
-        near = [(layer, parts) for layer, parts in self.layers if parts[0].first <= high and parts[-1].last >= low]
+        near = [level for level in self.layers if level.within(low, high + "\0")]
         if near and len(keys) >= _MANY_KEYS:
             self._missed += len(keys) * len(near)
             if self._hashes is None and self._missed * _HASHES_PER_LOOK_UP >= self.pairs + _IMPORT_HASHES:
@@ -335,11 +438,6 @@ class LayerPairs:
             self.cache_bytes += (len(self.cache) - known) * run_bytes(keys, ()) // len(keys)
         return True
 
-    def newer_than(self, revision: int) -> Iterator[tuple[str, Entry]]:
-        """Yield the entries of all parts that have a later revision, also those that newer layers replace."""
-        newer = [(layer, part) for layer, parts in self.layers for part in parts if part.newest > revision]
-        return (pair for layer, part in newer for _, *block in layer.blocks(part) for pair in zip(*block, strict=True))
-
 
 # ── expiry ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -348,19 +446,19 @@ class StoredExpiry:
     """The times of expiry that the layers record, in their order. A pair may have got another time since."""
 
     def __init__(self, stack: Stack) -> None:
-        self._start = start = stack.layers[-1].directory.expired if stack.layers else BEFORE_ALL
-        self._blocks: list[tuple[Layer, str, ExpiryBlock]] = []
+        self._start = start = stack.expired
+        self._blocks: list[tuple[Slice, str, ExpiryBlock]] = []
         # the last item is the index of a block that was not read yet, or -1 for a pair
         self._heap: list[tuple[int, str, str, int]] = []
         self.taken = 0
         self.unreadable: dict[str, int] = {}
-        for namespace in stack.sections:
-            for layer, parts in stack.parts(namespace):
-                for block in (block for part in parts for block in part.expiry):
+        for namespace in stack.namespaces:
+            for one in slices_of(stack.parts(namespace)) if stack.totals(namespace).expiring else ():
+                for block in one.part.expiry:
                     if (block.last[0], namespace, block.last[1]) >= start:
                         first = max(start, (block.first[0], namespace, block.first[1]))
                         self._heap.append((*first, len(self._blocks)))
-                        self._blocks.append((layer, namespace, block))
+                        self._blocks.append((one, namespace, block))
         heapq.heapify(self._heap)
 
     @property
@@ -375,9 +473,9 @@ class StoredExpiry:
             if time > after:
                 return True
             if number >= 0 and self._blocks[number][2].last[0] > after:
-                layer, _, block = self._blocks[number]
+                one, _, block = self._blocks[number]
                 with suppress(Damaged):
-                    if any(after < time <= until for time, _ in layer.expiring(block)):
+                    if any(after < time <= until for time, _ in one.layer.expiring(block)):
                         return True
         return False
 
@@ -392,15 +490,15 @@ class StoredExpiry:
             elif due:
                 break  # these pairs would be lost if the block cannot be read
             else:
-                layer, namespace, block = self._blocks[number]
+                one, namespace, block = self._blocks[number]
                 try:
-                    pairs = layer.expiring(block)
+                    pairs = one.layer.expiring(block)
                 except Damaged:
                     pairs = []
                     self.unreadable.setdefault(namespace, time)
                 heapq.heappop(heap)
                 for time, key in pairs:
-                    if (time, namespace, key) >= self._start:
+                    if (time, namespace, key) >= self._start and one.first <= key <= one.last:
                         heapq.heappush(heap, (time, namespace, key, -1))
         self.taken += len(due)
         return due

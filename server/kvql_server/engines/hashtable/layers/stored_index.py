@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvql_server.engines import threads
 from kvql_server.engines.entries import Entry, Tombstone
-from kvql_server.engines.hashtable.layers.file import GONE, INDEX, NO_PAIRS, Damaged, Section, Totals
+from kvql_server.engines.hashtable.layers.file import GONE, INDEX, NO_PAIRS, PRESENT, Damaged, Section, Totals
 from kvql_server.engines.hashtable.layers.stack import (
     LOOK_UP_PAIRS,
     PAGE_MAX,
@@ -21,14 +21,14 @@ from kvql_server.engines.hashtable.layers.stack import (
     stored_pages,
     without_removed,
 )
-from kvql_server.engines.hashtable.layers.writer import Writer
 from kvql_server.engines.index_entries import END, ENTRY_BYTES, Index, Search, escaped, key_of, unescaped
 from kvql_server.engines.sorted_texts import SortedTexts
 
 if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.layers.output import Output
     from kvql_server.engines.hashtable.table import Table
 
-_PRESENT: Final = Entry(None, 1, GONE.meta)
+_GAPS: Final = 64
 _BLOCK_ENTRIES: Final = 64
 """The number of entries that can be loaded in the time of one search in a layer."""
 
@@ -41,12 +41,15 @@ class StoredEntries(SortedTexts):
     """The entries of an index that layers have. Only those of the table's unsaved keys are in memory, and they take the
     place of the stored entries of these keys."""
 
-    __slots__ = ("_sources", "_table", "read", "totals")
+    __slots__ = ("_gaps", "_sources", "_table", "read", "totals")
 
     def __init__(self, stack: Stack, table: Table, index: Index, unsaved: list[str]) -> None:
         super().__init__(unsaved)
         self._sources = sources_of(stack.parts(section_name(index)))
         self._table = table
+        self._gaps: dict[tuple[str, str | None, bool], tuple[str, str | None]] = {}
+        """For searches that began with removed entries, as at the head of a queue: the range that is left after these.
+        No stored entry becomes valid again, because ``unsaved`` only grows."""
         self.totals = stack.totals(section_name(index))
         self.read = 0
         """The number of entries that could have been loaded in the time that searches have spent in the layers."""
@@ -92,7 +95,8 @@ class StoredEntries(SortedTexts):
         self, start: str, end: str | None, limit: int, reverse: bool, unsaved: Container[str] | None
     ) -> list[str]:
         """Return at least the first or last ``limit`` valid entries of the layers, if there are so many."""
-        start, end = escaped(start), end and escaped(end)
+        search = start, end, reverse
+        start, end = self._gaps.get(search) or (escaped(start), end and escaped(end))
         out: list[str] = []
         while len(out) < limit:
             keys, states, at = merged(self._sources, start, end, min(limit - len(out), PAGE_MAX), reverse=reverse)
@@ -102,13 +106,17 @@ class StoredEntries(SortedTexts):
             if at is None:
                 break
             start, end = (start, at) if reverse else (at, end)
+            if not out:
+                if len(self._gaps) >= _GAPS:
+                    self._gaps = {}
+                self._gaps[search] = start, end
         return out
 
 
 def entries_for(index: Index, pairs: Iterable[tuple[str, Entry | None]]) -> Iterator[str]:
     """Yield the entries of an index for those of these pairs that exist and belong to it."""
     for key, entry in pairs:
-        if entry is not None and type(entry) is not Tombstone and (term := index.term(key, entry.value)) is not None:
+        if entry is not None and type(entry) is not Tombstone and (term := index.term_at(key, entry)) is not None:
             yield term + END + key
 
 
@@ -126,13 +134,13 @@ def storable(table: Table, stored: Container[str], *, builds: bool) -> dict[str,
     }
 
 
-def add_whole(writer: Writer, name: str, entries: list[str]) -> Section:
+def add_whole(writer: Output, name: str, entries: list[str]) -> Section:
     """Write all entries of an index."""
     return _add(writer, Section(name, _totals(NO_PAIRS, entries, ()), True), entries, set())
 
 
 def add_changes(
-    writer: Writer,
+    writer: Output,
     indexes: list[Index],
     stack: Stack,
     table: Table,
@@ -177,9 +185,9 @@ def _totals(earlier: Totals, added: Iterable[str], removed: Iterable[str]) -> To
     return Totals(count, size, 0, (), 0)
 
 
-def _add(writer: Writer, section: Section, entries: list[str], removed: set[str]) -> Section:
+def _add(writer: Output, section: Section, entries: list[str], removed: set[str]) -> Section:
     for at in range(0, len(entries), PAGE_MAX):
         some = entries[at : at + PAGE_MAX]
-        writer.add_pairs(section, list(map(escaped, some)), [GONE if one in removed else _PRESENT for one in some])
+        writer.add_pairs(section, list(map(escaped, some)), [GONE if one in removed else PRESENT for one in some])
     writer.end_part(section)
     return section

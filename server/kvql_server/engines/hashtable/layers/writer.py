@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import errno
 import os
 from array import array
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from itertools import pairwise
 from typing import Any, Final, Self
 from zlib import crc32
@@ -17,7 +16,6 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.disk.files import File, Files, write_all
 from kvql_server.engines.entries import Entry, Tombstone
 from kvql_server.engines.hashtable.checkpoint_columns import encode_states, numbers_bytes
-from kvql_server.engines.hashtable.checkpoint_history import blocks_of, encode_steps
 from kvql_server.engines.hashtable.layers.file import (
     EMPTY_SLOT,
     GONE,
@@ -27,13 +25,11 @@ from kvql_server.engines.hashtable.layers.file import (
     Directory,
     ExpiryBlock,
     Header,
-    HistoryBlock,
     Part,
     Section,
     checksum,
     layer_name,
 )
-from kvql_server.engines.journal_records import Step, step_bytes
 from kvql_server.engines.threads import pace
 
 BLOCK_BYTES = 6 << 10
@@ -47,6 +43,7 @@ EXPIRY_PAIRS = 512
 COLUMN_PAIRS = 4096
 """A part gets columns if it has so many keys, so that a program which writes little does not import numpy. If the
 section is large, a thirty-second of them is enough."""
+UNLIMITED: Final = 2**62
 _BUFFER_BYTES: Final = 1 << 20
 
 encode: Final = msgspec.msgpack.Encoder().encode
@@ -60,8 +57,10 @@ class Writer:
         self.path, self.name = path, os.path.basename(path)
         self.offset = offset
         """The offset of the next piece."""
-        self.allowed: Callable[[int], int] | None = None
-        """A function that takes the present size of the file, and returns the size that it may reach."""
+        self.reserve: Callable[[int], None] | None = None
+        """A function that is called with the size of each write. It raises OSError to refuse it."""
+        self.is_large = False
+        """Whether the present section goes on in other layers."""
         self._salt = salt
         self._buffer: list[bytes] = []
         self._written = self._checked = offset
@@ -71,12 +70,10 @@ class Writer:
         self._block_pairs = min(16, BLOCK_PAIRS)
 
     @classmethod
-    def create(cls, files: Files, folder: str, epoch: int, store: str, revision: int, path: str = "") -> Self:
-        """Begin a layer. If a ``path`` is given, the file must get its ``name`` later."""
+    def create(cls, files: Files, folder: str, epoch: int, store: str, revision: int) -> Self:
         salt = int.from_bytes(os.urandom(4), "little")
-        path = path or os.path.join(folder, layer_name(revision, salt))
+        path = os.path.join(folder, layer_name(revision, salt))
         self = cls(files.create(path), path, salt, 0)
-        self.name = layer_name(revision, salt)
         self._append(Header(epoch, bytes.fromhex(store), salt).encode())
         return self
 
@@ -95,8 +92,8 @@ class Writer:
 
     def flush(self) -> None:
         """Let all pieces be read from the file."""
-        if self.allowed is not None and self.offset > self.allowed(self._written):
-            raise OSError(errno.ENOSPC, "a new layer would leave too little disk space", self.path)
+        if self.reserve is not None:
+            self.reserve(self.offset - self._written)
         data, self._buffer = b"".join(self._buffer), []
         self._crc = crc32(data, self._crc)
         write_all(self.file, data, self._written)
@@ -119,11 +116,13 @@ class Writer:
 
     # ── pairs ─────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def add_pairs(self, section: Section, keys: Sequence[str], entries: Sequence[Entry]) -> None:
+    def add_pairs(
+        self, section: Section, keys: Sequence[str], entries: Sequence[Entry], ends_at: int = UNLIMITED
+    ) -> int:
         """Append pairs, whose keys must ascend over all calls. A ``Tombstone`` stands for a removed key. Call
-        :meth:`end_part` after the last ones."""
+        :meth:`end_part` after the last ones. Stop at the offset ``ends_at``, and return how many were taken."""
         at = 0
-        while at < len(keys):
+        while at < len(keys) and (self.offset < ends_at or not at):
             count = self._block_pairs
             some = keys[at : at + count]
             payload, states, gone, kinds = encode_block(some, entries[at : at + count])
@@ -135,6 +134,7 @@ class Writer:
             at += len(some)
             if len(part.slots) >= PART_PAIRS or self.offset - part.offsets[0] >= PART_BYTES:
                 self.end_part(section)
+        return at
 
     def end_part(self, section: Section) -> None:
         """Append the hash table and the lists for the blocks since the last part."""
@@ -149,7 +149,8 @@ class Writer:
         lists = [part.expiring[at : at + EXPIRY_PAIRS] for at in range(0, len(part.expiring), EXPIRY_PAIRS)]
         expiry = tuple(ExpiryBlock(self.add_piece(encode(some)), some[0], some[-1]) for some in lists)
         place = part.offsets[0], buckets_at, len(buckets), len(buckets[0]) // 8
-        least = COLUMN_PAIRS // (32 if section.parts or buckets_at - part.offsets[0] >= PART_BYTES else 1)
+        is_large = self.is_large or section.parts or buckets_at - part.offsets[0] >= PART_BYTES
+        least = COLUMN_PAIRS // (32 if is_large else 1)
         has_columns = (
             len(part.keys) >= least and INDEX not in section.namespace and section.namespace != SYSTEM_NAMESPACE
         )
@@ -162,16 +163,6 @@ class Writer:
         except ImportError:  # queries need numpy too
             return 0
         return columns.write(self.add_piece, part.keys, part.values, bytes(part.counts), part.gone)
-
-    def add_history(self, section: Section, steps: Iterable[Step]) -> None:
-        for block in blocks_of(steps):
-            self.add_steps(section, block, sum(map(step_bytes, block)))
-
-    def add_steps(self, section: Section, block: list[Step], size: int) -> None:
-        """Append a block of history, whose steps take ``size`` bytes of memory."""
-        offset = self.add_piece(encode_steps(section.namespace, block))
-        first, last = ((step.revision, step.meta.time) for step in (block[0], block[-1]))
-        section.history.append(HistoryBlock(offset, len(block), size, first, last))
 
 
 _REMOVED: Final = Entry(None, 0, GONE.meta)

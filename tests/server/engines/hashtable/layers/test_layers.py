@@ -20,9 +20,12 @@ from kvql_server.engines.base import Clear, Delete, Put, PutRun, Transaction
 from kvql_server.engines.disk import log, manifest
 from kvql_server.engines.disk.os_files import OsFiles, OsReader
 from kvql_server.engines.hashtable.layers import writer
+from kvql_server.engines.hashtable.layers.choosing import FAN
 from kvql_server.engines.hashtable.layers.engine import LayeredEngine
 from kvql_server.engines.hashtable.layers.file import Layer
+from kvql_server.engines.hashtable.layers.stack import Stack
 from kvql_server.engines.hashtable.memory import MemoryEngine
+from kvql_server.engines.hashtable.replay import Replay
 from kvql_server.system.budget import BUDGET_VARIABLE
 from kvql_server.system.clock import ManualClock
 from kvql_server.tools import backup
@@ -82,8 +85,11 @@ async def answers(engine: Any, snapshot: Any, seed: float) -> list[Any]:
         past = engine.snapshot(revision := rng.randint(0, snapshot.revision))
         found += [await read(past, namespace), engine.size(namespace)]
         past.close()
-        commits = engine._store.journal_of(namespace).commits(revision, snapshot.revision)
-        for one in commits:
+        journal, commits = engine._store.journal_of(namespace), []
+        while revision < journal.archived:
+            older, revision = await Replay(engine._store, namespace).older(revision)
+            commits += [one for one in older if one.revision <= snapshot.revision]
+        for one in commits + journal.commits(revision, snapshot.revision):
             found.append(
                 sorted((c.key, c.entry and pair_of(c.entry), c.previous and pair_of(c.previous)) for c in one.changes)
             )
@@ -170,7 +176,7 @@ def lose_power_during_merges() -> None:
     while engine.merge():
         engine.close_now()
         engine = opened(disk)  # another program goes on
-    assert len(engine._stack.layers) == 2 and len(photos) > 30
+    assert engine._stack.depth < FAN and len(photos) > 30
     disk.heal()
     for photo in photos:
         for names in crash_states.of_folder(photo, rng):
@@ -180,9 +186,10 @@ def lose_power_during_merges() -> None:
             heir = rng.choice(BOTH)("/store", files=crashed, clock=ManualClock())
             while heir.merge():
                 pass
-            assert pairs(heir) == expected and len(heir._stack.layers) == 2
+            assert pairs(heir) == expected and heir._stack.depth < FAN
     engine.checkpoint()
-    assert sum(name.startswith("layer-") for name in crash_states.worst(disk).names("/store")) == 1
+    left = {name for name in crash_states.worst(disk).names("/store") if name.startswith("layer-")}
+    assert left == {layer.name for layer in engine._stack.layers} and engine._stack.depth == 1
 
 
 @pytest.mark.long
@@ -199,24 +206,18 @@ def test_a_merge_of_new_layers_keeps_a_truncation(open_folder: Opener) -> None:
     for write in (Put("a", "early", 1), Clear("a"), Put("a", "late", 2), Put("a", "last", 3)):
         commit(engine, write)
         add_layer(engine)
-    assert len(engine._stack.layers) == 2
+    assert any(layer.directory.map for layer in engine._stack.layers)
     engine.close_now()
     assert [key for key, _ in pairs(open_folder("/store", files=disk))] == ["last", "late"]
 
 
-def test_a_merge_cuts_off_what_an_interrupted_step_has_left() -> None:
-    """The step may be shorter when it is repeated, because history has ended meanwhile."""
+def test_a_manifest_that_lacks_a_layer_is_refused() -> None:
     disk = Disk()
-    with pytest.MonkeyPatch.context() as patch:
-        tiny_layers(patch, pairs=4)
-        engine = filled(disk)
-        expected = pairs(engine)
-        assert engine.merge()
-    (merge,) = manifest.read(disk, "/store").merges
-    disk.open(f"/store/{merge.file}").write_at(b"x" * 50_000, merge.length)
-    heir = opened(disk.photo())
-    assert not heir.merge()
-    assert len(heir._stack.layers) == 2 and pairs(heir) == expected
+    filled(disk).close_now()
+    found = manifest.read(disk, "/store")
+    manifest.write(disk, "/store", msgspec.structs.replace(found, layers=found.layers[1:]))
+    with pytest.raises(base.Corrupted, match="it was written after other layers"):
+        opened(disk)
 
 
 @both_ways
@@ -309,10 +310,10 @@ def total(folder: Path) -> Any:
 
 
 def harm(folder: Path, where: str) -> None:
-    path = max(folder.glob("layer-*"))
-    layer = Layer.open(OsReader(), str(path))
+    first = Stack.open(OsReader(), str(folder), manifest.read(OsReader(), str(folder))).parts("main")[0].slices[0]
+    path = Path(first.layer.path)
     data = bytearray(path.read_bytes())
-    data[getattr(layer.sections["main"].parts[0], where) + 20] ^= 1
+    data[getattr(first.part, where) + 20] ^= 1
     path.write_bytes(data)
 
 
@@ -380,8 +381,11 @@ def test_an_interrupted_conversion_loses_nothing(made: Path, tmp_path: Path) -> 
     rng, photos = random.Random(0), []
     engine = as_program("/store", files=disk)
     disk.on_call = lambda name, _: photos.append(disk.photo()) if name in MUTATING else None
+    engine.save()
+    while engine.merge():
+        pass
     engine.close_now()
-    assert manifest.read(disk, "/store").layers
+    assert engine._stack.layers and not any(layer.is_old for layer in engine._stack.layers)
     for number, photo in enumerate([*photos[::2], disk]):
         (place := tmp_path / str(number)).mkdir()
         for path, inode in photo.crashed(rng).names_now.items():

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+import re
 import sys
 from contextlib import nullcontext
 
@@ -10,8 +12,11 @@ import pytest
 from click.testing import CliRunner
 from kvql_server.engines import base, opening
 from kvql_server.engines.disk import manifest
-from kvql_server.engines.disk.os_files import OsReader
+from kvql_server.engines.disk.os_files import OsFiles, OsReader
 from kvql_server.engines.hashtable.layers import room
+from kvql_server.engines.hashtable.layers.file import Directory, Section
+from kvql_server.engines.hashtable.layers.stack import Stack, stored_pages
+from kvql_server.engines.hashtable.layers.writer import Writer
 from kvql_server.frontends import local
 from kvql_server.system.clock import ManualClock
 from kvql_server.tools import commands
@@ -27,8 +32,26 @@ VALUE = bytes(MIB // 8)
 SECRET = "a value that must go"
 
 
+def make_old(folder):
+    """Put all pairs of a closed store into one layer, as releases up to format 10 did."""
+    files, path = OsFiles(), str(folder)
+    found = manifest.read(files, path)
+    stack = Stack.open(files, path, found)
+    writer = Writer.create(files, path, found.epoch, found.store, stack.revision)
+    sections = [Section(name, stack.totals(name), True, False, stack.revision, stack.time) for name in stack.sections]
+    for section in sections:
+        for page in stored_pages(stack.parts(section.namespace)):
+            writer.add_pairs(section, *page)
+        writer.end_part(section)
+    writer.finish(Directory(0, stack.revision, stack.time, stack.expired, sections))
+    writer.file.close()
+    layers = (manifest.Layer(writer.name, stack.revision),)
+    manifest.write(files, path, msgspec.structs.replace(found, format=10, layers=layers, history=None))
+    room.remove_unneeded(files, path)
+
+
 class HalfFull:
-    """A store that fills 55 % of its disk. The history of one replaced value has ended."""
+    """A store of an older format that fills 55 % of its disk. The history of one replaced value has ended."""
 
     def __init__(self, folder, kind, disk):
         self.folder, self.kind, self.disk, self.clock = folder, kind, disk, ManualClock()
@@ -37,6 +60,9 @@ class HalfFull:
         self.commit(base.Put("small", "a", SECRET))
         self.add(88)
         self.engine.checkpoint()
+        self.engine.close_now()
+        make_old(folder)
+        self.open()
         self.commit(base.Put("small", "a", "new"))
         self.engine.save()
         self.clock.advance(7200)
@@ -64,12 +90,11 @@ class HalfFull:
             self.engine.tick()
             self.engine._store.threads.finish()
 
-    def begin_merge(self):
+    def convert(self):
         size, self.disk.size = self.disk.size, 100 * MIB
-        self.tend(1)
-        self.engine.merge()
-        assert self.manifest.merges[0].length > 4 * MIB
-        self.disk.size = size
+        self.tend(20)
+        assert not has_secret(self.folder) and max(layer.size for layer in self.engine._stack.layers) < 3 * MIB
+        self.disk.size, self.disk.written = size, 0
 
     @property
     def manifest(self):
@@ -118,53 +143,55 @@ def test_erasure_waits_for_room_and_writes_go_on(half, caplog):
     assert half.manifest.revision > saved, "the other upkeep has stopped"
     assert has_secret(half.folder) and says_it_waits(half.folder) and half.engine.status()["erasure_waits"]
     assert caplog.text.count("erasure waits for room") == 1
+    assert re.search(r"older format: converting them needs \d MiB more disk space", caplog.text)
     half.disk.size = 40 * MIB
-    half.tend()
+    half.tend(20)
     assert not (has_secret(half.folder) or says_it_waits(half.folder) or half.engine.status()["erasure_waits"])
 
 
 @pytest.mark.long
-def test_a_failed_merge_removes_its_file_and_is_not_repeated_at_once(half):
+def test_a_conversion_does_not_begin_beyond_a_quota(half):
     half.disk.is_quota = True
     half.tend(20)
-    assert 5 * MIB < half.disk.written < 10 * MIB
-    assert half.has_only_layers and not half.manifest.merges and says_it_waits(half.folder)
+    assert half.disk.written < MIB and half.disk.used < 13 * MIB
+    assert half.has_only_layers and says_it_waits(half.folder)
     half.disk.size = 40 * MIB
     half.tend(30)
     assert not (has_secret(half.folder) or says_it_waits(half.folder))
 
 
-def test_a_merge_with_too_low_an_estimate_leaves_space(half, monkeypatch):
-    monkeypatch.setattr(room, "merged_bytes", lambda *_: 1)
-    half.tend(6)
-    assert 15 * MIB < half.disk.peak <= 17.6 * MIB
+@pytest.mark.long
+def test_a_failed_step_removes_its_files(half):
+    half.convert()
+    half.commit(base.Put("large", "k50", VALUE))
+    half.engine.save()
+    half.clock.advance(7200)
+    half.disk.is_quota, half.disk.size = True, half.disk.used + MIB // 2
+    half.tend(3)
     assert half.has_only_layers and says_it_waits(half.folder)
+    half.disk.size = 20 * MIB
+    half.tend()
+    assert not says_it_waits(half.folder)
 
 
 @pytest.mark.long
-def test_an_unfinished_merge_gives_way_to_a_write(half):
-    half.begin_merge()
-    half.add(44)
-    assert half.has_only_layers
-    half.disk.size = 100 * MIB
-    half.tend(20)
-    assert not has_secret(half.folder) and not half.manifest.merges
+def test_scattered_changes_go_on_in_a_store_that_fills_most_of_its_disk(half):
+    half.convert()
+    half.disk.size = 200 * MIB
+    half.add(424)
+    half.engine.checkpoint()
+    half.disk.size = len(half.keys) * len(VALUE) * 5 // 4
+    rng = random.Random(0)
+    for _ in range(24):
+        half.commit(*[base.Put("large", key, VALUE) for key in rng.sample(half.keys, 6)])
+        half.tend(4)
+    assert not says_it_waits(half.folder)
 
 
-def test_a_merge_is_dropped_when_other_files_take_its_room(half):
-    half.begin_merge()
-    half.tend(2)
-    assert half.has_only_layers and says_it_waits(half.folder)
-
-
-@pytest.mark.parametrize("is_listed", [True, False])
-def test_a_store_that_a_merge_has_filled_opens(half, is_listed, monkeypatch):
-    half.begin_merge()
+def test_a_store_that_an_interrupted_merge_has_filled_opens(half, monkeypatch):
     monkeypatch.setattr(half.engine, "_prepare_close", lambda: None)
     half.engine.close_now()
-    if not is_listed:
-        found = half.manifest
-        (half.folder / "MANIFEST").write_bytes(manifest.encode(msgspec.structs.replace(found, merges=())))
+    (half.folder / f"layer-{1:016}-00000000.kvt").write_bytes(bytes(5 * MIB))
     half.disk.size = half.disk.used
     half.open()
     half.add(1)
@@ -193,11 +220,12 @@ def test_the_estimate_is_near_the_size_and_not_far_above(change, history, tmp_pa
         con.execute("VACUUM")
         con.execute(change)
         engine = local._open[str(tmp_path.resolve())].engine
-        engine.save()
-        estimate = engine._erasure_bytes()
+        engine._save_and_merge(0)
+        needed = [usage.live for usage in engine._stack.usage.values()]
         con.execute("VACUUM")
-    (size,) = [path.stat().st_size for path in tmp_path.glob("*.kvt")]
-    assert 0.6 * size - 2000 < estimate < 1.2 * size + 50_000
+    size = sum(path.stat().st_size for path in tmp_path.glob("*.kvt"))
+    assert 0.6 * size - 2000 < sum(needed)
+    assert max(needed) < 1.2 * size + 50_000, "VACUUM asks for the room of its largest layer"
 
 
 def fill(folder):
@@ -207,6 +235,7 @@ def fill(folder):
             con.execute(f"INSERT INTO {name} VALUES ('a', ?)", ["" if name == "large" else SECRET])
         con.executemany("INSERT INTO large VALUES (?, ?)", [(f"k{n}", VALUE) for n in range(88)])
         con.execute("VACUUM")
+    make_old(folder)
 
 
 def purge_without_room(con):

@@ -166,7 +166,7 @@ async def test_the_event_loop_touches_no_layer(stored: tuple[Any, Disk, ManualCl
     await engine.fetch(writes := [Put("a", "k09", 3)])
     commit(engine, *writes)
     await engine.vacuum(base.at_once)
-    assert len(manifest.read(disk.photo(), "/store").layers) == 1
+    assert engine._stack.depth == 1
     assert users and threading.current_thread() not in users
 
 
@@ -212,6 +212,7 @@ def test_old_records_of_the_server_leave_the_disk_too(stored: tuple[Any, Disk, M
 
 def test_a_failed_save_is_reported_and_tried_again(stored: tuple[Any, Disk, ManualClock]) -> None:
     engine, disk, clock = stored
+    rest(engine)
     revision, layers = commit(engine, Put("a", "new", 1)), [name for name in disk.names("/store") if ".kvt" in name]
 
     def full(name: str, path: str) -> None:

@@ -86,7 +86,7 @@ def test_layers_without_columns_give_the_same_answers(tmp_path, monkeypatch):
 
 @pytest.mark.long
 def test_a_damaged_column_costs_no_answer_and_is_reported(tmp_path, caplog):
-    [path] = fill(tmp_path).glob("*.kvt")
+    [path] = filter(column_offsets, fill(tmp_path).glob("*.kvt"))
     with path.open("r+b") as file:
         file.seek((offset := column_offsets(path)[3]) + 20)
         file.write(b"damage")

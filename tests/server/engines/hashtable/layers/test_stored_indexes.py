@@ -175,9 +175,10 @@ def test_old_values_and_dropped_indexes_leave_the_disk(folder: Path) -> None:
 def test_a_damaged_index_is_reported_and_repaired(folder: Path) -> None:
     stack = stack_of(folder)
     for name in stack.indexes["main"]:
-        layer, section = stack.sections[name][-1]
+        first = stack.parts(name)[0].slices[0]
+        layer = first.layer
         data = bytearray(Path(layer.path).read_bytes())
-        data[section.parts[0].offset + 20] ^= 1
+        data[first.part.offset + 20] ^= 1
         Path(layer.path).write_bytes(data)
     with kvql.connect(folder, autocommit=True) as con:
         for statement in ("SELECT key WHERE n = 0", """PUT other {"email": "u0@example.com"}"""):

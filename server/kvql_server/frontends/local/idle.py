@@ -1,0 +1,42 @@
+"""Close the layers that other programs have removed, even if this program runs no statement.
+
+A removed file keeps its disk space while it is open. Only a store with large files gets the thread for this.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+import weakref
+from contextlib import suppress
+from typing import Any
+
+from kvql import errors
+from kvql_server.engines import base
+from kvql_server.frontends.local.shared import Shared
+
+LOOK_S = 1.0
+
+
+def start(store: weakref.ref[Shared]) -> None:
+    """Start the thread. It ends after the store was closed."""
+    with suppress(RuntimeError):  # the process may have no more threads, or Python is exiting
+        threading.Thread(target=_run, args=(store,), name="kvql-idle", daemon=True).start()
+
+
+def _run(store: weakref.ref[Shared]) -> None:
+    time.sleep(LOOK_S)
+    while _look(store()):
+        time.sleep(LOOK_S)
+
+
+def _look(shared: Shared | None) -> bool:
+    """Return whether the store is still open."""
+    if shared is None or not shared.users:
+        return False
+    engine: Any = shared.engine
+    with suppress(OSError, base.EngineError, errors.Error):  # the next statement reports these
+        if not shared.lock.takers and engine.holds_removed_layers():
+            with shared.lock:
+                engine.close_removed_layers()
+    return True
