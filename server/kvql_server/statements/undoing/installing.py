@@ -164,6 +164,8 @@ class Installation:
         retyped = [] if id in self._report.withdrawn else [one.step.number for one in undone]
         open_table(self._transaction, name, record)
         await column_changes.follow(self._schema, name, now.record.fields, retyped)
+        if self._transaction.statement_writes is not None:  # only some engines rewrite rows for this, so none count
+            self._transaction.statement_writes.clear()
 
 
 def _reshaped(target: Namespace, now: Namespace) -> list[Field]:
