@@ -8,6 +8,7 @@ from typing import Any, Protocol, cast
 
 from kvql_server.engines.base import Commit, Engine, Pause, Write
 from kvql_server.engines.interests import Interest
+from kvql_server.engines.row_layouts import Scrub
 
 
 class History(Protocol):
@@ -97,6 +98,17 @@ class Rewriting(Protocol):
 def rewriting(engine: Engine) -> Rewriting | None:
     """Return the engine unless another database has its files."""
     return cast(Rewriting, engine) if engine.abilities.is_near and engine.abilities.is_only_server else None
+
+
+class Scrubbing(Protocol):
+    def scrub(self, namespace: str, scrubs: Sequence[Scrub]) -> None:
+        """Declare the dropped columns of a namespace, whose values must leave the files. Repeat this after each
+        opening."""
+
+
+def scrubbing(engine: Engine) -> Scrubbing | None:
+    """Return the engine if it can remove members from stored rows, as that of a folder can."""
+    return cast(Scrubbing, engine) if hasattr(engine, "scrub") else None
 
 
 class FileReading(Protocol):

@@ -23,7 +23,7 @@ from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, Write
 from kvql_server.engines.definitions import DEFINITIONS
 from kvql_server.engines.index_entries import Definition
-from kvql_server.engines.management import ManagedEngine
+from kvql_server.engines.management import ManagedEngine, scrubbing
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call, step
 from kvql_server.system.logs import logger
@@ -70,7 +70,10 @@ def doubt(engine: ManagedEngine, record: Namespace) -> Notice | None:
 
 def _keep(engine: ManagedEngine, catalog: Catalog, storage: str, record: Namespace) -> None:
     catalog.records[storage] = record
-    engine.keep_history(storage, *of(record, engine.history_defaults))
+    keep_us, bytes_max = of(record, engine.history_defaults)
+    engine.keep_history(storage, keep_us, bytes_max)
+    if (files := scrubbing(engine)) is not None:
+        files.scrub(storage, record.scrubs(keep_us if bytes_max else 0))
 
 
 def _set_default(engine: ManagedEngine, catalog: Catalog, period_ms: Any) -> None:

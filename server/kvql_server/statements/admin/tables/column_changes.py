@@ -15,6 +15,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import layouts
 from kvql_server.catalog.records import MAX_BYTES, PUBLIC, ColumnChange, Field
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Put
+from kvql_server.engines.management import scrubbing
 from kvql_server.engines.row_layouts import Mapping
 from kvql_server.sql.expressions.index_terms import reads_whole_row
 from kvql_server.sql.history import retention
@@ -35,7 +36,7 @@ async def apply(schema: Schema, table: str, changes: Sequence[ColumnChange]) -> 
         return
     mapping = Mapping.of([change.step for change in changes], revives=False)
     transaction = schema.transaction
-    keeps_rows = mapping.changes_rows and await _may_keep_rows(schema, table, mapping)
+    keeps_rows = mapping.changes_rows and await _may_keep_rows(schema, table)
     if keeps_rows:
         await _convert_own_rows(schema, table, mapping)
     elif mapping.changes_rows:
@@ -49,17 +50,12 @@ async def apply(schema: Schema, table: str, changes: Sequence[ColumnChange]) -> 
     transaction.open(table, record.storage_of(table), transaction.reach(table), record.conversion)
 
 
-async def _may_keep_rows(schema: Schema, table: str, mapping: Mapping) -> bool:
+async def _may_keep_rows(schema: Schema, table: str) -> bool:
     """Return whether the stored rows can keep their layout."""
     engine, transaction = schema.call.engine, schema.transaction
     record = await schema.get(table)
     storage = record.storage_of(table)
-    is_folder = engine.abilities.commits_bulk or engine.abilities.waits_for_files
-    if (
-        not is_folder
-        or not formats.has(engine, formats.COLUMN_CHANGES)
-        or (mapping.dropping and not hasattr(engine, "scrub"))
-    ):
+    if scrubbing(engine) is None or not formats.has(engine, formats.COLUMN_CHANGES):
         return False
     if not engine.size(storage)[0] or storage in transaction.writes.cleared:
         return False  # there are none, so later readers need not look for any
