@@ -22,6 +22,7 @@ from kvql_server.engines.hashtable.layers.served import ServedEngine
 from kvql_server.engines.hashtable.shared import SharedEngine
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.threads import Threads
+from kvql_server.frontends.local import write_turn
 from kvql_server.system.clock import Clock, SystemClock
 
 Opener = Callable[..., Any]
@@ -97,7 +98,7 @@ class _OnlyProgram(Lock):
 
     def __init__(self, folder: str, lock: Lock) -> None:
         self.folder = folder
-        self.words = [0] * (program_lock.TIME + 1)
+        self.words = [0] * (write_turn.LAST + 1)
         self.release = lock.release
 
     def admit(self) -> None: ...

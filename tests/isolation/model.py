@@ -166,10 +166,26 @@ class Transaction:
 
     def conflicts(self) -> bool:
         """Return whether something that was read has changed. Transactions without writes never conflict."""
+        self.model.expire()
+        return self.writes_something and self._is_outdated()
+
+    def move(self, unremoved: dict[str, Space]) -> None:
+        """Move to the newest commits, which no read may contradict. ``unremoved`` are the pairs that have expired since
+        BEGIN, but that the store still has. The transaction sees them, and their removal comes later."""
         model = self.model
         model.expire()
-        if not self.writes_something:
-            return False
+        late = [(space, key) for space, pairs in unremoved.items() for key in pairs]
+        for space, key in late:
+            model.changed[space][key] = 0
+        assert not self._is_outdated(), "the snapshot has moved past a change of what was read"
+        self.base = {space: pairs | unremoved[space] for space, pairs in model.live().items()}
+        self.commits = model.commits
+        model.commits += 1
+        for space, key in late:
+            model.changed[space][key] = model.commits
+
+    def _is_outdated(self) -> bool:
+        model = self.model
         return (
             any(model.born[space] > self.commits for space in self.spaces_used)
             or any(model.changed[space].get(key, 0) > self.commits for space, key in self.keys_read)

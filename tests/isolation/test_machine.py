@@ -106,6 +106,7 @@ class WholeServer(RuleBasedStateMachine):
         try:
             connection.execute(f"USE {operation.space}")
             cursor = connection.execute(operation.whole(), list(operation.parameters))
+            self.answered_at = cursor.revision
             if cursor.description is None:
                 return cursor.rowcount
             return fetched(cursor)
@@ -187,7 +188,7 @@ class WholeServer(RuleBasedStateMachine):
     def transaction(self, parts: list[Any], others: list[op.Operation], commits: int) -> None:
         """Run a transaction. In between, time passes and another client makes commits."""
         waiting = list(others)
-        self.one.execute("BEGIN")
+        self.snapshot = self.one.execute("BEGIN").revision
         transaction = self.model.begin()
         for part in parts:
             if part == "other":
@@ -209,8 +210,13 @@ class WholeServer(RuleBasedStateMachine):
 
     def inside(self, transaction: Transaction, operation: op.Operation) -> bool:
         """Run a statement of the transaction. Return whether the transaction is still open."""
+        answer = self.carry_out(self.one, operation)
+        if not isinstance(answer, str) and self.answered_at != self.snapshot:
+            assert operation.writes, "a plain read has moved the snapshot"
+            self.snapshot = self.answered_at
+            transaction.move({space: self.unremoved(space, transaction.time) for space in self.model.spaces})
         expected = self.expected(transaction, operation)
-        self.compare(operation, self.carry_out(self.one, operation), expected, transaction)
+        self.compare(operation, answer, expected, transaction)
         if not isinstance(expected, str):
             return True
         assert self.carry_out(self.one, op.count("a")) == "25P02"
@@ -221,6 +227,12 @@ class WholeServer(RuleBasedStateMachine):
             return True
         self.one.execute("ROLLBACK")
         return False
+
+    def unremoved(self, space: str, begun: int) -> dict[str, Pair]:
+        text = f"SELECT key FROM {space} AS OF REVISION ?"
+        last = self.history[-1][1][space] if self.history else {}
+        due = {key: pair for key, pair in last.items() if begun < (pair.expires or 0) <= self.clock.now()}
+        return {key: due[key] for (key,) in self.other.execute(text, [self.snapshot]) if key in due} if due else {}
 
     def savepoint(self, transaction: Transaction, what: str, name: str) -> bool:
         positions = [n for n, (known, _) in enumerate(transaction.savepoints) if known == name]

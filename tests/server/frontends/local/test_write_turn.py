@@ -1,0 +1,149 @@
+"""The transactions of a folder write one at a time."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+from kvql_server.frontends.local import write_turn
+
+import kvql
+
+ADD = "UPDATE t SET n = n + 1 WHERE id = 1"
+ROW = "SELECT n FROM t WHERE id = 1"
+HOLDER = "import kvql, sys; con = kvql.connect(sys.argv[1]); con.execute(sys.argv[2]); print(flush=True); input()"
+
+
+@pytest.fixture
+def path(tmp_path):
+    with kvql.connect(tmp_path / "store") as con:
+        con.execute("CREATE TABLE t (id integer PRIMARY KEY, n integer)")
+        con.execute("INSERT INTO t VALUES (1, 0), (2, 0)")
+    return tmp_path / "store"
+
+
+@pytest.fixture
+def two(path):
+    with closing(kvql.connect(path)) as one, closing(kvql.connect(path, autocommit=True)) as other:
+        yield one, other
+
+
+@pytest.fixture
+def never_idle(monkeypatch):
+    monkeypatch.setattr(write_turn, "IDLE_NS", 10**12)
+
+
+def refusal(function, *arguments) -> kvql.Error:
+    with pytest.raises(kvql.Error) as caught:
+        function(*arguments)
+    return caught.value
+
+
+@pytest.mark.parametrize(
+    ("isolation", "statements"),
+    [
+        ("serializable", [ADD]),
+        ("serializable", ["BEGIN IMMEDIATE", ROW, ADD]),
+        ("serializable", [f"{ROW} FOR UPDATE SKIP LOCKED", ADD]),
+        ("read committed", [ROW, ADD]),
+    ],
+)
+def test_threads_wait_for_each_other(path, two, never_idle, isolation, statements):
+    def work(_: int) -> None:
+        with kvql.connect(path, isolation=isolation) as con:
+            for _ in range(10):
+                for statement in statements:
+                    con.execute(statement)
+                    time.sleep(0.001)
+                con.commit()
+
+    with ThreadPoolExecutor(3) as pool:
+        list(pool.map(work, range(3)))
+    assert two[1].execute(ROW).fetchone() == (30,)
+
+
+async def test_tasks_wait_for_each_other(path, never_idle):
+    async with kvql.aio.connect(path, autocommit=True) as con:
+
+        async def add() -> None:
+            async with con.transaction() as tx:
+                await tx.execute(ADD)
+                await asyncio.sleep(0.002)
+
+        await asyncio.gather(*[add() for _ in range(6)])
+        assert await (await con.execute(ROW)).fetchone() == (6,)
+
+
+def test_one_thread_never_waits_and_guards_decide(two, monkeypatch):
+    monkeypatch.delattr(write_turn.WriteTurn, "wait")
+    one, other = two
+    for _ in range(10):  # the last ones are prepared
+        one.execute(ADD)
+        other.execute(ADD)
+        assert refusal(one.commit).sqlstate == "40001"
+        one.execute("SELECT n FROM t WHERE id = 2")
+        other.execute(ADD)
+        one.execute(ADD)
+        one.commit()
+    assert other.execute(ROW).fetchone() == (30,)
+
+
+def test_a_move_causes_no_new_result_where_there_was_no_conflict(two):
+    one, other = two
+    one.execute(ROW)
+    other.execute("INSERT INTO t VALUES (3, 0)")
+    assert one.execute("DELETE FROM t WHERE id = 3").rowcount == 0
+    one.commit()
+    one.execute(ROW)
+    other.execute("INSERT INTO t VALUES (4, 0)")
+    one.execute("INSERT INTO t VALUES (4, 0)")
+    assert refusal(one.commit).sqlstate == "40001"
+
+
+def test_an_explicit_lock_lasts(two, monkeypatch):
+    monkeypatch.setattr(write_turn, "WAIT_S", 0.02)
+    monkeypatch.setattr(write_turn, "IDLE_NS", 1)
+    one, other = two
+    one.execute(f"{ROW} FOR UPDATE")
+    for statement in (ADD, f"{ROW} FOR SHARE NOWAIT", "BEGIN IMMEDIATE"):
+        error = refusal(other.execute, statement)
+        assert (error.sqlstate, "another connection" in error.message) == ("55P03", True)
+    assert other.execute(ROW).fetchone() == (0,)
+    one.close()
+    other.execute(ADD)
+
+
+def test_only_the_connection_chooses_read_committed(path, two):
+    with closing(kvql.connect(path, isolation="read committed")) as chosen:
+        cases = [(chosen, "READ COMMITTED", 1), (chosen, "SERIALIZABLE", 0), (two[0], "READ COMMITTED", 0)]
+        for con, level, seen in cases:
+            con.execute(f"BEGIN ISOLATION LEVEL {level}")
+            [before] = con.execute(ROW).fetchone()
+            two[1].execute(ADD)
+            assert con.execute(ROW).fetchone() == (before + seen,)
+            con.commit()
+    assert refusal(lambda: kvql.connect(path, isolation="snapshot")).sqlstate == "22023"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("statement", "is_killed"), [("BEGIN IMMEDIATE", True), (ADD, True), (ADD, False)])
+def test_a_killed_or_idle_program_holds_nothing(path, two, monkeypatch, statement, is_killed):
+    command = [sys.executable, "-c", HOLDER, str(path), statement]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+        try:
+            assert holder.stdout.readline()
+            if statement != ADD:
+                assert f"process {holder.pid}" in refusal(two[1].execute, f"{ROW} FOR UPDATE NOWAIT").message
+            if is_killed:
+                holder.kill()
+                holder.wait()
+                monkeypatch.delattr(write_turn.WriteTurn, "wait")
+            monkeypatch.setattr(write_turn, "WAIT_S", 10**6)
+            assert two[1].execute(f"{ADD} RETURNING n").fetchone() == (1,)
+        finally:
+            holder.kill()

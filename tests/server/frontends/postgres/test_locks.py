@@ -1,0 +1,279 @@
+"""Locks on a server: who waits, what each statement then sees, and what an operator can do."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from functools import partial
+
+import psycopg
+import pytest
+import redis
+
+import kvql
+from tests.postgres.players import WAITS, Players, outcome
+from tests.server.frontends.postgres.port import connect, started
+from tests.servers import ADMIN, PASSWORD, WAIT_S, wait_until
+
+TABLES = """
+DROP TABLE IF EXISTS c, p, other CASCADE;
+CREATE TABLE p (id serial PRIMARY KEY, name text UNIQUE, n integer DEFAULT 0);
+CREATE TABLE c (p integer REFERENCES p DEFERRABLE, name text REFERENCES p (name));
+INSERT INTO p (name) VALUES ('one'), ('two'), ('three');
+"""
+ADD = "UPDATE p SET n = n + 1 WHERE id = 1 RETURNING n"
+ADD_2 = ADD.replace("id = 1", "id = 2")
+ROW = "SELECT n FROM p WHERE id = 1"
+NEXT = "SELECT id FROM p WHERE n = 0 ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED"
+NEW = "INSERT INTO p (name) VALUES ('new')"
+MANY = "INSERT INTO p (name) SELECT 'g' || g FROM generate_series(1, 5100) g"
+
+# A step has a session, a statement, and the expected outcomes: its own, and after commas those of others.
+# ``a`` and ``b`` have begun a transaction.
+AT_BOTH_LEVELS = {
+    "a queue is fair": f"a: {ADD} | b: {ADD} => waits | c: {ADD} => waits"
+    " | a: COMMIT => ok, b 2 | b: COMMIT => ok, c 3",
+    "a reader does not overtake a writer": f"a: {ROW} FOR SHARE | b: {ADD} => waits | c: {ROW} FOR SHARE => waits",
+    "a holder overtakes its waiters": f"a: {ROW} FOR SHARE | b: {ADD} => waits | a: {ADD} => 1",
+    "a plain read never waits": f"a: LOCK TABLE p | a: {ADD} | b: {ROW} => 0 | c: {ROW} => 0",
+    "each job is done once": f"a: {NEXT} => 1 | b: {NEXT} => 2 | a: {ADD} | a: COMMIT | b: {ADD_2} | b: COMMIT",
+    "SKIP LOCKED in a subquery": f"a: {NEXT} | b: UPDATE p SET n = 1 WHERE id = ({NEXT}) RETURNING id => 2"
+    f" | c: WITH j AS ({NEXT}) DELETE FROM p USING j WHERE p.id = j.id RETURNING p.id => 3 | b: COMMIT",
+    "through a view": "c: CREATE VIEW v AS SELECT id FROM p | a: SELECT * FROM v WHERE id = 1 FOR UPDATE"
+    " | b: SELECT * FROM v ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED => 2",
+    "OF": "a: SELECT x.id FROM p x JOIN (SELECT * FROM p) y ON y.id = x.id + 1 WHERE x.id = 1 FOR UPDATE OF y"
+    f" | b: {ADD} | b: {ADD_2} => waits | a: SELECT 1 FROM p FOR UPDATE OF z => 42P01, b 1",
+    "an outer join": f"a: SELECT id FROM p LEFT JOIN c ON c.p = p.id WHERE id = 1 FOR UPDATE => 1 | b: {ADD} => waits",
+    "an aggregate": f"a: SELECT count(*) FROM p FOR UPDATE => 3 | b: {ROW} FOR KEY SHARE NOWAIT => 55P03",
+    "a repeated query": f"a: {ROW} FOR UPDATE | " + f"b: {NEXT} => 2 | " * 8 + f"c: {ADD_2} => waits",
+    "a savepoint": f"a: {ADD} | a: SAVEPOINT s | a: {ADD_2} | b: {ADD_2} => waits | a: ROLLBACK TO s => ok, b 1"
+    f" | b: {ADD} => waits",
+    "a duplicate": f"a: {NEW} | b: {NEW} => waits | a: COMMIT => ok, b 23505",
+    "no gap after a wait": f"a: {NEW} | b: {NEW} RETURNING id => waits | a: ROLLBACK => ok, b 5",
+    "new data after a lock": f"a: SELECT pg_advisory_xact_lock(1) | b: SELECT pg_advisory_xact_lock(1) => waits"
+    f" | a: {ADD} | a: COMMIT | b: {ROW} => 1",
+    "BEGIN IMMEDIATE": f"a: {ADD} | c: BEGIN IMMEDIATE => waits | a: COMMIT | c: {ROW} => 1 | b: {ADD_2} => waits",
+    "a migration": f"a: {ADD} | b: ALTER TABLE p ADD CHECK (n < 2) => waits | c: {ADD} => waits | a: COMMIT"
+    " | b: COMMIT => ok, c 23514",
+    "a migration sees the last write": f"a: {ADD} | b: ALTER TABLE p ADD CHECK (n < 1) => waits"
+    " | a: COMMIT => ok, b 23514",
+    "a new unique index sees the last write": "c: UPDATE p SET n = id | a: UPDATE p SET n = 2 WHERE id = 1"
+    " | b: CREATE UNIQUE INDEX ON p (n) => waits | a: COMMIT => ok, b 23505",
+    "a writer after a migration": "a: ALTER TABLE p ADD x integer DEFAULT 7"
+    f" | b: {ADD} => waits | a: COMMIT => ok, b 1 | b: COMMIT | c: SELECT x + n FROM p WHERE id = 1 => 8",
+    "a parent may change": f"a: INSERT INTO c VALUES (1, 'two') | c: {ADD} | c: {ADD_2} | a: COMMIT",
+    "a parent must stay": "a: INSERT INTO c VALUES (NULL, 'one') | b: UPDATE p SET name = 'x' WHERE id = 1 => waits"
+    " | a: COMMIT => ok, b 23503",
+    "a parent has gone": "a: DELETE FROM p WHERE id = 1 | b: INSERT INTO c VALUES (1) => waits"
+    " | a: COMMIT => ok, b 23503",
+    "a new parent": f"a: {ROW} | c: {NEW} | a: INSERT INTO c VALUES (4) | a: COMMIT",
+    "a comment": f"a: {ADD} | c: COMMENT ON COLUMN p.n IS 'x' | a: {ADD} | a: COMMIT",
+    "LIMIT guards what it has read": "a: SELECT id FROM p LIMIT 1 | a: SELECT id FROM p ORDER BY id LIMIT 1 | " * 5
+    + f"c: {ADD_2} | a: {ADD} | a: COMMIT",
+    "a single statement gives way in a deadlock": f"a: {ADD_2} | c: UPDATE p SET n = n + 10 => waits"
+    f" | a: {ADD} | a: COMMIT | c: SELECT sum(n) FROM p => 32",
+}
+READ_COMMITTED = {
+    "a deadlock": f"a: {ADD} | b: {ADD_2} | a: {ADD_2} => waits | b: {ADD} => 40P01, a 1",
+    "a queue causes no deadlock": f"a: {ROW} FOR SHARE | b: {ADD_2} | c: {ADD} => waits | a: {ADD_2} => waits"
+    f" | b: {ROW} FOR SHARE => 0",
+    "a cursor keeps its rows": "c: INSERT INTO p (n) SELECT 0 FROM generate_series(1, 300)"
+    " | a: DECLARE k CURSOR FOR SELECT sum(n) FROM p | c: UPDATE p SET n = 1"
+    f" | a: {ROW} => 1 | a: FETCH k => 0",
+    "now() stays": f"a: SELECT set_config('my.t', now()::text, true) | c: {ADD}"
+    " | a: SELECT now()::text = current_setting('my.t') => True",
+    "a new table": f"a: {ROW} | c: CREATE TABLE other (n integer) | a: SELECT count(*) FROM other => 0",
+    "an undone write is not guarded": f"a: {ADD} | a: SAVEPOINT s | a: {ADD_2} | a: ROLLBACK TO s"
+    f" | c: {ADD_2} | a: COMMIT",
+    "a deferred parent": f"a: SET CONSTRAINTS ALL DEFERRED | a: INSERT INTO c VALUES (4) | c: {NEW}"
+    " | b: DELETE FROM p WHERE id = 4 | a: COMMIT => waits | b: COMMIT => ok, a 23503",
+    "a migration of a child": f"a: {ADD} | c: ALTER TABLE c ADD x integer | a: COMMIT",
+    "the level cannot change": f"a: {ROW} | a: SET TRANSACTION ISOLATION LEVEL SERIALIZABLE => 25001",
+    "a repeated statement sees new rows": "a: UPDATE p SET n = 1 WHERE id = 1 | a: COMMIT | a: BEGIN"
+    " | a: UPDATE p SET n = n + 1 WHERE id < 3 | b: DELETE FROM p WHERE n = 1 RETURNING id => waits"
+    " | a: COMMIT => ok, b 2",
+}
+SERIALIZABLE = {
+    "a deadlock": f"a: {ADD} | b: {ADD_2} | a: {ADD_2} => waits | b: {ADD} => 40001, a 1",
+    "a duplicate that was absent": f"b: SELECT count(*) FROM p WHERE name = 'new' | a: {NEW} | b: {NEW} => waits"
+    " | a: COMMIT | b: COMMIT => 40001",
+    "an outdated read": f"b: {ROW} | c: {ADD} | b: {ADD} => 1 | b: COMMIT => 40001",
+    "an outdated row is not handed out": f"b: {ROW} | c: {ADD} | b: {ROW} FOR UPDATE => 40001",
+    "LIMIT guards its rows": f"a: SELECT n FROM p LIMIT 1 | c: {ADD} | a: {ADD_2} | a: COMMIT => 40001",
+    "a backfill keeps writers out": f"a: UPDATE p SET n = 1 | c: {NEW} => waits | a: COMMIT",
+}
+
+
+@pytest.fixture(scope="module")
+def server():
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("KVQL_SERVER_LOCK_IDLE_S", "600")
+        with started("--isolation", "postgres", "--redis", "localhost:0") as running:
+            patch.undo()
+            yield running
+
+
+@pytest.fixture(scope="module")
+def sessions(server):
+    with closing(Players(partial(connect, server))) as players:
+        yield players
+
+
+@pytest.fixture
+def players(sessions):
+    sessions.observer.execute(TABLES)
+    yield sessions
+    sessions.reset()
+
+
+def play(players: Players, script: str, level: str = "READ COMMITTED") -> None:
+    for name in "ab":
+        players.step(name, f"BEGIN ISOLATION LEVEL {level}")
+    for step in script.split(" | "):
+        statement, _, wanted = step[3:].partition(" => ")
+        found = players.step(step[0], statement)
+        expected = dict(one.split() for one in f"{step[0]} {wanted or 'ok'}".split(", "))
+        for name, got in found.items():
+            if expected.get(name, "ok") != "ok":
+                assert (str(got[0][0]) if isinstance(got, list) else got) == expected[name], step
+            else:
+                assert not re.fullmatch(r"\d\w{4}", str(got)), (step, got)
+                assert got != WAITS or name not in expected, step
+        assert expected.keys() <= found.keys()
+
+
+@pytest.mark.quick(12)
+@pytest.mark.parametrize("level", ["READ COMMITTED", "SERIALIZABLE"])
+@pytest.mark.parametrize("name", AT_BOTH_LEVELS)
+def test_at_both_levels(players, name, level):
+    play(players, AT_BOTH_LEVELS[name], level)
+
+
+@pytest.mark.parametrize("name", READ_COMMITTED)
+def test_read_committed(players, name):
+    play(players, READ_COMMITTED[name])
+
+
+@pytest.mark.parametrize("name", SERIALIZABLE)
+def test_serializable(players, name):
+    play(players, SERIALIZABLE[name], "SERIALIZABLE")
+
+
+def status(players: Players, name: str) -> float:
+    return next(float(row[3]) for row in players.observer.execute("SHOW STATUS") if row[0] == name)
+
+
+@pytest.mark.long
+def test_a_large_write_locks_its_table(players):
+    play(players, f"a: {MANY} | b: {ADD} => waits")
+    assert status(players, "locks") == 1
+    assert players.step("a", "COMMIT") == {"a": "COMMIT", "b": [(1,)]}
+
+
+@pytest.mark.parametrize(("setting", "code"), [("lock_timeout", "55P03"), ("statement_timeout", "57014")])
+def test_a_wait_has_a_limit_and_names_the_holder(players, setting, code):
+    play(players, f"a: {ADD} | b: {ADD_2} | b: SET {setting} = 300")
+    with pytest.raises(psycopg.Error, match=f"session {players.sessions['a'].info.backend_pid} holds") as caught:
+        players.sessions["b"].execute(ADD)
+    assert caught.value.sqlstate == code
+
+
+def test_a_repeated_statement_notifies_once(players):
+    players.observer.execute("LISTEN rows")
+    play(players, f"a: {ADD} | b: {ADD}, pg_notify('rows', n::text) => waits | a: COMMIT | b: COMMIT")
+    assert [one.payload for one in players.observer.notifies(timeout=WAIT_S, stop_after=1)] == ["2"]
+
+
+@pytest.mark.parametrize("end", ["SELECT pg_terminate_backend({})", "CANCEL {}"])
+def test_an_operator_finds_and_ends_a_holder(server, players, end):
+    ask = partial(outcome, players.observer)
+    with closing(connect(server)) as holder, connect(server, "user") as stranger:
+        holder.execute(f"BEGIN; {ADD}")
+        pid, waiter = holder.info.backend_pid, players.sessions["a"].info.backend_pid
+        play(players, f"a: {ADD} => waits")
+        assert {row[0]: row[-1] for row in ask("SHOW SESSIONS") if row[-1]} == {waiter: pid}
+        assert ask("SELECT pid, query FROM pg_stat_activity WHERE wait_event_type = 'Lock'") == [(waiter, ADD)]
+        assert ask(f"SELECT state FROM pg_stat_activity WHERE pid = {pid}") == [("idle in transaction",)]
+        locks = "SELECT granted, pid FROM pg_locks WHERE locktype = 'tuple' AND relation = 'p'::regclass"
+        assert ask(locks) == [(False, waiter), (True, pid)]
+        assert status(players, "lock_waiters") == 1
+        hidden = f"SELECT pg_terminate_backend({pid}), (SELECT count(*) FROM pg_locks), count(*) FROM pg_stat_activity"
+        assert outcome(stranger, hidden) == [(False, 0, 1)]
+        players.observer.execute(end.format(pid))
+        wait_until(lambda: not status(players, "lock_waiters"))
+        assert players.step("c", ROW)["a"] == [(1,)]
+    players.reset()
+    assert status(players, "locks") == 0
+
+
+def test_a_reader_locks_nothing(server, players):
+    players.observer.execute('GRANT READ ON NAMESPACE p TO "user"')
+    with connect(server, "user") as reader:
+        notices = []
+        reader.add_notice_handler(lambda notice: notices.append(notice.message_primary))
+        reader.execute(f"BEGIN IMMEDIATE; LOCK TABLE p; {ROW} FOR UPDATE")
+        assert len(notices) == 3 and all("write" in notice for notice in notices)
+        play(players, f"a: {ADD} => 1 | a: LOCK TABLE p")
+
+
+def test_locks_count_as_memory(players):
+    def used() -> int:
+        return next(row[9] for row in players.observer.execute("SHOW SESSIONS") if row[1] == ADMIN)
+
+    play(players, "c: INSERT INTO p (n) SELECT 0 FROM generate_series(1, 500) | a: SAVEPOINT s")
+    before = used()
+    players.step("a", "SELECT count(*) FROM p FOR UPDATE")
+    assert used() > before + 100_000
+    players.step("a", "ROLLBACK TO s")
+    assert used() < before + 10_000
+
+
+@pytest.mark.parametrize("road", ["statement", "run", "redis", "chain", "prepared"])
+def test_every_road_waits_for_the_holder(server, players, road):
+    store = redis.Redis("localhost", server.redis_port, username=ADMIN, password=PASSWORD)
+    store.set("n", 1)
+    with server.connect("main") as holder, server.connect("main") as other, ThreadPoolExecutor(1) as pool, store:
+        session = players.sessions["c"]
+        write = {
+            "statement": partial(other.execute, "UPSERT n 11"),
+            "run": partial(other.executemany, "UPSERT ? ?", [*[(f"k{n}", n) for n in range(600)], ("n", 11)]),
+            "redis": partial(store.set, "n", 11),
+            "chain": lambda: store.pipeline(transaction=False).incr("m").incr("n").incr("m").incr("m").execute(),
+            "prepared": partial(session.execute, "UPDATE main SET value = 11 WHERE key = %s", ["n"]),
+        }[road]
+        for _ in range(12 if road == "prepared" else 0):
+            write()
+        holder.execute("BEGIN")
+        holder.execute("SELECT value FROM main WHERE key = 'n' FOR UPDATE")
+        sent = pool.submit(write)
+        wait_until(lambda: status(players, "lock_waiters"))
+        holder.execute("UPSERT n 10")
+        holder.commit()
+        sent.result()
+        assert int(holder.get("n")) == 11
+
+
+async def test_a_wait_does_not_stop_the_other_lanes_of_its_connection(server, players):
+    options = {"password": PASSWORD, "ca": server.ca, "autocommit": True, "isolation": "read committed"}
+    async with kvql.aio.connect(server.url, **options) as con:
+
+        async def add() -> None:
+            async with con.transaction() as tx:
+                await tx.execute(ROW)
+                await tx.execute("INSERT INTO p (id) VALUES (1) ON CONFLICT (id) DO UPDATE SET n = p.n + 1")
+
+        await asyncio.gather(*[add() for _ in range(8)])
+    assert outcome(players.observer, ROW) == [(8,)]
+
+
+def test_by_default_an_idle_writer_stops_nobody_and_loses_to_a_lock(con, other):
+    con.execute("BEGIN ISOLATION LEVEL READ COMMITTED; UPDATE t SET name = 'idle' WHERE id = 1")
+    assert outcome(con, "SHOW transaction_isolation") == [("serializable",)]
+    assert outcome(other, "BEGIN") and outcome(other, "SELECT name FROM t WHERE id = 1 FOR UPDATE") == [("a",)]
+    with ThreadPoolExecutor(1) as pool:
+        commit = pool.submit(outcome, con, "COMMIT")
+        wait_until(lambda: outcome(other, "SELECT pid FROM pg_locks WHERE NOT granted"))
+        other.execute("UPDATE t SET name = 'holder' WHERE id = 1; COMMIT")
+        assert commit.result() == "40001"
