@@ -104,6 +104,11 @@ class Search(NamedTuple):
     order: Literal["all", "first", "last"] = "all"
     """Whether to find all entries, or only the first or last ``limit`` ones. Then there is only one range."""
 
+    @property
+    def changed_max(self) -> int:
+        """The number of pairs that may have changed since the snapshot. The caller reads all of them."""
+        return self.limit if self.order == "all" else max(2 * self.limit, 64)
+
 
 class Found(NamedTuple):
     """The result of a search: all pairs that the caller needs, and perhaps some others."""
@@ -323,7 +328,7 @@ class Index:
             entries = read(start, end, limit)
             rest = entries[-1] if len(entries) == limit else None
         earlier = [entry for entry in changed if any(within(entry, *one) for one in search.ranges)] if changed else []
-        if len(entries) > limit or len(earlier) > limit:
+        if len(entries) > limit or len(earlier) > search.changed_max:
             return None
         return Found([one.partition(END)[2] for one in entries], earlier and list(map(key_of, earlier)), rest)
 

@@ -19,7 +19,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE
 from kvql_server.engines.base import SYSTEM_NAMESPACE, IndexUnchanged, NoDuplicates, RangeUnchanged, Unchanged
 from kvql_server.executor import renewing
-from kvql_server.executor.locking import MANY_ROWS, Locking, Written
+from kvql_server.executor.locking import MANY_ROWS, Locking, Written, grant_time_again
 from kvql_server.request import lock_modes
 from kvql_server.request.context import Call, Lane, Statement, Work
 from kvql_server.request.locks import AskedRows, Locker
@@ -51,6 +51,7 @@ class _Attempts:
         self._built = len(transaction.uses.built)
         self._undo_effects = None if lane.mark_effects is None else lane.mark_effects()
         self.mark: Mark = transaction.writes.mark()
+        self._is_renewed = False
         self.vain = 0
         self.left: SharedSnapshot | None = None
         """The snapshot with which the statement began, if a serializable transaction has moved."""
@@ -59,8 +60,16 @@ class _Attempts:
     def has_waited(self) -> bool:
         return self._lane.has_waited if self._locker is None else self._locker.waits != self._waits
 
+    @property
+    def has_built(self) -> bool:
+        """Whether the attempt has built a unique index, which has not seen the later commits."""
+        return any(index.unique for index in self._transaction.uses.built[self._built :])
+
     async def undo(self, work: Work) -> None:
         transaction = self._transaction
+        if None in transaction.writes.keys_since(self.mark).values() and not self._is_renewed:
+            self._is_renewed = True
+            grant_time_again(work)
         for _ in transaction.writes.back_to(self.mark):
             await work.pause()
         if transaction.has_checks:
@@ -295,7 +304,7 @@ class Serializable(Block):
             return result
         holds = await transaction.holds(call.work.turn)
         if holds and locking is not None and attempts.has_waited:
-            holds = await transaction.holds(call.work.turn, [locking.new_terms])
+            holds = not attempts.has_built and await transaction.holds(call.work.turn, [locking.new_terms])
             self.should_move = True
         if not holds and await self._move_within(attempts, call.work):
             return None

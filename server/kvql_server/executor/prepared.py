@@ -47,7 +47,7 @@ async def _run(kept: Kept, transaction: Transaction, call: Call) -> Result | Non
     if (command == "write" and not given.values.expressions) or transaction.writes.cleared or request.export:
         return None
     io = _reader(transaction, call, weighs=is_shared)
-    if io is None or request.inputs or request.ByteSize() > BYTES_MAX:
+    if io is None or request.inputs or request.locks_rows or request.ByteSize() > BYTES_MAX:
         return None
     try:
         shape, values = shape_of(request, call.lane.namespace)

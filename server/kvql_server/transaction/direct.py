@@ -216,14 +216,18 @@ class TransactionReader(Reader):
         ranges = list(transaction.readable(name, start, end))
         if len(ranges) != 1 or len(own) > _OWN_MAX:
             raise Unusual
-        transaction.guard(name, start, end)
         [(start, end)] = ranges
         pairs = super().range(storage, start, end, order, first)
         written = [key for key in own if key >= start and (end is None or key < end)]
-        if not written:
-            return pairs
-        keys = sorted({*written, *[key for key, _ in pairs]}, reverse=order == "reverse")
-        return self.by_keys(storage, keys, self.look_up)
+        if written:
+            keys = sorted({*written, *[key for key, _ in pairs]}, reverse=order == "reverse")
+            pairs = self.by_keys(storage, keys, self.look_up)
+        if first != _FIRST_PAIRS and transaction.guards_partly(order):
+            from kvql_server.transaction.partial_scans import PartialScan
+
+            return PartialScan(transaction, name, start, end, order, first).pairs(pairs)
+        transaction.guard(name, start, end)
+        return pairs
 
     def find(self, storage: str, search: Search) -> Found:
         return self._transaction.found(self._transaction.name(storage), search, self.look(storage, search))

@@ -156,7 +156,7 @@ class IndexUse:
             return found
         if (index := self._own_for(storage, search)) is not None:
             return None if index.advance() else index.added_to(found, search)
-        return None if len(own) > search.limit else found._replace(changed=[*found.changed, *own])
+        return None if len(own) > search.changed_max else found._replace(changed=[*found.changed, *own])
 
     async def holders(self, storage: str, definition: Definition, term: str, turn: base.Pause) -> list[str]:
         """Return and guard the keys of exactly the pairs with this term, whatever rights the user has."""

@@ -55,6 +55,8 @@ class Moving(IndexUse):
     _parents: dict[Parent, int]
     _shared: SharedSnapshot | None
     _guards: Callable[[], Iterator[list[Guard]]]
+    is_block: bool
+    reads_committed: bool
     share: Callable[[], SharedSnapshot]
 
     @property
@@ -70,6 +72,10 @@ class Moving(IndexUse):
         self.uses.guards = reads.indexes
         self._parents = reads.parents
         return earlier
+
+    def guards_partly(self, order: base.Order) -> bool:
+        """Return whether a scan that may stop early should use ``partial_scans``."""
+        return self.is_block and self._tracked and not self.reads_committed and order in ("key", "reverse")
 
     def need_parent(self, parent: Parent, revision: int = base.ANY_REVISION) -> None:
         """Let the commit fail if a row is gone. Its other columns may change."""

@@ -59,8 +59,8 @@ class OwnIndex:
         """Add the own pairs to the committed ones that a search has found. Return None if they are too many."""
         own = self._writes.of(self._storage)
         ranges = found.read(search)
-        entries = [entry for one in ranges for entry in self.entries.page(*one, search.limit + 1)]
-        if len(entries) > search.limit:
+        entries = [entry for one in ranges for entry in self.entries.page(*one, search.changed_max + 1)]
+        if len(entries) > search.changed_max:
             return None
         # a pair that was written again may now belong elsewhere in the order
         return found._replace(changed=[*found.changed, *map(key_of, entries), *filter(own.__contains__, found.keys)])

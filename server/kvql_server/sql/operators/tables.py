@@ -112,6 +112,16 @@ class Table:
             return indexed.read(transaction, self.namespace, path, order, lookup, rows)
         return pairs.read(self, self.namespace, path, order)
 
+    def read_first(self, path: Path, order: Order, count: int) -> AsyncIterator[Page] | None:
+        """Read a range of which about ``count`` pairs are needed. Return None if ``read`` does this as well."""
+        transaction = self._transaction
+        if path.keys is not None or not self.is_current or not transaction.guards_partly(order):
+            return None
+        from kvql_server.transaction.partial_scans import PartialScan
+
+        pages = transaction.look(self.namespace, path.start, path.end, order, self.freeze())
+        return PartialScan(transaction, self.namespace, path.start, path.end, order, count).pages(pages)
+
     def frame(self, path: Path, *, always: bool = False) -> Frame | None:
         """Return the rows for a scan on columns, or None if it must read the pairs."""
         if self.is_history or path.keys is not None:

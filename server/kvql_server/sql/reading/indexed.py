@@ -105,7 +105,7 @@ async def _in_order(
 ) -> AsyncIterator[Page]:
     """Yield pairs in the order of an index until there are enough rows, and perhaps some others. Raise ``TooFar`` if
     too many pairs do not satisfy the condition."""
-    rounds = Rounds(lookup.search, lookup.tied, rows.wanted, lambda: rows.count, transaction.is_block)
+    rounds = Rounds(lookup.search, lookup.tied, rows.wanted, lambda: rows.count)
     if (others := await _others(transaction, namespace, lookup)) is None:
         raise TooFar
     rounds.seen.update(others)
@@ -126,10 +126,8 @@ class Rounds:
 
     __slots__ = ("_count", "_tied", "_wanted", "search", "seen")
 
-    def __init__(self, search: Search, tied: int, wanted: int, count: Callable[[], int], is_block: bool) -> None:
-        # An index cannot answer if more pairs have changed since the snapshot than the search asks for, so an open
-        # transaction asks for more.
-        self.search = Search(search.name, search.ranges, max(2 * wanted, 64) if is_block else wanted, search.order)
+    def __init__(self, search: Search, tied: int, wanted: int, count: Callable[[], int]) -> None:
+        self.search = search._replace(limit=wanted)
         self.seen: set[str] = set()
         self._tied, self._wanted, self._count = tied, wanted, count
 

@@ -499,7 +499,7 @@ def _in_order(io: Reader, storage: str, path: Path, lookup: Lookup, tied: int, r
     need(path.keys is None and wanted <= io.left)
     if lookup.others:
         _check_others(io, storage, lookup)
-    rounds = indexed.Rounds(lookup.search, tied, wanted, rows.__len__, io.is_block)
+    rounds = indexed.Rounds(lookup.search, tied, wanted, rows.__len__)
     while True:
         found = io.find(storage, rounds.search)
         for keys in rounds.keys(found):
