@@ -7,8 +7,9 @@ from typing import Final
 
 KEY: Final = "key"
 VALUE: Final = "value"
-TABLE_NAME: Final = r"\w(?:[\w $-]{0,62}[\w$])?"
-"""The pattern for the name of a table, view or sequence."""
+_OWN_NAME: Final = r"\w(?:[\w $-]{0,62}[\w$])?"
+TABLE_NAME: Final = rf"{_OWN_NAME}(?:\.{_OWN_NAME})?"
+"""The pattern for the name of a table, view or sequence, with its schema."""
 _DATA_ENDINGS: Final = ("csv", "tsv", "txt", "json", "jsonl", "ndjson", "geojson", "parquet", "xlsx", "xls", "ods")
 RESERVED: Final = frozenset({KEY, VALUE})
 """The column names ``key`` and ``value``, which never mean a field of a JSON value. Without quotes this is also true

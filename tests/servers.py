@@ -131,11 +131,15 @@ class Server:
     def drop_namespaces(self) -> None:
         """Drop all namespaces, roles and further users, so that a script starts with an empty store."""
         with self.connect() as connection:
+            for (name,) in connection.execute("SELECT nspname FROM pg_namespace WHERE oid >= 16384").fetchall():
+                connection.execute(f"DROP SCHEMA {quoted(name)} CASCADE")
             for name, kind, _ in connection.execute("SHOW TABLES").fetchall():
                 if kind != "namespace":
                     connection.execute(f"DROP {kind} IF EXISTS {quoted(name)} CASCADE")
             for (name,) in connection.execute("SELECT sequence_name FROM information_schema.sequences").fetchall():
                 connection.execute(f"DROP SEQUENCE {quoted(name)}")
+            for (name,) in connection.execute("SELECT typname FROM pg_type WHERE typtype = 'e'").fetchall():
+                connection.execute(f'DROP TYPE "{name}"')
             while True:
                 cursor = connection.execute("SHOW NAMESPACES")
                 names = [name for name, *_ in cursor]

@@ -48,6 +48,8 @@ class CreateNamespace(Node):
     """Those of the columns and those of the table."""
     select: Select | None = None
     no_data: bool = False
+    on_commit: str = ""
+    """For a temporary table, whose name begins with ``pg_temp.``: DROP, DELETE ROWS, or empty."""
 
 
 @node
@@ -282,11 +284,12 @@ class Alteration(Node):
     constraints: tuple[Constraint, ...] = ()
     using: Expression | None = None
     sequence: SequenceOptions | None = None
+    labels: tuple[Operand, ...] = ()
 
 
 @node
 class Alter(Node):
-    """An ALTER that ``AlterNamespace`` cannot express. ``kind`` is TABLE, VIEW, SEQUENCE or INDEX."""
+    """An ALTER that ``AlterNamespace`` cannot express. ``kind`` is TABLE, VIEW, SEQUENCE, INDEX, SCHEMA or TYPE."""
 
     kind: str
     name: Name
@@ -322,4 +325,32 @@ class SetConstraints(Node):
     pragma: bool = False
 
 
-Definition: TypeAlias = CreateSequence | CreateView | Alter | Drop | CommentOn | SetConstraints
+@node
+class CreateSchema(Node):
+    name: Name
+    owner: Name | None = None
+    if_not_exists: bool = False
+
+
+@node
+class CreateType(Node):
+    """The statement CREATE TYPE … AS ENUM."""
+
+    name: Name
+    labels: tuple[Operand, ...] = ()
+
+
+@node
+class GrantSchema(Node):
+    """GRANT or REVOKE on a schema. With ``tables``, it is ON ALL TABLES IN SCHEMA."""
+
+    privileges: tuple[str, ...]
+    name: Name
+    grantee: Name
+    tables: bool = False
+    revoke: bool = False
+
+
+Definition: TypeAlias = (
+    CreateSchema | CreateType | GrantSchema | CreateSequence | CreateView | Alter | Drop | CommentOn | SetConstraints
+)

@@ -7,10 +7,11 @@ from typing import Any, Final
 
 from kvql import ast, errors
 from kvql.commands import COMMANDS
-from kvql.compiler.expressions import compile_expression, encode_constants
+from kvql.compiler.expressions import compile_expression, encode_constants, note_type
 from kvql.compiler.operands import name_of, user_of
 from kvql.compiler.parameters import Parameters, encodable, text_of, value_of
 from kvql.compiler.reads import select
+from kvql.full_names import TEMPORARY, schema_of
 from kvql.node import Node, replaced
 from kvql.v1 import kvql_pb2 as pb
 
@@ -31,6 +32,10 @@ def request(statement: ast.Management | ast.Definition, bound: Parameters) -> pb
     """Return the request for a statement about namespaces, users, rights or sessions."""
     if isinstance(statement, ast.Definition):
         bound.nested.is_newest = True
+    if isinstance(statement, ast.CreateNamespace | ast.CreateView | ast.CreateSequence):
+        created = statement.namespace if isinstance(statement, ast.CreateNamespace) else statement.name
+        if schema_of(created.text) == TEMPORARY:
+            bound.nested.resolves = True
     match statement:
         case ast.CreateNamespace():
             has_defaults = any(field.default is not None for field in statement.fields)
@@ -79,6 +84,7 @@ def _create_namespace(statement: ast.CreateNamespace, bound: Parameters) -> pb.C
     _options(statement.options, bound, out)
     out.fields.extend([_field(field, bound) for field in statement.fields])
     out.table, out.no_data = statement.table, statement.no_data
+    out.on_commit = statement.on_commit
     for constraint in statement.constraints:
         out.constraints.add(**_message(constraint, bound))
     if statement.select is not None:
@@ -94,6 +100,8 @@ def _message(node: Any, bound: Parameters, field: str = "") -> Any:
         return _NAMES[field](node)
     if field in _TEXTS:
         return text_of(node, bound, _TEXTS[field])
+    if field == "labels":
+        return [text_of(label, bound, "a label") for label in node]
     if isinstance(node, tuple):
         return [_message(item, bound) for item in node]
     if isinstance(node, ast.Expression):
@@ -123,6 +131,7 @@ def _text(node: ast.Expression | ast.Select, bound: Parameters) -> str:
 
 
 def _field(field: ast.FieldDef, bound: Parameters) -> pb.FieldDefinition:
+    note_type(field.type.name, bound)
     out = pb.FieldDefinition(
         name=encodable(field.name.text, field.name.span),
         type=field.type.name,

@@ -100,6 +100,8 @@ def compile_expression(
                 parameters.nested.is_new = True
             elif op == pb.OP_CALL and functions.writes(named[0]):
                 parameters.nested.writes = True
+            elif op == pb.OP_CAST:
+                note_type(named[0], parameters)
             steps.append(pb.Step(op=op, arity=arity, argument=argument, flags=flags, clauses=clauses))
         elif isinstance(item, ast.Literal | _Constant):
             steps.append(pb.Step(op=pb.OP_CONSTANT, argument=len(constants)))
@@ -117,6 +119,14 @@ def compile_expression(
     if constants:
         encode_constants(constants, out.constants)
     return out
+
+
+def note_type(name: str, parameters: Parameters) -> None:
+    """Ask the server to look up a type unless it is built in."""
+    from kvql.values.sql_types import SERIALS, SQL_TYPES
+
+    if name and name not in SQL_TYPES and name not in SERIALS:
+        parameters.nested.resolves = True
 
 
 def constant_array(node: ast.Array) -> Json | None:

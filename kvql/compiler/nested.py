@@ -34,6 +34,8 @@ class Nested:
         self.is_new = False
         """Whether the statement uses anything of ``LANGUAGE`` besides scalar subqueries."""
         self.is_newest = False
+        self.resolves = False
+        """Whether the statement names an enum or the temporary schema."""
         self.locks_rows = False
         self.writes = False
         """Whether the statement has a write in its WITH, or changes a sequence."""

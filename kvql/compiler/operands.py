@@ -9,6 +9,7 @@ from kvql import ast, errors, names
 from kvql.compiler.expressions import compile_expression, constant_array
 from kvql.compiler.parameters import Parameters, encodable, text_of
 from kvql.dialects import KVQL, Dialect
+from kvql.full_names import parts_in
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, from_python, type_of
 
@@ -117,4 +118,5 @@ def column_name(item: ast.Item, dialect: Dialect = KVQL) -> str:
 
         if known := SQL_TYPES.get(item.expression.type.name):
             return known.name.lstrip("_")
+        return parts_in(item.expression.type.name.removesuffix("[]"))[-1]
     return item.expression.type.name if isinstance(item.expression, ast.Cast) else "?column?"

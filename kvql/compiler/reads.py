@@ -117,6 +117,7 @@ def add_queries(request: pb.Request, bound: Parameters) -> None:
         request.queries.append(select(query, bound) if isinstance(query, ast.Select) else _inner_write(query, bound))
         request.queries[-1].column_names.extend([encodable(column.text, column.span) for column in columns])
     request.locks_rows = nested.locks_rows
+    request.resolves = nested.resolves
     if nested.writes and request.HasField("select"):
         request.MergeFrom(pb.Request(writing_select=request.select))
     if nested.is_newest or nested.writes:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple, assert_never
 
 from kvql import ast, errors
-from kvql.compiler.expressions import compile_expression
+from kvql.compiler.expressions import compile_expression, note_type
 from kvql.compiler.operands import WITH_FILES, name_of
 from kvql.compiler.parameters import Parameters, encodable
 from kvql.node import found
@@ -121,6 +121,7 @@ def compile_sources(source: From, bound: Parameters, into: Any) -> None:
                 nested.inputs.append(part.file.rows)
             out.query = nested.inputs.index(part.file.rows)
         for one in part.definitions:
+            note_type(one.type.name, bound)
             out.definitions.add(name=one.name.text, type=one.type.name, type_arguments=one.type.arguments)
         nested.is_newest |= bool(part.definitions) or part.kind in (pb.Source.INPUT, pb.Source.SUMMARY)
         for expression in part.expressions:

@@ -13,15 +13,17 @@ from typing import Any, Final
 from kvql import ast, errors
 from kvql.files.declared import Declared, Step, only
 from kvql.files.host import Session
+from kvql.full_names import own_name, written_name
 from kvql.names import in_quotes
 from kvql.node import changed
 from kvql.values import literal, sql_types
 
 _NAME: Final = r'(?:"(?:[^"]|"")*"|\w+)'
+_FULL: Final = rf"{_NAME}(?:\.{_NAME})?"
 _SEQUENCE: Final = re.compile(
-    rf"({_NAME})((?: CYCLE| (?:INCREMENT BY|MINVALUE|MAXVALUE|START WITH|RESTART WITH) -?[0-9]{{1,19}})*)"
+    rf"({_FULL})((?: CYCLE| (?:INCREMENT BY|MINVALUE|MAXVALUE|START WITH|RESTART WITH) -?[0-9]{{1,19}})*)"
 )
-_PARENT: Final = re.compile(rf"FOREIGN KEY \({_NAME}(?:, {_NAME})*\) REFERENCES ({_NAME})")
+_PARENT: Final = re.compile(rf"FOREIGN KEY \({_NAME}(?:, {_NAME})*\) REFERENCES ({_FULL})")
 _SERIALS: Final = {"int2": "smallserial", "int4": "serial", "int8": "bigserial"}
 _PRIMARY: Final = "PRIMARY KEY"
 
@@ -69,17 +71,23 @@ class Constraints:
 
     @property
     def parents(self) -> set[str]:
-        return {found[1].strip('"') for text in self.constraints.values() if (found := _PARENT.match(text))}
+        return {
+            written_name(found[1], folds=False) for text in self.constraints.values() if (found := _PARENT.match(text))
+        }
 
     @property
     def to_others(self) -> set[str]:
         """The foreign keys that reference other tables, as parts of the definition."""
         parents = {name: found[1] for name, text in self.constraints.items() if (found := _PARENT.match(text))}
-        return {f"constraint {name}" for name, parent in parents.items() if parent.strip('"') != self.table}
+        return {
+            f"constraint {name}" for name, parent in parents.items() if written_name(parent, folds=False) != self.table
+        }
 
     @property
     def sequence_names(self) -> set[str]:
-        return {found[1].strip('"') for text in self.sequences.values() if (found := _SEQUENCE.match(text))}
+        return {
+            written_name(found[1], folds=False) for text in self.sequences.values() if (found := _SEQUENCE.match(text))
+        }
 
     def column(self, plain: ast.FieldDef) -> ast.FieldDef:
         """Return the definition of a column with its identity or its formula."""
@@ -91,7 +99,7 @@ class Constraints:
         [made] = only(f"CREATE TABLE t (c integer PRIMARY KEY {how})").fields
         return ast.FieldDef(plain.name, plain.type, plain.not_null, identity=made.identity, generated=made.generated)
 
-    def before_table(self) -> list[ast.Statement]:
+    def before_table(self) -> list[ast.CreateSequence]:
         """Return the statements that create the sequences which the table uses, but does not own."""
         texts = [text for column, text in self.sequences.items() if column not in self.generated]
         return [only(f"CREATE SEQUENCE IF NOT EXISTS {text}") for text in texts]
@@ -134,12 +142,12 @@ class Constraints:
 
     def _name(self, table: str, name: str) -> str:
         """Return the name of a constraint in a copy: ``orders_pkey`` becomes ``archive_pkey``."""
-        new = table + name.removeprefix(self.table)
-        return new if name.startswith(f"{self.table}_") and len(new) < 64 else name
+        new = own_name(table) + name.removeprefix(own_name(self.table))
+        return new if name.startswith(f"{own_name(self.table)}_") and len(new) < 64 else name
 
     def adding(self, table: str, name: str, declared: Declared) -> Step:
         dialect, text = declared.text(f"constraint {name}", self.constraints[name])
-        if (found := _PARENT.match(text)) and found[1].strip('"') == self.table:
+        if (found := _PARENT.match(text)) and written_name(found[1], folds=False) == self.table:
             text = text[: found.start(1)] + in_quotes(table) + text[found.end(1) :]
         head = f"ALTER TABLE {in_quotes(table)} ADD CONSTRAINT {in_quotes(self._name(table, name))}"
         return Step(only(f"{head} {text}", dialect), dialect)

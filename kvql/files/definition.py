@@ -13,9 +13,11 @@ from typing import Final
 
 from kvql import ast, errors
 from kvql.dialects import KVQL, Dialect
+from kvql.files import schemas
 from kvql.files.constraints import Constraints
 from kvql.files.declared import Declared, Step, only
 from kvql.files.host import Session
+from kvql.full_names import schema_of
 from kvql.names import KEY, RESERVED, VALUE, exact, in_quotes, part
 from kvql.node import changed, replaced
 from kvql.values import sql_types
@@ -24,7 +26,8 @@ _START: Final = "-- kvql namespace: "
 _CARRIED: Final = ("values", "keys", "default_ttl", "history", "history_bytes", "max_keys", "max_bytes", "max_age")
 """The options that a file may set. ``public`` and ``types`` would let a stranger's file publish the namespace."""
 _TYPE: Final = re.compile(
-    r'([a-z_"][a-z0-9_" ]*?)(?:\(([0-9]{1,9}(?:, [0-9]{1,9})?)\))?(\[]|)( NOT NULL)?(?: DEFAULT (.+))?', re.DOTALL
+    r'((?:"[^"]*"|[^\WA-Z]|[ .])+?)(?:\(([0-9]{1,9}(?:, [0-9]{1,9})?)\))?(\[]|)( NOT NULL)?(?: DEFAULT (.+))?',
+    re.DOTALL,
 )
 _PART: Final = r'"(?:[^"]|"")*"|[^.,()"]+'
 _PATH: Final = rf"(?:{_PART})(?:\.(?:{_PART}))*"
@@ -46,6 +49,8 @@ class Definition:
     declared: Declared = field(default_factory=Declared)
     readers: tuple[str, ...] = ()
     """The views that read it."""
+    enums: dict[str, list[str]] = field(default_factory=dict)
+    """The labels of the enums that it uses."""
 
     @property
     def hides_pair(self) -> bool:
@@ -91,7 +96,8 @@ class Definition:
         table, view = Constraints.of_rows(name.text, rows), "".join([row[2] for row in rows if row[0] == "view"])
         left_out += table.remove_unreadable()
         readers = tuple([row[1] for row in rows if row[0] == "read by"])
-        return cls(options, fields, indexes, tuple(left_out), table, view, Declared.of_rows(rows), readers)
+        enums = {row[1]: schemas.labels_in(row[2]) for row in rows if row[0] == "enum"}
+        return cls(options, fields, indexes, tuple(left_out), table, view, Declared.of_rows(rows), readers, enums)
 
     @classmethod
     def of_script(cls, start: str) -> Definition:
@@ -106,7 +112,16 @@ class Definition:
                 "".join([*fields, *fields.values(), *indexes, *indexes.values(), *map(str, options.values())]).encode()
                 table = Constraints.of_json(found.get("table", {}))
                 options = {name: str(value) for name, value in options.items() if name in _CARRIED}
-                made = cls(options, fields, indexes, table=table, declared=Declared.of_json(found.get("declared", {})))
+                enums = {name: list(labels) for name, labels in found.get("enums", {}).items()}
+                "".join([*enums, *map("".join, enums.values())]).encode()
+                made = cls(
+                    options,
+                    fields,
+                    indexes,
+                    table=table,
+                    enums=enums,
+                    declared=Declared.of_json(found.get("declared", {})),
+                )
                 made._check_texts()
                 return made
         except (ValueError, TypeError, AttributeError, RecursionError, errors.Error):
@@ -127,7 +142,7 @@ class Definition:
         """Return the first line of an export, or an empty text if the namespace needs none."""
         every = {"options": self.options, "fields": self.fields, "indexes": self.indexes, "table": self.table.as_json()}
         exact = {name: own for name, own in self.declared.parts.items() if own != (KVQL.name, self._usual_index(name))}
-        parts = {name: one for name, one in (every | {"declared": exact}).items() if one}
+        parts = {name: one for name, one in (every | {"declared": exact, "enums": self.enums}).items() if one}
         return f"{_START}{json.dumps(parts)}\n" if parts else ""
 
     def _usual_index(self, part: str) -> str | None:
@@ -153,7 +168,9 @@ class Definition:
 
     def create(self, session: Session, name: ast.Name, options: tuple[ast.Option, ...], *, checks: bool) -> bool:
         """Create the namespace with its columns, and return False if it exists. ``checks`` adds CHECK and UNIQUE."""
-        for statement in self.table.before_table():
+        shared = self.table.before_table()
+        schemas.create(session, [schema_of(one.text) for one in (name, *[new.name for new in shared])], self.enums)
+        for statement in shared:
             session.run(statement)
         creation, *additions = _creation(name, self._columns(), options)
         if creation.run(session).notices:
@@ -187,6 +204,7 @@ class Definition:
         if self.view:
             return {"columns": tuple(self.fields), "query": only(self.view)}
         parts: dict[str, object] = {f"field {one.name.text}": _with_usual_type(one) for one in self.nodes()[1]}
+        parts |= {f"type {name}": (name, *labels) for name, labels in self.enums.items()}
         parts |= {f"constraint {name}": one for name, one in self.table.meanings(table).items()}
         for name, step in self.index_steps(ast.Name(table)).items():
             assert isinstance(step.statement, ast.CreateIndex)

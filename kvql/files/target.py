@@ -126,7 +126,7 @@ class Target:
 def _read_as(declared: str) -> Type:
     """Return the type in which the cells for a column are read. The server reads arrays and intervals from texts."""
     name = re.sub(r"\(.*\)", "", re.split(" NOT NULL| DEFAULT", declared)[0])
-    return Type.TEXT if name.endswith("[]") or name == "interval" else TYPE_NAMES[name]
+    return Type.TEXT if name.endswith("[]") or name == "interval" else TYPE_NAMES.get(name, Type.TEXT)
 
 
 def _constants(key: ast.Expression) -> list[str]:

@@ -34,6 +34,7 @@ _KINDS: Final = {
     "NULL": "constant", "NAME": "name", "ALIAS": "name", "QNAME": "name", "WORD": "name", "BAREWORD": "key",
     **dict.fromkeys(("_EXTRACT", "_OVERLAY", "_POSITION", "_SUBSTRING", "_TRIM"), "function"),
     "TYPED_STRING": "text", "READ": "keyword", "LABEL": "name", "TARGET_ALIAS": "name", "POWER": "operator",
+    "QUALIFIED_TYPE": "name",
     "DOLLAR_STRING": "text", "QUALIFIED": "name", "BRACKETED": "name", "_SCHEMA": "name", "SIGNED_INT": "number",
     "TILDE": "operator", "_ARROW": "operator", "OPERATOR_SIGNS": "operator",
 }  # fmt: skip

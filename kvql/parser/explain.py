@@ -38,8 +38,8 @@ def explain(text: str, start: int, check: Check | None = None, postgres: bool = 
     end = _word_end(text, at, wide=not scans_words(ROWS[seen.stack[-1]]))
     mistake = Mistake(text, at, end, seen, possible(seen.stack))
     refused = hints.refused_by_name(mistake)
-    if postgres and mistake.word in ("SCHEMA", "DATABASE") and len(seen.tokens) == 1:
-        refused = f"{mistake.first()} {mistake.word} is not supported", "a store is one database with the schema public"
+    if postgres and mistake.word == "DATABASE" and len(seen.tokens) == 1:
+        refused = f"{mistake.first()} {mistake.word} is not supported", "a store is one database; use CREATE SCHEMA"
     elif postgres and mistake.first() in ("GRANT", "REVOKE"):
         refused = f"this form of {mistake.first()} is not supported", hints.near(mistake)
     span = Span(at, end)

@@ -124,6 +124,9 @@ def refused_by_name(mistake: Mistake) -> tuple[str, str | None] | None:
     if mistake.piece == "(" and re.search(r"(?i)CONFLICT\s*\([^()]*\Z", mistake.text[: mistake.start][-200:]):
         return "ON CONFLICT on an expression is not supported", None
     text, start = mistake.text, mistake.seen.tokens[0].start if mistake.seen.tokens else mistake.start
+    terms = [NAMES[token.term] for token in mistake.seen.tokens[:5]]
+    if terms[:2] == ["_CREATE", "_TYPE"] and terms[2:] and "_ENUM" not in terms:
+        return "CREATE TYPE is not supported, except for enums", "write CREATE TYPE t AS ENUM ('a', 'b')"
     found = re.compile(_LACKING).match(text, start)
     if found is None and first in ("CREATE", "ALTER"):
         clause = re.compile(_LACKING_CLAUSE).match
@@ -139,8 +142,8 @@ def refused_by_name(mistake: Mistake) -> tuple[str, str | None] | None:
 
 _LACKING: Final = r"""(?ix)(?:
     (?:CREATE(?:\s+OR\s+REPLACE)?|ALTER|DROP|REFRESH|COMMENT\s+ON)\s+
-    (?: (?:(?:CONSTRAINT|EVENT)\s+)?TRIGGER | FUNCTION | PROCEDURE | AGGREGATE | TYPE | DOMAIN | EXTENSION | RULE
-      | MATERIALIZED\s+VIEW | (?:VIRTUAL|FOREIGN)\s+TABLE | (?:(?:GLOBAL|LOCAL)\s+)?TEMP(?:ORARY)?\s+[A-Z]{4,8}
+    (?: (?:(?:CONSTRAINT|EVENT)\s+)?TRIGGER | FUNCTION | PROCEDURE | AGGREGATE | DOMAIN | EXTENSION | RULE
+      | MATERIALIZED\s+VIEW | (?:VIRTUAL|FOREIGN)\s+TABLE | TEMP(?:ORARY)?\s+TRIGGER
       | COLLATION | POLICY
       | PUBLICATION | SUBSCRIPTION | STATISTICS | OPERATOR | CAST | TABLESPACE | TEXT\s+SEARCH | DEFAULT\s+PRIVILEGES )
     | DO(?=\s+[$']) | CALL | CHECKPOINT
@@ -535,7 +538,7 @@ them out, to stay short."""
 
 _MARK_WORDS: Final = (
     {"COMMA": "a comma", "NAME": "a name", "QNAME": "a name"}
-    | dict.fromkeys(("WORD", "QUALIFIED", "BRACKETED", "_SCHEMA"), "a name")
+    | dict.fromkeys(("WORD", "QUALIFIED", "QUALIFIED_TYPE", "BRACKETED", "_SCHEMA"), "a name")
     | dict.fromkeys(("ATOM_SIGNS", "STRING", "E_STRING", "PARAM"), "a value")
     | {"OPERATOR_SIGNS": "an operator", "INT": "a number"}
 )

@@ -132,6 +132,7 @@ _ENDS: Final = {
     "LABEL": _WORD_END,
     "WORD": _WIDE_END,
     "QNAME": '(?!")',
+    "QUALIFIED_TYPE": _WORD_END,
     "QUALIFIED": r"(?![\w.])",
     "PARAM": _WORD_END,
     "WPARAM": r"(?![^\s;,)\]}])",

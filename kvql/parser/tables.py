@@ -190,4 +190,5 @@ def _compile(terms: list[int]) -> tuple[Any, ...]:
 _EARLY: Final = frozenset(
     [i for i in KEYWORDS if i in _gen.ENDS_AS_WORD]
     + [_IDS["E_STRING"], _IDS["STRING"], _IDS["X_STRING"], _IDS["TARGET_ALIAS"], _IDS["_SCHEMA"]]
+    + [_IDS["QUALIFIED_TYPE"]]
 )

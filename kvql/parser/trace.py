@@ -152,6 +152,7 @@ _SPELLINGS: Final = {
     "_FOREIGN": "FOREIGN KEY",
     "_GROUPING": "GROUPING SETS",
     **dict.fromkeys(("_QUALIFY", "_LIKE_TABLE", "_SYMMETRIC", "_WITH_DATA", "_CONCURRENTLY"), ""),
+    **dict.fromkeys(("_GRANT_IN", "_REVOKE_IN", "_GLOBAL", "_LOCAL", "_TEMP"), ""),
     "_AT": "AT TIME ZONE",
     "_WITH_TIME": "WITH TIME ZONE",
     "_WITHOUT_TIME": "WITHOUT TIME ZONE",

@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import assert_never
 
 from kvql import ast
+from kvql.full_names import spelt
+from kvql.names import in_quotes
 from kvql.printer.expressions import Level, expression, type_text
 from kvql.printer.queries import select
 from kvql.printer.words import name, namespace, operand
@@ -19,6 +21,20 @@ def _names(nodes: tuple[ast.Name, ...]) -> str:
     return f"({', '.join([name(one.text) for one in nodes])})" if nodes else ""
 
 
+def _object(kind: str, node: ast.Name) -> str:
+    if kind == "TYPE":
+        return spelt(node.text) if node.text != "if" else in_quotes(node.text)
+    return name(node.text, "IF", "AUTHORIZATION") if kind == "SCHEMA" else namespace(node)
+
+
+def _of_labels(node: ast.Alteration) -> str:
+    label, *others = map(operand, node.labels)
+    if node.action == "RENAME_VALUE":
+        return _joined("RENAME VALUE", label, "TO", *others)
+    side = "AFTER" if node.action == "ADD_VALUE" else "BEFORE"
+    return _joined("ADD VALUE", node.if_exists and "IF NOT EXISTS", label, others and side, *others)
+
+
 def definition(node: ast.Definition) -> str:
     match node:
         case ast.CreateSequence():
@@ -31,14 +47,26 @@ def definition(node: ast.Definition) -> str:
         case ast.CreateView():
             head = _joined("CREATE", node.or_replace and "OR REPLACE", "VIEW", node.if_not_exists and "IF NOT EXISTS")
             return _joined(head, namespace(node.name), _names(node.columns), "AS", select(node.select))
+        case ast.CreateSchema():
+            owner = node.owner and f"AUTHORIZATION {namespace(node.owner)}"
+            return _joined("CREATE SCHEMA", node.if_not_exists and "IF NOT EXISTS", _object("SCHEMA", node.name), owner)
+        case ast.CreateType():
+            return f"CREATE TYPE {_object('TYPE', node.name)} AS ENUM ({', '.join(map(operand, node.labels))})"
+        case ast.GrantSchema():
+            verb, link = ("REVOKE", "FROM") if node.revoke else ("GRANT", "TO")
+            where = _joined("ON", node.tables and "ALL TABLES IN", "SCHEMA", name(node.name.text))
+            return _joined(verb, ", ".join(node.privileges), where, link, namespace(node.grantee))
+        case ast.Alter("TYPE", own, (ast.Alteration("RENAME", new_name=ast.Name() as new),)):
+            return f"ALTER TYPE {_object('TYPE', own)} RENAME TO {_object('TYPE', new)}"
         case ast.Alter():
             actions = ", ".join(map(_alteration, node.actions))
-            return _joined("ALTER", node.kind, node.if_exists and "IF EXISTS", namespace(node.name), actions)
+            return _joined("ALTER", node.kind, node.if_exists and "IF EXISTS", _object(node.kind, node.name), actions)
         case ast.Drop():
-            head = _joined("DROP", node.kind, node.if_exists and "IF EXISTS", ", ".join(map(namespace, node.names)))
+            names = ", ".join([_object(node.kind, one) for one in node.names])
+            head = _joined("DROP", node.kind, node.if_exists and "IF EXISTS", names)
             return _joined(head, node.cascade and "CASCADE", node.purge and "PURGE")
         case ast.CommentOn():
-            what, part = namespace(node.name), node.part and name(node.part.text)
+            what, part = _object(node.kind, node.name), node.part and name(node.part.text)
             if part:
                 what = f"{name(node.name.text)}.{part}" if node.kind == "COLUMN" else f"{part} ON {what}"
             return f"COMMENT ON {node.kind} {what} IS {operand(node.text) if node.text else 'NULL'}"
@@ -127,6 +155,10 @@ def _options(node: ast.SequenceOptions | None) -> list[str]:
 def _alteration(node: ast.Alteration) -> str:
     words, own = node.action.replace("_", " "), node.name and name(node.name.text, "IF")
     if_exists = node.if_exists and "IF EXISTS"
+    if node.labels:
+        return _of_labels(node)
+    if node.action == "SET_SCHEMA" and node.new_name is not None:
+        return f"{words} {name(node.new_name.text)}"
     if node.new_name is not None:
         return _joined(words, own, "TO", name(node.new_name.text) if own else namespace(node.new_name))
     match node.action:

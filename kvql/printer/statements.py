@@ -293,8 +293,10 @@ def _kind(node: ast.CreateNamespace | ast.DropNamespace) -> str:
 def _admin(node: ast.Management) -> str:
     match node:
         case ast.CreateNamespace(namespace=made, options=options):
-            text = f"CREATE {_kind(node)} {'IF NOT EXISTS ' if node.if_not_exists else ''}{namespace(made)}"
+            kind = "TEMPORARY TABLE" if node.on_commit else _kind(node)
+            text = f"CREATE {kind} {'IF NOT EXISTS ' if node.if_not_exists else ''}{namespace(made)}"
             text += definitions.elements(node) + (f" WITH {_options(options)}" if options else "")
+            text += f" ON COMMIT {node.on_commit}" if node.on_commit else ""
             return text + (f" AS {queries.select(node.select)}" if node.select else "") + " WITH NO DATA" * node.no_data
         case ast.AlterNamespace(namespace=made):
             return f"ALTER NAMESPACE {namespace(made)} {_alteration(node)}"

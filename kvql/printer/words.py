@@ -35,7 +35,7 @@ class Quoted(str):
 
 
 class Verbatim(str):
-    """The text of a constant that is written as it is."""
+    """The text of a constant or a name that is written as it is."""
 
     __slots__ = ()
 
@@ -77,6 +77,8 @@ def namespace(node: Name, *keywords: str) -> str:
     A name that begins with one of ``keywords`` gets quotes, too.
     """
     text = node.text
+    if isinstance(text, Verbatim):
+        return text
     first = re.split(r"\W", text, maxsplit=1)[0].upper()
     if (
         _PLAIN_NAME.fullmatch(text)

@@ -14,28 +14,32 @@ from sqlalchemy import exc, types
 from sqlalchemy.engine import default, reflection
 from sqlalchemy.schema import FetchedValue
 
+from kvql.full_names import PUBLIC
 from kvql.names import KEY, VALUE
 from kvql.sqlalchemy_dialect.column_types import parsed, reflected
 
 DECLARED: Final = "kvql_declared"
 """The entry of ``Column.info`` with the declared type in a plain namespace. It is None for the parts of a pair."""
-_PUBLIC: Final = (None, "public")
 _RELATIONS: Final = """
 SELECT oid, relname, relkind, obj_description(oid) AS comment, pg_get_viewdef(oid) AS query FROM pg_class
-WHERE relnamespace = 2200 AND strpos(?1, relkind) > 0 AND relname = coalesce(?2, relname) ORDER BY relname"""
+WHERE relnamespace = to_regnamespace(quote_ident(?3))
+AND strpos(?1, relkind) > 0 AND relname = coalesce(?2, relname) ORDER BY relname"""
 _COLUMNS: Final = """
 SELECT attrelid, attname AS name, format_type(atttypid, atttypmod) AS type, attnotnull, attidentity, attgenerated,
-       adbin, col_description(attrelid, attnum) AS comment, objid, seqstart, seqincrement, seqmin, seqmax, seqcycle
+       adbin, col_description(attrelid, attnum) AS comment, objid, seqstart, seqincrement, seqmin, seqmax, seqcycle,
+       atttypid >= 16384 AS has_labels
 FROM pg_attribute LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
 LEFT JOIN pg_depend ON refobjid = attrelid AND refobjsubid = attnum LEFT JOIN pg_sequence ON seqrelid = objid
 WHERE attrelid = ANY (?) ORDER BY attnum"""
 _CONSTRAINTS: Final = """
-SELECT conrelid AS of_table, c.*, relname AS parent FROM pg_constraint c LEFT JOIN pg_class p ON p.oid = confrelid
+SELECT conrelid AS of_table, c.*, relname AS parent, nullif(nspname, 'public') AS home
+FROM pg_constraint c LEFT JOIN pg_class p ON p.oid = confrelid LEFT JOIN pg_namespace n ON n.oid = relnamespace
 WHERE conrelid = ANY (?) ORDER BY conname"""
 _INDEXES: Final = """
 SELECT indrelid, relname AS name, indkey, indoption, indisunique, indpred
 FROM pg_index JOIN pg_class ON oid = indexrelid
 WHERE indrelid = ANY (?) AND indexprs IS NULL ORDER BY relname"""
+_SCHEMAS: Final = "SELECT nspname FROM pg_namespace WHERE oid >= 16384 AND NOT starts_with(nspname, 'pg_') ORDER BY 1"
 _ACTIONS: Final = {"r": "RESTRICT", "c": "CASCADE", "n": "SET NULL", "d": "SET DEFAULT"}
 
 
@@ -64,7 +68,7 @@ class _Table(NamedTuple):
 
 
 def _relations(connection: Any, kinds: str, schema: str | None, name: str | None = None) -> list[Any]:
-    return [*connection.exec_driver_sql(_RELATIONS, (kinds, name and str(name)))] if schema in _PUBLIC else []
+    return [*connection.exec_driver_sql(_RELATIONS, (kinds, name and str(name), str(schema or PUBLIC)))]
 
 
 def _tables(connection: Any, names: Collection[str], schema: str | None, cache: Any) -> dict[str, _Table]:
@@ -82,7 +86,8 @@ def _tables(connection: Any, names: Collection[str], schema: str | None, cache: 
 
 
 def _column(row: Any, is_plain: bool) -> dict[str, Any]:
-    kind = reflected(parsed(row.type), general=is_plain)
+    declared = re.sub(r"^[^[]*", "text", row.type) if row.has_labels else row.type
+    kind = reflected(parsed(declared), general=is_plain)
     column = {"name": row.name, "type": kind, "nullable": not row.attnotnull, "default": None, "comment": row.comment}
     column |= {"info": {DECLARED: row.type}} if is_plain else {"autoincrement": row.objid is not None}
     if row.attidentity:
@@ -99,7 +104,7 @@ def _column(row: Any, is_plain: bool) -> dict[str, Any]:
 
 class Reflecting(default.DefaultDialect):
     def get_schema_names(self, connection: Any, **kw: Any) -> list[str]:
-        return []
+        return [name for (name,) in connection.exec_driver_sql(_SCHEMAS)]
 
     def get_table_names(self, connection: Any, schema: str | None = None, **kw: Any) -> list[str]:
         return [one.relname for one in _relations(connection, "r", schema)]
@@ -173,8 +178,8 @@ class Reflecting(default.DefaultDialect):
             }  # fmt: skip
             keys.append({
                 "name": one.conname, "constrained_columns": table.names(one.conkey),
-                "referred_schema": schema, "referred_table": one.parent,
-                "referred_columns": self._table(connection, one.parent, schema, **kw).names(one.confkey),
+                "referred_schema": schema if schema == (one.home or PUBLIC) else one.home, "referred_table": one.parent,
+                "referred_columns": self._table(connection, one.parent, one.home, **kw).names(one.confkey),
                 "options": {name: value for name, value in options.items() if value},
             })  # fmt: skip
         return keys

@@ -29,6 +29,9 @@ class Usage(NamedTuple):
     """The names of the parameters, or their numbers from 0, in the order of the text. Variables of LET are left out."""
 
 
+_NO_TABLES: Final = ("INDEX", "SCHEMA", "TYPE")
+
+
 def usage(statements: ast.Statement | Iterable[ast.Statement], *, namespace: str = "main") -> Usage:
     """Return what a statement or a script reads and writes. ``namespace`` is in use at first; USE changes it."""
     if isinstance(statements, str):
@@ -88,14 +91,14 @@ def _written(node: Node, in_use: str) -> Iterator[str]:
     elif isinstance(node, _WRITE_NAMED):
         yield _named(node.namespace, in_use)
     match node:
-        case ast.Truncate(others=names) | ast.Drop(names=names) if getattr(node, "kind", "") != "INDEX":
+        case ast.Truncate(others=names) | ast.Drop(names=names) if getattr(node, "kind", "") not in _NO_TABLES:
             yield from [name.text for name in names]
-        case ast.Alter(kind=kind, name=name, actions=actions) if kind != "INDEX":
+        case ast.Alter(kind=kind, name=name, actions=actions) if kind not in _NO_TABLES:
             yield name.text
             yield from [one.new_name.text for one in actions if one.action == "RENAME" and one.new_name is not None]
         case ast.CreateView(name=name) | ast.CreateSequence(name=name):
             yield name.text
-        case ast.CommentOn(kind=kind, name=name) if kind != "INDEX":
+        case ast.CommentOn(kind=kind, name=name) if kind not in _NO_TABLES:
             yield name.text
         case ast.RestoreNamespace():
             yield (node.name or node.namespace).text

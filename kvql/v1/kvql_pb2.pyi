@@ -653,6 +653,7 @@ class Request(_message.Message):
     POSTGRES_FIELD_NUMBER: _builtins.int
     TIME_ZONE_FIELD_NUMBER: _builtins.int
     EXACT_VALUES_FIELD_NUMBER: _builtins.int
+    RESOLVES_FIELD_NUMBER: _builtins.int
     LOCKS_ROWS_FIELD_NUMBER: _builtins.int
     WRITE_FIELD_NUMBER: _builtins.int
     GET_FIELD_NUMBER: _builtins.int
@@ -700,6 +701,9 @@ class Request(_message.Message):
     MERGE_FIELD_NUMBER: _builtins.int
     WRITING_SELECT_FIELD_NUMBER: _builtins.int
     SHOW_CREATE_FIELD_NUMBER: _builtins.int
+    CREATE_SCHEMA_FIELD_NUMBER: _builtins.int
+    CREATE_TYPE_FIELD_NUMBER: _builtins.int
+    GRANT_SCHEMA_FIELD_NUMBER: _builtins.int
     RESTORE_REVISION_FIELD_NUMBER: _builtins.int
     SHOW_HISTORY_FIELD_NUMBER: _builtins.int
     id: _builtins.int
@@ -766,6 +770,8 @@ class Request(_message.Message):
     """For SELECT: give the values that a result cannot express as the texts that a row stores for them. These are JSON's
     null, and intervals whose length does not determine their months and days.
     """
+    resolves: _builtins.bool
+    """The statement names an enum or the schema pg_temp, so the server must look up its names first."""
     locks_rows: _builtins.bool
     """Set this if a query of the request has `locks`. Otherwise they lock nothing, as on older servers."""
     @_builtins.property
@@ -876,6 +882,12 @@ class Request(_message.Message):
     @_builtins.property
     def show_create(self) -> Global___ShowCreateCommand: ...
     @_builtins.property
+    def create_schema(self) -> Global___CreateSchemaCommand: ...
+    @_builtins.property
+    def create_type(self) -> Global___CreateTypeCommand: ...
+    @_builtins.property
+    def grant_schema(self) -> Global___GrantSchemaCommand: ...
+    @_builtins.property
     def restore_revision(self) -> Global___RestoreRevisionCommand: ...
     @_builtins.property
     def show_history(self) -> Global___ShowHistoryCommand: ...
@@ -903,6 +915,7 @@ class Request(_message.Message):
         postgres: _builtins.bool = ...,
         time_zone: _builtins.str = ...,
         exact_values: _builtins.bool = ...,
+        resolves: _builtins.bool = ...,
         locks_rows: _builtins.bool = ...,
         write: Global___WriteCommand | None = ...,
         get: Global___GetCommand | None = ...,
@@ -950,16 +963,19 @@ class Request(_message.Message):
         merge: Global___MergeCommand | None = ...,
         writing_select: Global___SelectCommand | None = ...,
         show_create: Global___ShowCreateCommand | None = ...,
+        create_schema: Global___CreateSchemaCommand | None = ...,
+        create_type: Global___CreateTypeCommand | None = ...,
+        grant_schema: Global___GrantSchemaCommand | None = ...,
         restore_revision: Global___RestoreRevisionCommand | None = ...,
         show_history: Global___ShowHistoryCommand | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_sequence", b"create_sequence", "create_user", b"create_user", "create_view", b"create_view", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "get", b"get", "grant", b"grant", "has", b"has", "insert", b"insert", "list", b"list", "merge", b"merge", "namespaces", b"namespaces", "rename", b"rename", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_history", b"show_history", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "expire", b"expire", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "insert", b"insert", "list", b"list", "merge", b"merge", "namespaces", b"namespaces", "rename", b"rename", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_history", b"show_history", "text", b"text", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_sequence", b"create_sequence", "create_user", b"create_user", "create_view", b"create_view", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "exact_values", b"exact_values", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "has", b"has", "id", b"id", "idempotency_key", b"idempotency_key", "inputs", b"inputs", "insert", b"insert", "lane", b"lane", "language", b"language", "list", b"list", "locks_rows", b"locks_rows", "merge", b"merge", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "on_error", b"on_error", "postgres", b"postgres", "queries", b"queries", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_history", b"show_history", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "time_zone", b"time_zone", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_resume", b"_resume", "access_list", b"access_list", "alter", b"alter", "alter_namespace", b"alter_namespace", "alter_user", b"alter_user", "assertion", b"assertion", "cancel", b"cancel", "check_access", b"check_access", "command", b"command", "comment", b"comment", "comment_on", b"comment_on", "create_index", b"create_index", "create_namespace", b"create_namespace", "create_role", b"create_role", "create_schema", b"create_schema", "create_sequence", b"create_sequence", "create_type", b"create_type", "create_user", b"create_user", "create_view", b"create_view", "deadline_ms", b"deadline_ms", "delete", b"delete", "delete_rows", b"delete_rows", "describe", b"describe", "drop", b"drop", "drop_index", b"drop_index", "drop_namespace", b"drop_namespace", "drop_role", b"drop_role", "drop_user", b"drop_user", "exact_values", b"exact_values", "expire", b"expire", "export", b"export", "get", b"get", "grant", b"grant", "grant_schema", b"grant_schema", "has", b"has", "id", b"id", "idempotency_key", b"idempotency_key", "inputs", b"inputs", "insert", b"insert", "lane", b"lane", "language", b"language", "list", b"list", "locks_rows", b"locks_rows", "merge", b"merge", "mode", b"mode", "namespace", b"namespace", "namespaces", b"namespaces", "on_error", b"on_error", "postgres", b"postgres", "queries", b"queries", "rename", b"rename", "repeat_key", b"repeat_key", "repeat_sequence", b"repeat_sequence", "resolves", b"resolves", "restore", b"restore", "restore_namespace", b"restore_namespace", "restore_revision", b"restore_revision", "resume", b"resume", "rotate_key", b"rotate_key", "select", b"select", "set_constraints", b"set_constraints", "show_create", b"show_create", "show_history", b"show_history", "standalone", b"standalone", "tell_changed", b"tell_changed", "tell_expiry", b"tell_expiry", "text", b"text", "time_zone", b"time_zone", "transaction", b"transaction", "truncate", b"truncate", "update_rows", b"update_rows", "use", b"use", "vacuum", b"vacuum", "watch", b"watch", "write", b"write", "writing_select", b"writing_select"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__resume: _TypeAlias = _typing.Literal["resume"]  # noqa: Y015
     _WhichOneofArgType__resume: _TypeAlias = _typing.Literal["_resume", b"_resume"]  # noqa: Y015
-    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["write", "get", "has", "delete", "expire", "list", "namespaces", "use", "select", "transaction", "create_namespace", "drop_namespace", "text", "insert", "update_rows", "delete_rows", "truncate", "describe", "assertion", "restore", "alter_namespace", "watch", "restore_namespace", "rename", "create_user", "alter_user", "drop_user", "create_role", "drop_role", "grant", "access_list", "cancel", "check_access", "rotate_key", "create_index", "drop_index", "vacuum", "alter", "drop", "create_view", "create_sequence", "comment_on", "set_constraints", "merge", "writing_select", "show_create", "restore_revision", "show_history"]  # noqa: Y015
+    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["write", "get", "has", "delete", "expire", "list", "namespaces", "use", "select", "transaction", "create_namespace", "drop_namespace", "text", "insert", "update_rows", "delete_rows", "truncate", "describe", "assertion", "restore", "alter_namespace", "watch", "restore_namespace", "rename", "create_user", "alter_user", "drop_user", "create_role", "drop_role", "grant", "access_list", "cancel", "check_access", "rotate_key", "create_index", "drop_index", "vacuum", "alter", "drop", "create_view", "create_sequence", "comment_on", "set_constraints", "merge", "writing_select", "show_create", "create_schema", "create_type", "grant_schema", "restore_revision", "show_history"]  # noqa: Y015
     _WhichOneofArgType_command: _TypeAlias = _typing.Literal["command", b"command"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__resume) -> _WhichOneofReturnType__resume | None: ...
@@ -2678,6 +2694,7 @@ class CreateNamespaceCommand(_message.Message):
     CONSTRAINTS_FIELD_NUMBER: _builtins.int
     SELECT_FIELD_NUMBER: _builtins.int
     NO_DATA_FIELD_NUMBER: _builtins.int
+    ON_COMMIT_FIELD_NUMBER: _builtins.int
     namespace: _builtins.str
     if_not_exists: _builtins.bool
     table: _builtins.bool
@@ -2686,6 +2703,8 @@ class CreateNamespaceCommand(_message.Message):
     """
     no_data: _builtins.bool
     """WITH NO DATA."""
+    on_commit: _builtins.str
+    """For a temporary table, whose name begins with `pg_temp.`: DROP, DELETE ROWS, or empty."""
     @_builtins.property
     def option_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """WITH (…): the names, in lower case, and their values."""
@@ -2716,10 +2735,11 @@ class CreateNamespaceCommand(_message.Message):
         constraints: _abc.Iterable[Global___ConstraintDefinition] | None = ...,
         select: Global___SelectCommand | None = ...,
         no_data: _builtins.bool = ...,
+        on_commit: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["option_values", b"option_values", "select", b"select"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["constraints", b"constraints", "fields", b"fields", "if_not_exists", b"if_not_exists", "namespace", b"namespace", "no_data", b"no_data", "option_names", b"option_names", "option_values", b"option_values", "select", b"select", "table", b"table"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["constraints", b"constraints", "fields", b"fields", "if_not_exists", b"if_not_exists", "namespace", b"namespace", "no_data", b"no_data", "on_commit", b"on_commit", "option_names", b"option_names", "option_values", b"option_values", "select", b"select", "table", b"table"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3119,6 +3139,94 @@ class CreateSequenceCommand(_message.Message):
 Global___CreateSequenceCommand: _TypeAlias = CreateSequenceCommand  # noqa: Y015
 
 @_typing.final
+class CreateSchemaCommand(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    OWNER_FIELD_NUMBER: _builtins.int
+    IF_NOT_EXISTS_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    owner: _builtins.str
+    """AUTHORIZATION. Empty for the user of the request."""
+    if_not_exists: _builtins.bool
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        owner: _builtins.str = ...,
+        if_not_exists: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["if_not_exists", b"if_not_exists", "name", b"name", "owner", b"owner"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CreateSchemaCommand: _TypeAlias = CreateSchemaCommand  # noqa: Y015
+
+@_typing.final
+class CreateTypeCommand(_message.Message):
+    """CREATE TYPE … AS ENUM."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    LABELS_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    @_builtins.property
+    def labels(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    def __init__(
+        self,
+        *,
+        name: _builtins.str = ...,
+        labels: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["labels", b"labels", "name", b"name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CreateTypeCommand: _TypeAlias = CreateTypeCommand  # noqa: Y015
+
+@_typing.final
+class GrantSchemaCommand(_message.Message):
+    """GRANT and REVOKE with ON SCHEMA."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PRIVILEGES_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    GRANTEE_FIELD_NUMBER: _builtins.int
+    TABLES_FIELD_NUMBER: _builtins.int
+    REVOKE_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    grantee: _builtins.str
+    tables: _builtins.bool
+    """ON ALL TABLES IN SCHEMA."""
+    revoke: _builtins.bool
+    @_builtins.property
+    def privileges(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """In upper case, such as USAGE."""
+
+    def __init__(
+        self,
+        *,
+        privileges: _abc.Iterable[_builtins.str] | None = ...,
+        name: _builtins.str = ...,
+        grantee: _builtins.str = ...,
+        tables: _builtins.bool = ...,
+        revoke: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["grantee", b"grantee", "name", b"name", "privileges", b"privileges", "revoke", b"revoke", "tables", b"tables"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___GrantSchemaCommand: _TypeAlias = GrantSchemaCommand  # noqa: Y015
+
+@_typing.final
 class CreateViewCommand(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -3168,7 +3276,7 @@ class AlterCommand(_message.Message):
     IF_EXISTS_FIELD_NUMBER: _builtins.int
     ACTIONS_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
-    """TABLE, VIEW, SEQUENCE or INDEX. As in PostgreSQL, TABLE can also name one of the others."""
+    """TABLE, VIEW, SEQUENCE, INDEX, SCHEMA or TYPE. As in PostgreSQL, TABLE can also name one of the next three."""
     name: _builtins.str
     if_exists: _builtins.bool
     @_builtins.property
@@ -3238,6 +3346,14 @@ class Alteration(_message.Message):
         """new_name"""
         SET_SEQUENCE: Alteration._Action.ValueType  # 19
         """sequence"""
+        SET_SCHEMA: Alteration._Action.ValueType  # 20
+        """new_name"""
+        ADD_VALUE: Alteration._Action.ValueType  # 21
+        """labels (the new one, and perhaps the one after AFTER), if_exists (for IF NOT EXISTS)"""
+        ADD_VALUE_BEFORE: Alteration._Action.ValueType  # 22
+        """the same with BEFORE"""
+        RENAME_VALUE: Alteration._Action.ValueType  # 23
+        """labels (the old one and the new one)"""
 
     class Action(_Action, metaclass=_ActionEnumTypeWrapper):
         """The comments name the fields that are used."""
@@ -3281,6 +3397,14 @@ class Alteration(_message.Message):
     """new_name"""
     SET_SEQUENCE: Alteration.Action.ValueType  # 19
     """sequence"""
+    SET_SCHEMA: Alteration.Action.ValueType  # 20
+    """new_name"""
+    ADD_VALUE: Alteration.Action.ValueType  # 21
+    """labels (the new one, and perhaps the one after AFTER), if_exists (for IF NOT EXISTS)"""
+    ADD_VALUE_BEFORE: Alteration.Action.ValueType  # 22
+    """the same with BEFORE"""
+    RENAME_VALUE: Alteration.Action.ValueType  # 23
+    """labels (the old one and the new one)"""
 
     ACTION_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
@@ -3291,6 +3415,7 @@ class Alteration(_message.Message):
     CONSTRAINTS_FIELD_NUMBER: _builtins.int
     USING_FIELD_NUMBER: _builtins.int
     SEQUENCE_FIELD_NUMBER: _builtins.int
+    LABELS_FIELD_NUMBER: _builtins.int
     action: Global___Alteration.Action.ValueType
     name: _builtins.str
     """The column or the constraint."""
@@ -3305,6 +3430,8 @@ class Alteration(_message.Message):
     def using(self) -> Global___Expression: ...
     @_builtins.property
     def sequence(self) -> Global___SequenceOptions: ...
+    @_builtins.property
+    def labels(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
         self,
         *,
@@ -3317,10 +3444,11 @@ class Alteration(_message.Message):
         constraints: _abc.Iterable[Global___ConstraintDefinition] | None = ...,
         using: Global___Expression | None = ...,
         sequence: Global___SequenceOptions | None = ...,
+        labels: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["field", b"field", "sequence", b"sequence", "using", b"using"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "cascade", b"cascade", "constraints", b"constraints", "field", b"field", "if_exists", b"if_exists", "name", b"name", "new_name", b"new_name", "sequence", b"sequence", "using", b"using"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "cascade", b"cascade", "constraints", b"constraints", "field", b"field", "if_exists", b"if_exists", "labels", b"labels", "name", b"name", "new_name", b"new_name", "sequence", b"sequence", "using", b"using"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3338,7 +3466,7 @@ class DropCommand(_message.Message):
     CASCADE_FIELD_NUMBER: _builtins.int
     PURGE_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
-    """TABLE, VIEW, SEQUENCE or INDEX."""
+    """TABLE, VIEW, SEQUENCE, INDEX, SCHEMA or TYPE."""
     if_exists: _builtins.bool
     cascade: _builtins.bool
     purge: _builtins.bool
@@ -3372,7 +3500,7 @@ class CommentCommand(_message.Message):
     PART_FIELD_NUMBER: _builtins.int
     TEXT_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
-    """TABLE, VIEW, SEQUENCE, INDEX, COLUMN or CONSTRAINT."""
+    """TABLE, VIEW, SEQUENCE, INDEX, SCHEMA, TYPE, COLUMN or CONSTRAINT."""
     name: _builtins.str
     """For a column or a constraint, `name` is its table, and `part` its own name."""
     part: _builtins.str

@@ -18,18 +18,24 @@ Modifier: TypeAlias = Literal["", "length", "precision", "digits"]
 """The meaning of a type's arguments: none, characters, the digits of a second, or a precision and a scale."""
 Row: TypeAlias = tuple[str, int, int, int, str, int, str, Modifier, str]
 """The name, the OIDs of the type, its arrays and its items, the stored type, size, category, modifier and spellings."""
+ENUM_KEY: Final = "enum:"
+"""The beginning of the key of an enum: see ``enum_types``."""
+SERIALS: Final = {
+    "smallserial": "smallint", "serial2": "smallint", "serial": "integer", "serial4": "integer",
+    "bigserial": "bigint", "serial8": "bigint",
+}  # fmt: skip
 
 
 class SqlType(NamedTuple):
     """A type of SQL. Compare ``name`` or ``oid`` to ignore the arguments."""
 
     name: str
-    """The name in PostgreSQL's catalog: ``int4``, and ``_int4`` for its arrays."""
+    """The name in PostgreSQL's catalog: ``int4``, and ``_int4`` for its arrays. An enum has its key here."""
     oid: int
     stored: Type
     """The type of the values. It is NULL for ``any``."""
     title: str
-    """The name in SQL, without arguments: ``integer``, ``integer[]``. It is a key of ``SQL_TYPES``."""
+    """The name in SQL, without arguments: ``integer``, ``integer[]``."""
     size: int = -1
     """The bytes of a value in PostgreSQL, or -1 if they vary."""
     category: str = "U"
@@ -42,6 +48,16 @@ class SqlType(NamedTuple):
     """The types of the fields of a record, or of the records in an array, if they are known."""
 
     @property
+    def has_labels(self) -> bool:
+        """Whether this is an enum, or the type of its arrays."""
+        return self.name.startswith(ENUM_KEY)
+
+    @property
+    def key(self) -> str:
+        """The text by which ``named`` finds this type."""
+        return self.name if self.has_labels else self.title
+
+    @property
     def element(self) -> SqlType | None:
         """The type of the items, if this is an array."""
         return self._related(self.element_oid) if self.element_oid else None
@@ -52,6 +68,8 @@ class SqlType(NamedTuple):
         return self._related(self.array_oid) if self.array_oid else self
 
     def _related(self, oid: int) -> SqlType:
+        if self.has_labels:
+            return named(self.name.removesuffix("[]") if self.element_oid else f"{self.name}[]")
         related = BY_OID[oid].sized(self.arguments)
         return related._replace(fields=self.fields) if self.fields else related
 
@@ -79,7 +97,7 @@ class SqlType(NamedTuple):
     @property
     def cast_name(self) -> str:
         """The name for a cast that cuts no text: ``character`` would mean ``character(1)``."""
-        return self.name if self.name.lstrip("_") == "bpchar" else self.title
+        return self.name if self.name.lstrip("_") == "bpchar" else self.key
 
     def with_modifier(self, modifier: int) -> SqlType:
         """Return this type with the arguments that a ``typmod`` stands for."""
@@ -138,11 +156,25 @@ def spelling(name: str) -> str:
     return (base if base == '"char"' else base.strip('"')) + ("[]" if bracket else "")
 
 
+def find(name: str) -> SqlType | None:
+    """Return the built-in type with this name, or the enum with this key."""
+    if name.startswith(ENUM_KEY):
+        from kvql.values.enum_types import type_in
+
+        return type_in(name)
+    return SQL_TYPES.get(spelling(name))
+
+
+def shown(name: str) -> str:
+    """Return the name of a type for people, who must not see the key of an enum."""
+    return named(name).title if name.startswith(ENUM_KEY) else name
+
+
 def named(name: str, arguments: Iterable[int] = ()) -> SqlType:
     """Return the type with this name. Raise error 22023 if there is none."""
-    found = SQL_TYPES.get(name) or SQL_TYPES.get(spelling(name))
+    found = SQL_TYPES.get(name) or find(name)
     if found is None:
-        shown = name if len(name) <= 64 else name[:63] + "…"
+        short = name if len(name) <= 64 else name[:63] + "…"
         hint = "for example TEXT, INTEGER, DECIMAL, FLOAT"
-        raise errors.error(errors.INVALID, f"type {shown} does not exist", hint=hint)
+        raise errors.error(errors.INVALID, f"type {short} does not exist", hint=hint).about(specific_sqlstate="42704")
     return found.sized(arguments)

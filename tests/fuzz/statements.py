@@ -50,6 +50,7 @@ SAMPLES: dict[str, list[str]] = {
     "MATCH_OP": ["~", "!~*", "^=", "~~", "!~~*"],
     "OPERATOR_SIGNS": ["~", "=", "+", "||", "<->"],
     "_SCHEMA": ["pg_catalog."],
+    "QUALIFIED_TYPE": ["pg_catalog.int4", 'shop."Mood"'],
     "QUALIFIED": ['public."shop"', '"public".other', '"a"."b"'],
     "BRACKETED": ["[shop]", "[age]", "[my ns]"],
     "DOLLAR_STRING": ["$$it's$$", "$a$$$ $a$"],

@@ -61,9 +61,9 @@ _NOT_BY_CLASS: Final = frozenset(
 
 @cache
 def of_definitions() -> dict[str, Builder]:
-    from kvql.parser.build import definitions
+    from kvql.parser.build import definitions, schemas
 
-    return builders_in(vars(definitions))
+    return builders_in(vars(definitions), vars(schemas))
 
 
 def deferred(name: str) -> Builder:
@@ -85,6 +85,7 @@ ABSENT: Final[dict[str, Any]] = {
     **dict.fromkeys(("opt_resolution", "opt_overriding"), ""),
     "opt_locked": (),
     "opt_wait": "",
+    **dict.fromkeys(("opt_if_absent", "opt_if_known"), False),
     "opt_into": (None, None),
     "opt_filling": (None, False),
     "opt_arguments": ((), False, ()),

@@ -9,6 +9,7 @@ from typing import Any, Final
 from kvql import ast, errors
 from kvql.ast import Alteration, Constraint, Expression, FieldDef, Name, Select, TypeName
 from kvql.node import changed
+from kvql.parser.build.literals import table_name
 from kvql.span import Span
 from kvql.values import INTEGER_MAX, INTEGER_MIN
 
@@ -209,9 +210,11 @@ def restart_option(number: int | None = None, *, span: Span) -> _Trait:
 
 
 def _column(dotted: _Names, span: Span) -> _Names:
-    if len(dotted) != 2 and [name.text.lower() for name in dotted[:-2]] != ["public"]:
+    if len(dotted) not in (2, 3):
         raise errors.error(errors.SYNTAX, "write the column as table.column", span=span)
-    return dotted[-2:]
+    if len(dotted) == 2:
+        return dotted
+    return table_name(f"{dotted[0].text}.{dotted[1].text}", span=dotted[1].span or span), dotted[2]
 
 
 def _sequence(options: Iterable[_Trait], span: Span) -> ast.SequenceOptions | None:

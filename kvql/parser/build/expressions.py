@@ -34,6 +34,7 @@ from kvql.ast import (
     TestKind,
     TypeName,
 )
+from kvql.full_names import PUBLIC, parts_in, spelt
 from kvql.node import changed, found, maker
 from kvql.parser.build.literals import check_text, identifier
 from kvql.span import Span
@@ -290,9 +291,21 @@ def type_(name: str, precision: str = "", scale: str = "", *, span: Span) -> Typ
     sizes = [size for size in (precision, scale) if size]
     if any(len(size) > 9 for size in sizes):
         raise errors.error(errors.OVERFLOW, "the argument of a type is too large", span=span)
-    if name[0] == '"' and name != '"char"' and name[1:-1].isidentifier():
-        name = name[1:-1]
-    return TypeName(part(name, span=span).lower(), tuple(map(int, sizes)), span=span)
+    name = part(name, span=span)
+    return TypeName(_type_name(name) if "." in name or '"' in name else name.lower(), tuple(map(int, sizes)), span=span)
+
+
+def _type_name(written: str) -> str:
+    """Keep the schema and the case of a name that may be that of an enum."""
+    from kvql.values.sql_types import SQL_TYPES
+
+    *homes, name = parts_in(written)
+    if written.endswith('"char"'):
+        return '"char"'
+    if not name or "." in "".join([*homes, name]):
+        return written
+    is_built_in = homes and homes[0] in SCHEMAS and (homes[0] != PUBLIC or name in SQL_TYPES)
+    return spelt(name if is_built_in else ".".join([*homes, name]))
 
 
 def zoned_type(type: TypeName, zone: bool, *, span: Span) -> TypeName:

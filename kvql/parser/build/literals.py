@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.ast import Cast, Expression, JsonArray, JsonObject, Literal, Name, Param, TypeName
+from kvql.full_names import InPublic
 from kvql.node import maker
 from kvql.parser.matching import known
 from kvql.span import Span
@@ -234,7 +235,11 @@ def bracketed_name(token: str, *, span: Span) -> Name:
 
 def table_name(text: str, *, span: Span) -> Name:
     """Read the name of a namespace. The database ``kvql`` and the schema ``public`` can stand before it."""
-    return name(re.sub(r"(?i)^(?:kvql\.)?public\.(?=.)", "", text) if "." in text else text, span=span)
+    if "." in text:
+        text = re.sub(r"(?i)^kvql\.(?=.+\.)", "", text)
+        if found := re.match(r"(?i)public\.(?=.)", text):
+            text = InPublic(text[found.end() :])
+    return name(text, span=span)
 
 
 def qualified_name(token: str, *, span: Span) -> Name:

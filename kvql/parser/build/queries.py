@@ -264,7 +264,7 @@ def renamed_table(namespace: Name, alias: Name, columns: tuple[Name, ...], *, sp
 
 
 def _file_or_name(name: Name) -> Name | ast.File:
-    """Read a word such as ``sales.csv`` as a file. No namespace has a dot, but a name of WITH in quotes can."""
+    """Read a word such as ``sales.csv`` as a file. In double quotes, it is a table of a schema, or a name of WITH."""
     if "." not in name.text or name.span is None:
         return name
     is_bare = name.span.end - name.span.start == len(name.text)

@@ -6,6 +6,7 @@ import re
 from typing import Any, Final
 
 from kvql import ast, errors, names
+from kvql.full_names import parts_in
 from kvql.node import changed, maker, replaced
 from kvql.parser.build.postgres import without_nested_comments
 from kvql.parser.scripts import Parsed, Reading, parse_one
@@ -35,7 +36,7 @@ _of_database: Final = re.compile(
 _of_rights: Final = re.compile(
     r"(?:GRANT\s.*?\sON\s+(?:TABLE|SEQUENCE|SCHEMA)|REVOKE\s.*?\sON\s+SCHEMA)\s", re.IGNORECASE
 ).match
-_ONE_DATABASE: Final = "a store is one database with one schema"
+_ONE_DATABASE: Final = "a store is one database, which has the schema public"
 
 
 def translated(text: str, where: Span, reading: Reading) -> Parsed | None:
@@ -46,11 +47,11 @@ def translated(text: str, where: Span, reading: Reading) -> Parsed | None:
             return None if node is None else Parsed(node, None, where, text)
         item = parse_one(without_nested_comments(text) if "/*" in text else text, where, postgres=True)
         match item.statement:
-            case None if _of_database(text):
+            case None | ast.CreateSchema() | ast.Drop() | ast.Alter() | ast.CommentOn() if _of_database(text):
                 return Parsed(ast.Skipped(_ONE_DATABASE), None, where, text)
             case None if reason := _own_type(text, reading):
                 return Parsed(ast.Skipped(reason), None, where, text)
-            case None if _of_rights(text):
+            case None | ast.GrantSchema() if _of_rights(text):
                 return Parsed(ast.Skipped("KVQL has other rights: see GRANT"), None, where, text)
             case None if re.match(r"(?is)COPY\s.*\sFROM\s+STDIN\b", text):
                 reading.copy = ast.CopyStream("")
@@ -76,36 +77,32 @@ def translated(text: str, where: Span, reading: Reading) -> Parsed | None:
 
 
 _of_type: Final = re.compile(
-    r'(?is)(CREATE|ALTER|COMMENT\s+ON)\s+(TYPE|DOMAIN)\s+(?:"?public"?\.)?"?(\w+)"?\s+(?:AS\s+)?(.*)'
+    r'(?is)(CREATE|ALTER|COMMENT\s+ON)\s+DOMAIN\s+(?:"?public"?\.)?"?(\w+)"?\s+(?:AS\s+)?(.*)'
 ).match
 
 
 def _own_type(text: str, reading: Reading) -> str:
-    """Remember an enum or a domain, and return what becomes of it. Return an empty text for other statements."""
+    """Remember a domain, and return what becomes of it. Return an empty text for other statements."""
     if (found := _of_type(text)) is None:
         return ""
-    verb, kind, name, rest = *map(str.lower, found.group(1, 2, 3)), found[4]
+    verb, name, rest = *map(str.lower, found.group(1, 2)), found[3]
     if verb != "create":
         return "the type was replaced" if name in reading.types else ""
-    if kind == "type" and not rest.upper().startswith("ENUM"):
-        return ""
-    table = parse_one(f"CREATE TABLE t (c {'text' if kind == 'type' else rest})", Span(0, 0), postgres=True).statement
+    table = parse_one(f"CREATE TABLE t (c {rest})", Span(0, 0), postgres=True).statement
     if not isinstance(table, ast.CreateNamespace):
         return ""
     reading.types[name] = base = _with_base_types(table.fields[0], reading.types)
-    return (
-        f"its columns get the type {base.type.name}, without its {'labels and order' if kind == 'type' else 'checks'}"
-    )
+    return f"its columns get the type {base.type.name}, without its checks"
 
 
 def _with_base_types(node: Any, types: dict[str, ast.FieldDef]) -> Any:
     def column(field: ast.FieldDef) -> Any:
-        base = types.get(field.type.name, field)
+        base = types.get(parts_in(field.type.name)[-1].lower(), field)
         return changed(field, not_null=field.not_null or base.not_null, default=field.default or base.default)
 
     def base_type(kind: ast.TypeName) -> ast.TypeName:
         name = kind.name.removesuffix("[]")
-        base = types.get(name)
+        base = types.get(parts_in(name)[-1].lower())
         return kind if base is None else ast.TypeName(base.type.name + kind.name[len(name) :], base.type.arguments)
 
     return replaced(replaced(node, ast.FieldDef, column), ast.TypeName, base_type)

@@ -19,7 +19,8 @@ from msgspec import Struct
 
 from kvql import errors
 from kvql.errors import Error
-from kvql.names import nearest, quoted, short
+from kvql.full_names import is_temporary, schema_of
+from kvql.names import is_data_file, nearest, quoted, short
 from kvql.recent import Recent
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import ADMIN as ADMINISTRATOR
@@ -67,6 +68,8 @@ class Principal(Struct, frozen=True):
     id: int = 0
     text_keys: bool = False
     """Whether keys may contain dots and spaces in namespaces that this request creates. Redis clients need that."""
+    temporary: str = ""
+    """The temporary schema of the session."""
 
 
 LOCAL: Final = Principal(LOCAL_USER, local=True)
@@ -84,9 +87,14 @@ class Subject(NamedTuple):
     """The names of the user and of the user's roles, each with its id."""
     grants: tuple[Grant, ...]
     """The rights on all namespaces."""
+    temporary: str = ""
 
     def owns(self, record: Namespace) -> bool:
         return record.owner == self.name and record.owner_id == self.id
+
+    def is_locked_out(self, name: str) -> bool:
+        """Return whether a name or a storage is in the temporary schema of another session."""
+        return is_temporary(name) and not name.startswith(f"{self.temporary}.")
 
     @property
     def is_gateway(self) -> bool:
@@ -128,7 +136,9 @@ _NONE: Final = Rights(0, Reach(Keys(()), Keys(())))
 
 
 def rights_on(subject: Subject, record: Namespace) -> Rights:
-    """Return the rights of a user on a namespace."""
+    """Return the rights of a user on a namespace. Only its own session has any on a temporary table."""
+    if record.storage and is_temporary(record.storage):
+        return _NONE if subject.is_locked_out(record.storage) else _ALL
     if subject.is_admin or subject.owns(record):
         return _ALL
     grants = subject.grants_on(record)
@@ -170,7 +180,7 @@ class Access:
         """Return the user with all roles. In a transaction that began earlier, these are the roles that the user has
         now. Raises error 28000 if the user was dropped, or has a new password."""
         if principal.local:
-            return _LOCAL
+            return _LOCAL._replace(temporary=principal.temporary) if principal.temporary else _LOCAL
         # read the user in the transaction too, so that it cannot commit after a change of the user's rights
         subject = await self._subject(transaction, principal)
         return await self._subject_now(transaction, principal) if transaction.is_block else subject
@@ -184,8 +194,10 @@ class Access:
         user = check_login(principal, await self.catalog.user(transaction, principal.name))
         known = self._subjects.get(principal.name)
         if known is not None and known[0] is user and not user.roles:
-            return known[2]
-        return await self.with_roles(transaction, principal.name, user)
+            subject = known[2]
+        else:
+            subject = await self.with_roles(transaction, principal.name, user)
+        return subject._replace(temporary=principal.temporary) if principal.temporary else subject
 
     async def with_roles(self, transaction: Transaction, name: str, user: User) -> Subject:
         """Return the user ``name`` with all roles."""
@@ -286,7 +298,7 @@ class Access:
             record = await self.catalog.new(transaction, name, principal.name, self.new_options)
         if record is None:
             return None, _NONE
-        if subject.is_admin and not transaction.is_block:
+        if subject.is_admin and not transaction.is_block and not is_temporary(name):
             return record, _ALL
         rights = await self.rights(transaction, principal, subject, name, record)
         if rights.published > record.since:
@@ -298,6 +310,8 @@ class Access:
     ) -> Rights:
         """Return the rights of a user on the namespace ``name``. In a transaction that began earlier, these are the
         rights that the user has now."""
+        if record.storage and is_temporary(record.storage):
+            return rights_on(subject, record)
         if transaction.is_block and not principal.local:
             return await self._rights_now(transaction, subject, name, record)
         return _ALL if subject.is_admin or subject.owns(record) else self._rights_by(subject, name, record)
@@ -386,12 +400,24 @@ class Access:
             hint = f"it was dropped; restore it with {restoring(name)}"
         else:
             near = await self.near(transaction, principal, name)
-            if near is None and not (name.isascii() and name.replace("_", "a").isalnum()):
-                return rules.namespace_error(name)
+            is_plain = name.isascii() and name.replace("_", "a").isalnum()
+            if not (is_plain or await self._has_schema(transaction, principal, name) or (near and "." not in name)):
+                error = rules.namespace_error(name)
+                if "." in name and rules.is_table_name(name) and not is_data_file(name):
+                    error.hint = f"schema {schema_of(name)} does not exist, and other names have no dot"
+                return error.about(specific_sqlstate=errors.UNKNOWN_TABLE)
             creates = CREATES if name.isalnum() else "CREATE TABLE creates it"
             hint = f"{f'did you mean {near}?' if near else creates + ';'} SHOW NAMESPACES lists yours"
         message = f"namespace {name} does not exist"
         return errors.error(errors.NO_SUCH_NAMESPACE, message, hint=hint, part=pb.PART_NAMESPACE)
+
+    async def _has_schema(self, transaction: Transaction, principal: Principal, name: str) -> bool:
+        """Return whether a name begins with a schema that the user may see."""
+        if "." not in name:
+            return False
+        from kvql_server.catalog import schemas
+
+        return await schemas.may_use(transaction, await self.subject(transaction, principal), schema_of(name))
 
     async def stored(self, transaction: Transaction, principal: Principal, name: str) -> Namespace:
         """Return the record of a namespace that a statement will change. It needs the right ADMIN."""
@@ -443,8 +469,14 @@ class Access:
             if rights.right:
                 raise lacking(name, record, principal.name, right)
         if not is_table:
+            if "." in name:
+                raise await self.no_such(transaction, principal, name)
             rules.check_namespace(name)
-        if not self.may_create(subject):
+        if "." in name:
+            from kvql_server.catalog import schemas
+
+            await schemas.check_creation(transaction, subject, schema_of(name))
+        elif not self.may_create(subject):
             who = "users with the role gateway cannot" if subject.is_gateway else "on this server only administrators"
             raise refused(name, f"{who} create namespaces")
         if record is not None:
@@ -468,7 +500,8 @@ def lacking(name: str, record: Namespace, user: str, right: int) -> Error:
 
 def is_of_catalog(name: str) -> bool:
     """Return whether a name begins like those of the tables that ``sql.schemas`` computes."""
-    return "_" in name and name.lower().startswith(("pg_", "information_schema.", "sqlite_master", "sqlite_schema"))
+    starts = "pg_", "information_schema.", "sqlite_master", "sqlite_schema"
+    return "_" in name and name.lower().startswith(starts) and not name.startswith("pg_temp")
 
 
 def of_view(name: str) -> Error:

@@ -14,6 +14,7 @@ name, its pairs need another storage, which has a random name (ADR 24).
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import AsyncIterator, Callable, Iterable
 from functools import cached_property
 from itertools import dropwhile
@@ -22,6 +23,7 @@ from typing import Any, Final, NamedTuple, TypeVar, cast
 import msgspec
 from msgspec.structs import replace
 
+from kvql.full_names import is_temporary
 from kvql.recent import Recent
 from kvql.values import Json
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Pause, at_once
@@ -35,6 +37,8 @@ each sequence."""
 SEQUENCES: Final = "sequences/"
 ADDED_COLUMNS: Final = "layout/added/"
 NAMESPACE: Final = "namespace/"
+SCHEMA: Final = "schema/"
+TYPE: Final = "type/"
 DROPPED: Final = "dropped/"
 STORAGE: Final = "storage/"
 """The prefix of catalog keys that reserve a storage (the name under which the engine keeps a namespace's pairs). A new
@@ -269,6 +273,8 @@ class Namespace(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
     generated columns, or is a view. ``encode`` sets it."""
     changes: tuple[ColumnChange, ...] = ()
     """The changes of columns, oldest first, as far as the history or a stored row needs them."""
+    on_commit: str = ""
+    """For a temporary table: DROP, DELETE ROWS, or empty."""
     last_number: int = 0
     """The highest number that a column ever had."""
     keyed_after: int = 0
@@ -474,7 +480,8 @@ class Catalog:
     ) -> Namespace:
         """Return the record for a new namespace. The caller must write it into the store."""
         is_taken = await transaction.get(SYSTEM_NAMESPACE, STORAGE + name) is not None
-        # the random name contains a dot, so it can never be the name of a namespace
+        # a table of a schema could be named like a random storage; and rights know a temporary table by its storage
+        is_taken = is_taken or ("." in name and bool(re.search(r"\.[0-9a-f]{16}$", name) or is_temporary(name)))
         storage = f"{name}.{os.urandom(8).hex()}" if is_taken else ""
         return Namespace(owner, options, since=transaction.revision, storage=storage, owner_id=owner_id)
 

@@ -19,7 +19,7 @@ from kvql_server.engines.journal_records import Pending, Record, Step
 
 DEFINITIONS: Final = "$definitions"
 """The name of the second journal. No table has this name."""
-PREFIXES: Final = ("namespace/", "dropped/", "sequences/", "layout/", "schema/", "type/")
+PREFIXES: Final = ("namespace/", "dropped/", "sequences/", "schema/", "type/", "layout/", "schema/", "type/")
 _COUNTER: Final = "sequence/"
 _STORAGE: Final = "storage/"
 _NOTED: Final = (*PREFIXES, _COUNTER, _STORAGE)

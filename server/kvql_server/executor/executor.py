@@ -15,11 +15,12 @@ from kvql.changes import summed
 from kvql.commands import COMMANDS
 from kvql.dialects import dialect_of
 from kvql.errors import Error
+from kvql.full_names import TEMPORARY
 from kvql.imports import load
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Access, Principal
-from kvql_server.catalog.records import Catalog
+from kvql_server.catalog.records import SCHEMA, Catalog
 from kvql_server.engines import base, peers
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Conflict
 from kvql_server.engines.management import ManagedEngine, file_reading
@@ -28,6 +29,7 @@ from kvql_server.executor.meter import Meter
 from kvql_server.executor.space import Space
 from kvql_server.executor.write_block import LOOK_S, Hold
 from kvql_server.model import rules
+from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call, Lane, Pages, Statement, Work
 from kvql_server.request.errors import engine_error, memory_error
 from kvql_server.request.locks import Restart
@@ -83,6 +85,9 @@ STATEMENTS: Final[dict[str | None, tuple[str, str]]] = {
     "drop": ("admin.tables.dropping", "drop"),
     "create_view": ("admin.tables.views", "create"),
     "create_sequence": ("admin.tables.creating", "sequence"),
+    "create_schema": ("admin.schemas.statements", "create"),
+    "create_type": ("admin.schemas.enums", "create"),
+    "grant_schema": ("admin.schemas.granting", "grant"),
     "create_user": ("admin.users", "create"),
     "alter_user": ("admin.users", "alter"),
     "drop_user": ("admin.users", "drop"),
@@ -102,7 +107,15 @@ missing here, because the module ``transactions`` handles them."""
 def _plain(command: str | None) -> Statement:
     module, name = STATEMENTS[command]
     function: Statement = getattr(load("kvql_server.statements." + module), name)
-    return function
+    return partial(_defining, function) if command in _DEFINING else function
+
+
+def _defining(statement: Statement, transaction: Transaction, call: Call) -> Any:
+    if not call.lane.path.temporary and b"enum:" not in call.request.SerializeToString():
+        return statement(transaction, call)
+    from kvql_server.executor import naming
+
+    return naming.define(statement, transaction, call)
 
 
 def function_of(command: str | None) -> Statement:
@@ -146,6 +159,10 @@ class Steps(NamedTuple):
 _PLANNED: Final = frozenset({"select", "insert", "update_rows", "delete_rows", "write"})
 """The commands that are faster if they are prepared."""
 _COMPUTING: Final = frozenset({"insert", "update_rows", "delete_rows", "merge", "writing_select"})
+_DEFINING: Final = frozenset(
+    {"create_namespace", "alter_namespace", "alter", "create_index", "create_view", "create_sequence"}
+)
+"""The commands that can store the key of an enum, or create a temporary object."""
 _ROLLBACK: Final = pb.TransactionCommand.ROLLBACK
 _WRITE_NOTHING: Final = (pb.MODE_EXPLAIN, pb.MODE_DRY_RUN)
 LANGUAGE: Final = 3
@@ -181,6 +198,8 @@ class Executor:
         """The engine, if other servers share its store."""
         self.clock = SystemClock() if clock is None else clock
         self.settings = Settings() if settings is None else settings
+        self.is_alone = self.peers is None and not start_namespace
+        """Whether this is the only server of its store, so that no other process has sessions."""
         self.catalog = Catalog()
         self.access = Access(self.catalog, self.settings, start_namespace)
         self.watches = Watches(self.settings)
@@ -215,6 +234,10 @@ class Executor:
             await retention.begin(self.engine, self.catalog)
         else:
             await retention.follow_peers(self.peers, self.catalog, self.watches)
+        with closing(Transaction(self.engine, "", tracked=False, read_only=True)) as transaction:
+            pages = transaction.look(SYSTEM_NAMESPACE, SCHEMA + TEMPORARY, prefix_end(SCHEMA + TEMPORARY))
+            if self.peers is not None or any([page async for page in pages]):
+                self.sessions.temporary.due_s = 0.0
 
     @property
     def has_store(self) -> bool:
@@ -224,6 +247,11 @@ class Executor:
     async def tick(self) -> bool:
         """Delete some old data: dropped namespaces that can no longer be restored, and history if the store is too
         large. Returns whether there is more to delete now."""
+        if self.sessions.temporary.is_due:
+            from kvql_server.executor import sweeping
+
+            if await sweeping.sweep(self):
+                return True
         if not self.catalog.ends:
             return await self.space.make_room()
         from kvql_server.statements.admin import dropped
@@ -336,6 +364,10 @@ class Executor:
                 is_commit = call.request.transaction.action == pb.TransactionCommand.COMMIT
                 if self.hold.call is not None and transaction is not None and is_commit:
                     await self.hold.passed(call, transaction)
+                if is_commit and call.lane.path.temporary:
+                    from kvql_server.executor import naming
+
+                    await naming.end_block(call)
                 from kvql_server.executor import transactions
 
                 return await transactions.act(call)
@@ -353,6 +385,12 @@ class Executor:
                 await time_slices.expiry(call)
         if transaction is not None:
             return await self._inside(transaction, call, command, steps)
+        while command in ("drop", "drop_namespace") and self.sessions.temporary.is_due:
+            await self.tick()  # the tables of a session that has just ended may depend on the object
+        if call.request.resolves or call.lane.path.is_active:
+            from kvql_server.executor import naming
+
+            await naming.resolve_alone(call)
         if steps is not None:
             return await (self.autocommit if steps.writes or call.request.locks_rows else self._read)(
                 call, steps.function
@@ -435,6 +473,10 @@ class Executor:
             call.work.saw(transaction.revision)
             call.work.check()
             transaction.opened.clear()
+            if call.request.resolves or call.lane.path.is_active:
+                from kvql_server.sql import resolving
+
+                await resolving.resolve(transaction, call)
             if writes:
                 transaction.statement_writes = StatementWrites()
             takes_locks = writes or call.request.locks_rows or command == "set_constraints"
@@ -545,6 +587,10 @@ class Executor:
                 if transaction.statement_writes:  # with BATCHES, the result has the changes of the earlier commits
                     result.changes = summed(result.changes, await changes_of(transaction, call))
                 transaction.statement_writes = None
+                if call.lane.path.temporary:
+                    from kvql_server.executor import naming
+
+                    await naming.before_commit(transaction, call)
                 takes_locks = call.lane.account is not None and bool(self.locks.lockers or transaction.is_large)
                 if not takes_locks:
                     self.locks.unlocked.add(call)

@@ -14,6 +14,7 @@ from kvql_server.request import lock_modes
 from kvql_server.request.context import Call
 from kvql_server.request.lock_modes import TABLE, Name
 from kvql_server.request.locks import Locker, Restart
+from kvql_server.sql.resolving import Resolver, with_public
 from kvql_server.transaction import Transaction
 
 
@@ -33,7 +34,9 @@ async def lock_tables(names: Sequence[str], mode: int, nowait: bool, transaction
     """Lock tables, and those that views among them read."""
     locker = call.sessions.locks.locker(call.lane)
     result = Result()
-    due = list(names)
+    with transaction.looking():
+        resolver = await Resolver.of(transaction, call)
+        due = [await resolver.name(with_public(name)) for name in names]
     for name in due:
         await call.work.turn()
         with transaction.looking():  # the holder of the lock may be changing the table

@@ -22,6 +22,7 @@ from kvql_server.catalog.auth import Access, Principal
 from kvql_server.engines.base import EngineError
 from kvql_server.engines.management import ManagedEngine
 from kvql_server.request.errors import engine_error, memory_error
+from kvql_server.request.search_path import NO_SESSION, SearchPath
 from kvql_server.system.accounts import Account, Held
 from kvql_server.system.clock import Clock
 from kvql_server.system.settings import Settings
@@ -265,6 +266,7 @@ class Lane:
         "mark_effects",
         "namespace",
         "numbers",
+        "path",
         "taken",
         "temporary",
         "transaction",
@@ -278,6 +280,7 @@ class Lane:
         self.group = self if group is None else group
         """An object that is the same for all lanes (sequences of requests that run in order) of a session. It is used
         to limit the number of watches in a session."""
+        self.path: SearchPath = getattr(group, "path", NO_SESSION)
         self.transaction: Transaction | None = None
         self.block: Any = None
         """The ``executor.blocks.Block`` of the open transaction."""

@@ -11,6 +11,7 @@ from kvql.errors import Error
 from kvql_server.catalog.auth import Principal, Subject
 from kvql_server.request.context import Lane, Work
 from kvql_server.request.locks import LOCK_BYTES, Locker, LockTable, Wait
+from kvql_server.request.search_path import SearchPath, TemporarySchemas
 from kvql_server.system.accounts import Account, Pace
 from kvql_server.system.figures import Figures
 
@@ -48,6 +49,7 @@ class OpenSession(ABC):
         self.user = account.user
         self.address = address
         self.since_s = time.time()
+        self.path = SearchPath()
 
     @property
     @abstractmethod
@@ -116,6 +118,7 @@ class Sessions:
         self._open: set[OpenSession] = set()
         self._last = 0
         self.figures = Figures()
+        self.temporary = TemporarySchemas()
         self.locks = LockTable(self.figures, lock_idle_s, self.number_of)
 
     @cached
@@ -145,6 +148,7 @@ class Sessions:
 
     def leave(self, session: OpenSession) -> None:
         self._open.discard(session)
+        self.temporary.end(session.path)
 
     def __iter__(self) -> Iterator[OpenSession]:
         return iter(list(self._open))

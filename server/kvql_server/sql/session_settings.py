@@ -13,11 +13,13 @@ from kvql import errors
 from kvql.values.texts import shorten
 from kvql.values.zones import zone_named
 from kvql_server.request.context import Call
+from kvql_server.request.search_path import schemas_in
 from kvql_server.sql.expressions.library.casts import TRUTHS
 
 DATABASE: Final = "kvql"
 VERSION: Final = "15.0"
 _LENGTH_MAX, _COUNT_MAX = 4_096, 200
+_PATH_MAX: Final = 100
 _UNITS: Final = {"d": 86_400_000, "h": 3_600_000, "min": 60_000, "s": 1_000, "ms": 1, "": 1}
 Reader = Callable[[str], str]
 
@@ -81,9 +83,8 @@ def _zone(text: str) -> str:
 
 
 def _search_path(text: str) -> str:
-    names = [name.strip(' "').lower() for name in text.split(",")]
-    if "information_schema" in names or ("public" not in names and not set(names) <= {"", "pg_catalog"}):
-        raise _Unsupported("public, the only schema for tables")
+    if len(schemas_in(text)) > _PATH_MAX:
+        raise _Unsupported(f"at most {_PATH_MAX} schemas")
     return text
 
 

@@ -22,6 +22,8 @@ ROW_VALUES: Final = 10
 """The first format of a folder whose rows can have values that JSON lacks (``docs/format/rows.md``)."""
 COLUMN_CHANGES: Final = 11
 """The first format of a folder whose rows can have earlier columns than their table."""
+SCHEMAS: Final = 11
+"""The first format of a folder with schemas, enums and temporary tables."""
 
 
 def has(engine: object, needed: int) -> bool:

@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from kvql import ast
+from kvql.names import is_slip
 from kvql.node import Node, found
+from kvql.values.sql_types import SERIALS, SQL_TYPES
 
 _FIELDS: Final[dict[type[Node], tuple[str, ...]]] = {
     ast.Constraint: ("parent",),
@@ -63,14 +65,27 @@ def _hiding_names(clause: ast.With) -> list[ast.Name]:
 
 
 def has_other_objects(nodes: list[Node]) -> bool:
-    """Return whether the nodes of a statement name a sequence or an index, or a table inside a text or a cast."""
+    """Return whether the nodes of a statement name another object than a table, or a table in a text or a cast."""
     return any(
         _is_about_other_object(node)
         or (isinstance(node, ast.Call) and node.name in _OF_SEQUENCES)
         or has_row_type(node)
-        or (isinstance(node, ast.TypeName) and node.name.lower() == "regclass")
+        or (isinstance(node, ast.TypeName) and (node.name.lower() == "regclass" or _may_be_enum(node.name)))
         for node in nodes
     )
+
+
+def _may_be_enum(name: str) -> bool:
+    """Return whether a type is neither built in, nor probably a misspelt one, such as ``integr``."""
+    known = SQL_TYPES.keys() | SERIALS.keys()
+    return bool(name) and name not in known and not any(len(one) > 5 and is_slip(name, one) for one in known)
+
+
+def changes_unnamed_tables(statement: ast.Statement) -> bool:
+    """Return whether a definition can change tables that ``defined`` does not list."""
+    if isinstance(statement, ast.Alter):
+        return statement.kind == "SCHEMA" or any(one.action == "SET_SCHEMA" for one in statement.actions)
+    return isinstance(statement, ast.Drop) and statement.kind in ("SCHEMA", "TYPE") and statement.cascade
 
 
 def has_row_type(node: Node) -> bool:
@@ -80,5 +95,5 @@ def has_row_type(node: Node) -> bool:
 
 def _is_about_other_object(node: Node) -> bool:
     if isinstance(node, ast.Alter | ast.Drop | ast.CommentOn):
-        return node.kind in ("INDEX", "SEQUENCE")
-    return isinstance(node, ast.CreateSequence)
+        return node.kind in ("INDEX", "SEQUENCE", "SCHEMA", "TYPE")
+    return isinstance(node, ast.CreateSequence | ast.CreateSchema | ast.CreateType)

@@ -15,6 +15,7 @@ from kvql import ast, errors
 from kvql.compiler.places import span_of
 from kvql.dialects import KVQL, Dialect
 from kvql.errors import Error
+from kvql.full_names import schema_of
 from kvql.node import Node, changed, found
 from kvql_shell.checking import mentions, queries
 from kvql_shell.checking.certainty import is_certain
@@ -31,7 +32,7 @@ _TIMEOUT_S: Final = 5.0
 _AMBIGUOUS_MAX: Final = 20
 _CREATIONS: Final = (ast.CreateNamespace, ast.CreateView)
 _CHANGES: Final = (ast.AlterNamespace, ast.DropNamespace, ast.DropIndex, ast.Alter, ast.Drop, ast.CommentOn)
-_DEFINITIONS: Final = (*_CREATIONS, *_CHANGES, ast.CreateIndex, ast.CreateSequence)
+_DEFINITIONS: Final = (*_CREATIONS, *_CHANGES, ast.CreateIndex, ast.CreateSequence, ast.CreateSchema, ast.CreateType)
 
 
 class _Known(Enum):
@@ -105,6 +106,8 @@ class Rehearsal:
             case ast.Begin() | ast.Commit() | ast.Rollback():
                 self._follow_transaction(statement)
             case ast.RestoreNamespace() | ast.RestoreRevision():
+                self.forget()
+            case _ if mentions.changes_unnamed_tables(statement):
                 self.forget()
             case ast.Use(namespace=name):
                 self._may_create(name)
@@ -204,6 +207,8 @@ class Rehearsal:
         if new is not None and may_exist:
             names = [name for name in names if name != new]
             self._remove_stand_in(new)
+        if new is not None and not self._has_all_objects:
+            self._assume_schema(new.text)
         self._stand_in(names)
         self._present -= {name.text for name in targets}
         if isinstance(statement, _CHANGES) and not all(map(self._may_change, names)):
@@ -269,6 +274,10 @@ class Rehearsal:
 
     def _copy(self, schema: Schema) -> None:
         """Create the tables of the real store. A definition that fails is repeated after the others."""
+        from kvql.files import schemas
+
+        assert self._client is not None
+        schemas.create(self._client, schema.schemas, schema.enums)
         waiting = [statement for statements in schema.tables.values() for statement in statements]
         while waiting and len(failed := [one for one in waiting if not self._copied(one)]) < len(waiting):
             waiting = failed
@@ -294,11 +303,17 @@ class Rehearsal:
         if name in self._present:
             return False
         self._present.add(name)
+        self._assume_schema(name)
         try:
             self._run(ast.CreateNamespace(ast.Name(name), table=True))
         except Error:
             return False
         return True
+
+    def _assume_schema(self, table: str) -> None:
+        if "." in table:
+            with suppress(Error):
+                self._run(ast.CreateSchema(ast.Name(schema_of(table))))
 
     def _stand_in(self, names: list[ast.Name]) -> None:
         for name in names:

@@ -6,6 +6,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from kvql import ast, errors
 from kvql.errors import Error
+from kvql.files import schemas
+from kvql.full_names import full_name
 from kvql.parser import parse
 
 if TYPE_CHECKING:
@@ -19,12 +21,17 @@ class Schema(NamedTuple):
     sequences: list[str]
     namespace: str
     """The namespace that a script uses first."""
+    schemas: list[str]
+    enums: dict[str, list[str]]
 
 
 def read(client: Client) -> Schema:
     names = [row[0] for row in client.run(ast.ShowTables()).rows]
-    sequences = [name for (name,) in client.run("SELECT sequence_name FROM information_schema.sequences").rows]
-    return Schema({name: _definition(client, name) for name in names}, sequences, client.namespace)
+    rows = client.run("SELECT sequence_schema, sequence_name FROM information_schema.sequences").rows
+    sequences = [full_name(*row) for row in rows]
+    return Schema(
+        {name: _definition(client, name) for name in names}, sequences, client.namespace, *schemas.of_store(client)
+    )
 
 
 def _definition(client: Client, name: str) -> tuple[ast.Statement, ...]:

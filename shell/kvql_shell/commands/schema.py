@@ -7,6 +7,8 @@ from typing import Final
 
 from kvql import ast, parser
 from kvql.client import Client
+from kvql.files import schemas
+from kvql.full_names import is_temporary
 from kvql.node import changed, found
 from kvql.printer import unparse
 from kvql.result import Notice
@@ -19,14 +21,23 @@ _BUILT_IN: Final = "CREATE NAMESPACE main;"
 def schema(client: Client, name: ast.Name | None) -> tuple[str, list[Notice]]:
     """Return the statements for one table, or for each that the user may read, and the notices about them."""
     names = [ast.Name(row[0]) for row in client.run(ast.ShowTables()).rows] if name is None else [name]
+    names = [one for one in names if not is_temporary(one.text)]
     texts: dict[str, list[str]] = {}
     notices: list[Notice] = []
     for one in names:
         result = client.run(ast.ShowCreate(one))
         texts[one.text] = [text for (text,) in result.rows if name is not None or text != _BUILT_IN]
         notices += result.notices
-    script = "\n\n".join(["\n".join(group) for group in _in_order(texts) if group])
+    first = _schemas_and_enums(client) if name is None else []
+    script = "\n\n".join(["\n".join(group) for group in (first, *_in_order(texts)) if group])
     return reformat(iter((script,)))[1], notices
+
+
+def _schemas_and_enums(client: Client) -> list[str]:
+    names, enums = schemas.of_store(client)
+    created: list[ast.Statement] = [ast.CreateSchema(ast.Name(name)) for name in names]
+    created += [ast.CreateType(ast.Name(name), tuple(map(ast.Literal, enums[name]))) for name in sorted(enums)]
+    return [f"{unparse(one)};" for one in created]
 
 
 def _in_order(texts: Mapping[str, list[str]]) -> Iterator[list[str]]:

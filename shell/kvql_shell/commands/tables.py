@@ -9,6 +9,7 @@ from typing import Final
 
 from kvql import ast, parser
 from kvql.dialects import KVQL, POSTGRES
+from kvql.full_names import own_name, schema_of
 from kvql.names import counted
 from kvql.values import quote
 from kvql_shell.render import Row, Style, table
@@ -35,7 +36,10 @@ def name_in(argument: str) -> ast.Name | None:
 
 def indexes_query(name: ast.Name | None) -> str:
     """Return the query for all indexes, or for those of a table, or for the one with this name."""
-    return _INDEXES.format(where="" if name is None else f"WHERE {quote(name.text)} IN (tablename, indexname)")
+    if name is None:
+        return _INDEXES.format(where="")
+    named = f"{quote(own_name(name.text))} IN (tablename, indexname)"
+    return _INDEXES.format(where=f"WHERE schemaname = {quote(schema_of(name.text))} AND {named}")
 
 
 class Description:

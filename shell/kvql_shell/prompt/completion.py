@@ -27,7 +27,7 @@ from kvql_shell.render import screen
 
 _OFFERED_MAX: Final = 200
 _PART_OF_TABLE: Final = re.compile(
-    r'(?i)\bALTER\s+TABLE\s+("[^"]+"|\w+)[^;]*\s(?:DROP|RENAME|ALTER|VALIDATE)\s+(COLUMN|CONSTRAINT)\s+\Z'
+    r'(?i)\bALTER\s+TABLE\s+("[^"]+"|[\w.]+)[^;]*\s(?:DROP|RENAME|ALTER|VALIDATE)\s+(COLUMN|CONSTRAINT)\s+\Z'
 )
 _BEHIND_KEY: Final = re.compile(r"\bkey\.\Z", re.IGNORECASE)
 _HISTORY: Final = re.compile(r"\bFROM\s+HISTORY\s+OF\b", re.IGNORECASE)
@@ -127,7 +127,7 @@ class KvqlCompleter(Completer):
             for name in _matching(scope_at(text, cursor).queries, prefix, exact=True):
                 yield Completion(written(name), start, display=screen.safe(name), display_meta="query of WITH")
             for name in _matching(self._names.namespaces(), prefix, exact=True):
-                shown = name if name.isalnum() else quoted(name)
+                shown = name if name.isalnum() else ".".join(map(quoted, name.split(".")))
                 yield Completion(shown, start, display=screen.safe(name), display_meta="namespace")
         if "file" in wanted.notions:
             is_quoted, closed = prefix[:1] == "'", text[cursor : cursor + 1] == "'"

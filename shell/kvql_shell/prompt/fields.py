@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple, cast
 
 from kvql import ast
 from kvql.errors import Error
+from kvql.full_names import spelt
 from kvql.names import RESERVED, VALUE, exact, part
 from kvql.values import Json, type_of
 
@@ -37,13 +38,18 @@ class Field(NamedTuple):
 def fields(description: Iterable[tuple[Any, ...]]) -> list[Field]:
     """Return the fields in the rows of DESCRIBE."""
     found: dict[str, Field] = {}
+    of_enums: dict[str, Field] = {}
     for kind, name, text in description:
         if kind == "field":
             found[name] = Field(name, text, ())
+        elif kind == "enum":
+            labels = tuple(re.findall(r"'(?:[^']|'')*'", text))
+            typed = [one for one in found.values() if one.text.removesuffix(" NOT NULL") == spelt(name)]
+            of_enums |= {one.name: one._replace(values=labels) for one in typed}
         elif kind == "values" and name not in (None, VALUE):
             own = name if name.removeprefix(f"{VALUE}.") not in found else name.removeprefix(f"{VALUE}.")
             found[own] = Field(own, text, tuple(_USUAL.findall(text)))
-    return list(found.values())
+    return list((found | of_enums).values())
 
 
 def file_columns(name: str) -> Sequence[str]:

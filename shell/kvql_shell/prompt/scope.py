@@ -11,6 +11,7 @@ import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from kvql.full_names import full_name
 from kvql.names import VALUE, exact
 
 _TOKEN: Final = re.compile(r"""--[^\n]*|/\*.*?(?:\*/|\Z)|(?P<word>'(?:[^']|'')*'?|"(?:[^"]|"")+"|\w+|\S)""", re.DOTALL)
@@ -194,6 +195,9 @@ def _source(words: list[_Word], scope: Scope, *, can_call: bool = True) -> Itera
         return
     elif rest[0].text == "(" and can_call:
         source = _items(head.name, rest.pop(0).inside, scope)
+    elif rest[0].text == "." and rest[1].name:
+        source = Source(rest[1].name, full_name(head.name, rest[1].name))
+        del rest[:2]
     else:
         source = Source(head.name, head.name, columns=scope.queries.get(head.name))
     skip("WITH", "ORDINALITY")

@@ -19,6 +19,7 @@ from typing import Final
 from kvql import errors
 from kvql.client import Client
 from kvql.errors import Error
+from kvql.files import schemas
 from kvql.files.host import namespaces, with_pairs
 from kvql.names import listed
 from kvql.transport.target import Target
@@ -175,6 +176,7 @@ class Command:
             copy.add_foreign_keys(self._output)
         has_views = True
         if self._options.all and self._source.foreign is None:
+            schemas.create(target, *schemas.of_store(self._source))
             has_views = copy_views.copy(self._source, target, self._output, replaces=self._options.replace)
             carried = {name for copy in self._copies.values() for name in copy.sequences}
             copy_definition.report_sequences(self._source, target, self._output, carried)

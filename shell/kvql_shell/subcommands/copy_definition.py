@@ -16,13 +16,14 @@ from kvql.client import Client
 from kvql.errors import Error
 from kvql.files.declared import Step
 from kvql.files.definition import Definition
+from kvql.full_names import full_name
 from kvql.names import listed
 from kvql.node import found as nodes_in
 from kvql_shell import exits
 from kvql_shell.display.output import Output
 
 _KEYS: Final = "keys"
-_SEQUENCES: Final = "SELECT sequence_name FROM information_schema.sequences"
+_SEQUENCES: Final = "SELECT sequence_schema, sequence_name FROM information_schema.sequences"
 
 
 def of(source: Client) -> Definition:
@@ -111,7 +112,7 @@ def warn_of_rules(definition: Definition, table: str, output: Output) -> None:
 def report_sequences(source: Client, target: Client, output: Output, carried: set[str]) -> None:
     """Name the sequences that no copied table uses, and that the target lacks."""
     with suppress(Error):  # an older server has none
-        here, there = ({name for (name,) in one.run(_SEQUENCES).rows} for one in (source, target))
+        here, there = ({full_name(*row) for row in one.run(_SEQUENCES).rows} for one in (source, target))
         if left := sorted(here - there - carried):
             output.warning(f"sequences that no table uses are not copied: {listed(left)}")
 

@@ -103,7 +103,7 @@ def test_replacements_are_named_and_no_value_is_cut(load: Kvql, tmp_path: Path) 
         "CREATE TYPE public.mood AS ENUM ('ok');\nCREATE DOMAIN public.year AS integer DEFAULT 7 CHECK (VALUE > 0);\n"
     )
     done = load(f"{POSTGRES}{types}CREATE TABLE e (m public.mood DEFAULT 'ok'::public.mood, y public.year);")
-    assert "dump.sql:3: NOTICE: skipped CREATE TYPE" in done.stderr
+    assert "dump.sql:4: NOTICE: skipped CREATE DOMAIN" in done.stderr
     assert rows(tmp_path, "INSERT INTO e DEFAULT VALUES RETURNING *") == [("ok", 7)]
     table = 'CREATE TABLE "a b" (v VARCHAR(1) COLLATE NOCASE, p DECIMAL(2,1), n INT);\n'
     done = load(SQLITE + table + "".join(f"INSERT INTO \"a b\" VALUES('long',1.125,{n});\n" for n in (1, 1.5)))

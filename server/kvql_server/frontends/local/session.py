@@ -9,7 +9,7 @@ from __future__ import annotations
 import gc
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from copy import copy
 from functools import partial
 from itertools import chain
@@ -31,6 +31,7 @@ from kvql_server.executor.direct import NO_SHIELD, InProcess
 from kvql_server.frontends.local.shared import START_NAMESPACE, Shared
 from kvql_server.request.context import Changed
 from kvql_server.request.errors import memory_error
+from kvql_server.request.search_path import SearchPath
 from kvql_server.system.settings import Settings
 
 if TYPE_CHECKING:
@@ -110,6 +111,7 @@ class LocalSession:
             self._executor = copy(self._executor)
             self._executor.settings = settings
         self._lane = Lane(START_NAMESPACE)
+        self._lane.path = SearchPath()
         self._prepared = InProcess(self._executor, self._lane, shared.sharing)
         self._keep_turn = partial(shared.turn.renew, self._lane)
         self._tick_at_s = 0.0
@@ -176,7 +178,7 @@ class LocalSession:
         shared = self._shared
         transaction = self._lane.transaction
         begun_s = time.monotonic()
-        if shared.is_inherited:
+        if shared.is_inherited or self._lane.path.temporary:
             return None
         if transaction is None:
             is_quick = begun_s < self._tick_at_s and not template.writes
@@ -506,6 +508,10 @@ class LocalSession:
             self._lane.rollback()
             if self._lane in (self._shared.repeating, self._shared.turn.lane):
                 self._shared.release()
+            if self._lane.path.temporary and not self._shared.is_inherited:
+                self._executor.sessions.temporary.end(self._lane.path)
+                with suppress(base.EngineError):  # the next program drops the tables
+                    self._shared.tick()
 
 
 def _engine_error(error: base.EngineError) -> errors.Error:

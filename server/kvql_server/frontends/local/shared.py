@@ -171,7 +171,9 @@ class Shared:
         return bool(ends) and ends[0][0] <= time
 
     def _remove_due(self) -> None:
-        if self.sharing is not None and not self.has_due(self._clock.now()):
+        if self.sharing is not None and not (
+            self.has_due(self._clock.now()) or self.executor.sessions.temporary.is_due
+        ):
             return
         with nullcontext(True) if self.sharing is None else self.sharing.writing() as may_write:
             while may_write and step(self.executor.tick()):

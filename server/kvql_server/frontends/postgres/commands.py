@@ -8,15 +8,15 @@ from functools import partial
 from typing import Any, Final
 
 from kvql import ast, errors
+from kvql.full_names import spelt
 from kvql.result import Notice, Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
-from kvql.values.sql_types import named
 from kvql_server.executor import Steps, modes, transactions
 from kvql_server.executor.table_locks import lock_tables
 from kvql_server.frontends.postgres import copying, wire
 from kvql_server.frontends.postgres.portals import ALL, Portal
-from kvql_server.frontends.postgres.prepared import COMMAND_OF, Prepared, table
+from kvql_server.frontends.postgres.prepared import COMMAND_OF, Prepared, table, types_named
 from kvql_server.frontends.postgres.rows import Columns, columns_of
 from kvql_server.frontends.postgres.session import Session
 from kvql_server.frontends.shared.text import TextStatement
@@ -24,7 +24,9 @@ from kvql_server.request.lock_modes import OF_TABLES
 from kvql_server.sql.reading import explain
 from kvql_server.sql.session_settings import SETTINGS
 from kvql_server.statements import keys, lists
+from kvql_server.statements.admin.schemas import temporary
 from kvql_server.statements.read import history_columns
+from kvql_server.statements.undoing import report
 from kvql_server.statements.watching import events
 
 _COLUMNS: Final[dict[type, tuple[ResultColumn, ...]]] = {
@@ -86,6 +88,8 @@ async def columns_before(session: Session, statement: Prepared) -> Columns:
             return columns_of(_shown(session, node.name))
         case ast.Explain():
             return columns_of(Result(explain.ANALYZE if node.analyze else explain.EXPLAIN))
+        case ast.DryRun(statement=ast.RestoreRevision()):
+            return columns_of(Result(report.COLUMNS))
     if type(node) in _COLUMNS:
         return columns_of(Result(_COLUMNS[type(node)]))
     if kind not in COMMAND_OF or COMMAND_OF[kind].writes or COMMAND_OF[kind].statements[kind]:
@@ -157,7 +161,7 @@ def _warn_outside(session: Session, what: str) -> None:
 async def _set(portal: Portal, node: ast.SetSetting) -> str:
     if node.local:
         _warn_outside(portal.session, "SET LOCAL")
-    values = [f'"{one}"' if node.name == "search_path" and not one.isidentifier() else one for one in node.values]
+    values = [spelt(one) if node.name == "search_path" else one for one in node.values]
     portal.session.settings.set(node.name, ", ".join(values) if node.values else None, is_local=node.local)
     return "SET"
 
@@ -209,6 +213,9 @@ async def _discard(portal: Portal, node: ast.Discard) -> str:
         session.renew_lane()
     elif node.what == "SEQUENCES":
         session.lane.taken.clear()
+    if node.what in ("ALL", "TEMP", "TEMPORARY") and session.path.temporary:
+        one = TextStatement(None, session.flagged(pb.Request()), None)
+        await session.run(one, await session.new_work(), Steps(temporary.discard))
     return f"DISCARD {node.what}"
 
 
@@ -216,7 +223,7 @@ async def _discard(portal: Portal, node: ast.Discard) -> str:
 
 
 async def _prepare(portal: Portal, node: ast.Prepare) -> str:
-    session, types = portal.session, [named(one.name) for one in node.types]
+    session, types = portal.session, await types_named(portal.session, node.types)
     session.check_unused(node.name)
     session.keep(node.name, await Prepared(portal.statement.text, node.statement, types).described(session))
     return "PREPARE"

@@ -13,6 +13,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql_server.frontends.postgres import wire
 from kvql_server.frontends.postgres.dialogue import Dialogue
+from kvql_server.frontends.postgres.prepared import has_own_schema
 from kvql_server.frontends.postgres.session import Session
 from kvql_server.frontends.postgres.wire import ROOM_BYTES
 from kvql_server.frontends.redis.eager import begin
@@ -225,7 +226,9 @@ class Connection(Stream):
             raise errors.error("3D000", f'database "{database}" does not exist', hint=f"connect to {DATABASE}")
         if given.pop("replication", "0") not in ("0", "false", "off", "no"):
             raise errors.error(errors.NOT_SUPPORTED, "replication is not supported", hint="use a cursor on WATCH")
+        has_schema = await has_own_schema(backend.engine, user)
         session = Session(self, user, record, _options(given.pop("options", "")) | given)
+        session.path.has_own_schema = has_schema
         try:
             backend.enter(session)
         except Error as e:

@@ -81,7 +81,7 @@ class _Load:
 
     def __init__(self, session: Session, statement: Prepared, form: Format) -> None:
         self._session, self._format, self._rows = session, form, Rows(form)
-        self._decoders = [values.decoder(sql.oid, form.is_binary, session.zone) for sql in statement.parameters]
+        self._decoders = [values.decoder(sql, form.is_binary, session.zone) for sql in statement.parameters]
         self._request = statement.compiled(session, [None] * len(form.names)).request
         self._request.insert.ClearField("values")
         self._request.insert.overriding = "SYSTEM"
@@ -131,7 +131,7 @@ class _Load:
         count = 0
         for piece in filter(None, self._pieces):
             request = pb.Request()
-            request.CopyFrom(self._request)
+            request.CopyFrom(call.request)
             request.insert.values.ParseFromString(piece)
             if self._session.settings.values["statement_timeout"] == "0":
                 call.work.renew(self._session.limit_s)

@@ -98,7 +98,7 @@ class Dialogue:
         elif len(nodes := await parsed(session, text)) > 1:
             raise errors.error(errors.SYNTAX, "cannot insert multiple commands into a prepared statement")
         else:
-            statement = await Prepared(text, next(iter(nodes), None), types_of(oids)).described(session)
+            statement = await Prepared(text, next(iter(nodes), None), await types_of(session, oids)).described(session)
         session.keep(name, statement)
         self._fresh = self._remembered(statement, oids)
         self._connection.out += wire.PARSED

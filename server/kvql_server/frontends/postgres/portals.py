@@ -99,7 +99,8 @@ class Portal:
         return result
 
     async def _remember_rights(self, transaction: Transaction) -> None:
-        self._rights_check = await self.session.executor.access.check_for_cursor(transaction, self.session.principal)
+        principal = self.session.path.admitted(self.session.principal)
+        self._rights_check = await self.session.executor.access.check_for_cursor(transaction, principal)
 
     async def check_rights(self) -> None:
         """Raise 42501 if the user may no longer read the rows of this cursor, which may be in memory already."""

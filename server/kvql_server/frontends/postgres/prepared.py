@@ -16,15 +16,18 @@ from kvql.commands import COMMANDS
 from kvql.compiler import Parameters, compile_statement
 from kvql.dialects import POSTGRES
 from kvql.errors import Error
-from kvql.values.sql_types import BY_OID, SqlType
+from kvql.values.sql_types import BY_OID, SqlType, named
+from kvql_server.catalog import schemas
 from kvql_server.catalog.records import Namespace
 from kvql_server.engines.base import SYSTEM_NAMESPACE
+from kvql_server.engines.management import ManagedEngine
 from kvql_server.executor import Work
 from kvql_server.frontends.postgres import values, wire
 from kvql_server.frontends.postgres.repeating import Repeated
 from kvql_server.frontends.postgres.rows import Columns, Shape
 from kvql_server.frontends.shared.text import INLINE_MAX, STATEMENTS_MAX, TextStatement, located
 from kvql_server.sql.describing import seen
+from kvql_server.sql.resolving import Resolver, with_public
 from kvql_server.statements.read.described import describe
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.direct import Relied, state_of
@@ -41,7 +44,7 @@ _TAGS: Final = {
     "Put": "INSERT 0 {}", "Upsert": "INSERT 0 {}", "UpdateKey": "UPDATE {}", "DeleteKeys": "DELETE {}",
     "Restore": "RESTORE {}", "Truncate": "TRUNCATE TABLE", "CommentOn": "COMMENT", "Explain": "EXPLAIN",
     "CreateUser": "CREATE ROLE", "AlterUser": "ALTER ROLE", "DropUser": "DROP ROLE", "DryRun": "SELECT {}",
-    "RestoreRevision": "RESTORE {}",
+    "RestoreRevision": "RESTORE {}", "GrantSchema": "GRANT",
 }  # fmt: skip
 
 
@@ -59,10 +62,27 @@ async def parsed(session: Session, text: str) -> list[ast.Statement]:
     return statements
 
 
-def types_of(oids: Sequence[int]) -> list[SqlType | None]:
+async def types_of(session: Session, oids: Sequence[int]) -> list[SqlType | None]:
+    enums: dict[int, SqlType] = {}
     if other := set(oids) - BY_OID.keys() - set(_UNKNOWN):
+        async with looking(session, await session.new_work()) as transaction:
+            subject = await session.executor.access.subject(transaction, session.principal)
+            with transaction.looking():
+                enums = schemas.types_of(await schemas.usable_enums(transaction, subject))
+    if other := other - enums.keys():
         raise errors.error(errors.NOT_SUPPORTED, f"the type with OID {min(other)} is not supported")
-    return list(map(BY_OID.get, oids))
+    return [BY_OID.get(oid) or enums.get(oid) for oid in oids]
+
+
+async def types_named(session: Session, names: Sequence[ast.TypeName]) -> list[SqlType]:
+    async with looking(session, work := await session.new_work()) as transaction:
+        resolver = await Resolver.of(transaction, session.call(work))
+        return [named(await resolver.type(one.name)) for one in names]
+
+
+async def has_own_schema(engine: ManagedEngine, user: str) -> bool:
+    with closing(Transaction(engine, user, tracked=False, read_only=True)) as transaction:
+        return await schemas.schema(transaction, user) is not None
 
 
 @asynccontextmanager
@@ -80,8 +100,10 @@ async def looking(session: Session, work: Work) -> AsyncIterator[Transaction]:
 
 async def table(session: Session, name: str) -> Namespace:
     """Return a namespace that the user may read."""
-    async with looking(session, await session.new_work()) as transaction:
-        return await session.executor.access.existing(transaction, session.principal, name)
+    async with looking(session, work := await session.new_work()) as transaction:
+        call = session.call(work)
+        name = await (await Resolver.of(transaction, call)).name(with_public(name))
+        return await call.access.existing(transaction, call.principal, name)
 
 
 class Prepared:
@@ -100,7 +122,8 @@ class Prepared:
         self.tag = _tag(node)
         self._relied: Relied | None = {}
         self._seen: Sequence[seen.Relied] = ()
-        self._namespace = ""
+        self._place: object = None
+        self._with_public: ast.Statement | None = None
         self._epoch: object = None
         """Stands for the state of the catalog in which ``_relied`` was last found unchanged."""
         self._decoders: tuple[object, list[values.Decoder]] = None, []
@@ -120,7 +143,7 @@ class Prepared:
 
     async def described(self, session: Session) -> Prepared:
         self.check_allowed(session)
-        node, self._namespace = self._written, session.lane.namespace
+        node, self._place = self._written, _place(session)
         has_rows = isinstance(node, ast.Select) or bool(getattr(node, "returning", ()))
         may_have_parameters = self._given or (node is not None and _MARKS.search(self.text, *node.span or (0,)))
         if node is None or isinstance(node, ast.Prepare) or not (has_rows or may_have_parameters):
@@ -142,7 +165,7 @@ class Prepared:
 
     async def is_current(self, session: Session) -> bool:
         self.check_allowed(session)
-        if self._relied is None or self._namespace != session.lane.namespace:
+        if self._relied is None or self._place != _place(session):
             return False
         if self._relied and ((epoch := _epoch(session)) is None or epoch is not self._epoch):
             async with looking(session, await session.new_work()) as transaction:
@@ -167,14 +190,16 @@ class Prepared:
         self.check_allowed(session)
         if self.columns and self.is_planned and not await self.is_current(session):
             now = await Prepared(self.text, self._written, self.parameters).described(session)
-            if [one[:2] for one in now.columns or ()] != [one[:2] for one in self.columns]:
+            if _as_sent(now.columns or ()) != _as_sent(self.columns):
                 raise wire.changed_type("the columns have changed")
-            self._relied, self._namespace, self._epoch = now._relied, now._namespace, None
+            self._relied, self._place, self._epoch = now._relied, now._place, None
             self._seen = now._seen
             session.recent.clear()  # the same text might now get other types of parameters
 
     def repeated(self, session: Session, arguments: Sequence[Any]) -> Repeated | None:
         """Return the faster way for these arguments, if the statement has run often enough."""
+        if session.path.is_active:
+            return None
         key = session.settings.values["timezone"], session.lane.namespace, *map(type, arguments)
         if key not in self._repeated and self.is_planned and len(self._repeated) < _VARIANTS_MAX:
             self._runs += 1
@@ -193,7 +218,7 @@ class Prepared:
             raise wire.violation(f"bind message supplies {counts}")
         if self._decoders[0] != (bind.formats, zone):
             each = zip(self.parameters, wire.each_format(bind.formats, len(bind.values)), strict=True)
-            self._decoders = (bind.formats, zone), [values.decoder(sql.oid, form, zone) for sql, form in each]
+            self._decoders = (bind.formats, zone), [values.decoder(sql, form, zone) for sql, form in each]
         pairs = zip(self._decoders[1], bind.values, strict=True)
         return [None if data is None else decode(data) for decode, data in pairs]
 
@@ -201,7 +226,10 @@ class Prepared:
         assert self.node is not None
         parameters = Parameters(arguments, python=False)
         parameters.dialect = POSTGRES
-        request = compile_statement(self.node, parameters)
+        node = self.node
+        if session.path.is_active:
+            node = self._with_public = self._with_public or with_public(node)
+        request = compile_statement(node, parameters)
         return TextStatement(self.node, session.flagged(request), self.text)
 
     def promising(self, columns: Columns) -> Prepared:
@@ -212,6 +240,16 @@ class Prepared:
 
 
 _MARKS: Final = re.compile(r"[$?]")
+
+
+def _place(session: Session) -> object:
+    """Return the state of a session on which the meaning of names depends."""
+    return session.lane.namespace, session.path.schemas, session.path.temporary
+
+
+def _as_sent(columns: Columns) -> list[object]:
+    """Return what a client knows of columns. It does not know the labels of an enum."""
+    return [(one.name, one.type.oid if one.type.has_labels else one.type) for one in columns]
 
 
 def _epoch(session: Session) -> object:

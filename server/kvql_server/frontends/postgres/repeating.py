@@ -33,6 +33,8 @@ class Repeated:
         node, request = one.statement, one.request
         if node is None or request.WhichOneof("command") not in _COMMANDS or getattr(node, "batch_size", None):
             return None
+        if request.resolves:
+            return None
         try:
             template = Template(node, arguments)
         except Error:

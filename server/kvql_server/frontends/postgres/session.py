@@ -191,6 +191,7 @@ class Session(LaneSession):
         return Lane(namespace, self, self.account)
 
     def renew_lane(self) -> None:
+        self.path.settings = self.settings
         self.lane = self.new_lane()
         self.lane.mark_effects = self._mark_effects
         self.locks = Locks(self.lane, self.executor.locks.locker(self.lane))
@@ -238,7 +239,7 @@ class Session(LaneSession):
         return request
 
     def call(self, work: Work) -> Call:
-        return self.executor.call(self.flagged(pb.Request()), self.lane, self.principal, work)
+        return self.executor.call(self.flagged(pb.Request()), self.lane, self.path.admitted(self.principal), work)
 
     @property
     def reads_committed(self) -> bool:

@@ -9,7 +9,7 @@ from typing import Any
 
 from kvql import errors
 from kvql.dialects import POSTGRES
-from kvql.values.sql_types import BY_OID, SqlType
+from kvql.values.sql_types import SqlType
 from kvql_server.frontends.postgres.wire import changed_type
 from kvql_server.sql.expressions.library import types
 from kvql_server.sql.expressions.library.environment import Rules
@@ -24,9 +24,9 @@ def record_of(sql: SqlType, zone: str) -> types.DataType:
 
 
 @lru_cache(maxsize=512)
-def decoder(oid: int, is_binary: int, zone: str) -> Decoder:
+def decoder(sql: SqlType, is_binary: int, zone: str) -> Decoder:
     """Return the function that reads a parameter, or a cell of COPY."""
-    record = record_of(BY_OID[oid], zone)
+    record = record_of(sql, zone)
     if not is_binary:
         return record.parse_parameter
 

@@ -18,7 +18,7 @@ import msgspec
 from kvql import errors
 from kvql.values import Json, Type
 from kvql.values.json_text import STORED_NULL
-from kvql.values.sql_types import TYPE_NAMES
+from kvql.values.sql_types import named
 from kvql_server.catalog.records import Field
 from kvql_server.engines.base import Entry
 from kvql_server.frontends.redis.glob import LENGTH_MAX, TOGETHER, matcher
@@ -96,7 +96,7 @@ async def _read(pairs: Pairs, key: bytes, function: Callable[[Mapping[str, Any]]
     def read() -> T:
         fields = {} if value is None else value.load()
         for column in pairs.fields:
-            if TYPE_NAMES[column.type] is Type.JSON and fields.get(column.name) == STORED_NULL:
+            if named(column.type).stored is Type.JSON and fields.get(column.name) == STORED_NULL:
                 fields[column.name] = None
         return function(fields)
 
@@ -135,7 +135,7 @@ def _as_row(columns: Sequence[Field], old: Json | None, new: Json) -> tuple[Json
     before, row = {} if old is None else old.load(), new.load()
     kept = set[str]()
     for column in columns:
-        name, stored = column.name, TYPE_NAMES[column.type]
+        name, stored = column.name, named(column.type).stored
         if old is not None and before.get(name) == row.get(name):
             kept.add(name)
         elif stored is Type.BYTES and type(row.get(name)) is dict:

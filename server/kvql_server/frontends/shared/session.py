@@ -28,6 +28,7 @@ class LaneSession(OpenSession):
         super().__init__(backend.executor.sessions.account(principal.name), host_of(peer))
         self.backend, self.executor, self.principal, self.peer = backend, backend.executor, principal, peer
         self.lane = Lane(account=self.account)
+        self.lane.path = self.path
         self.held = Held(self.account)
         """Counts the memory that belongs to no statement, such as that of subscriptions and cursors."""
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from kvql.full_names import full_name, schema_of
 from kvql.printer import words
 from kvql.values import literal
 from kvql.values.sql_types import named
@@ -38,7 +39,7 @@ class Creation:
         self._record = printer.record
         self._sequences = sequences
         self._records = records
-        self._name = printer.namespace(printer.table)
+        self._name = printer.relation(printer.table)
 
     def statements(self, options: Mapping[str, str]) -> Iterator[str]:
         """Yield all statements. ``options`` are those of the namespace, as DESCRIBE shows them."""
@@ -46,14 +47,14 @@ class Creation:
         separate = [one for one in record.fields if self._has_separate_sequence(one)]
         for name in dict.fromkeys([one.sequence for one in separate]):
             sequence = self._sequences[name]
-            head = f"CREATE SEQUENCE IF NOT EXISTS {printer.namespace(name)} AS {sequence.type}"
+            head = f"CREATE SEQUENCE IF NOT EXISTS {printer.relation(name)} AS {sequence.type}"
             yield f"{head} {sequence_options(sequence)}".rstrip()
         yield self.creation()
         if options:
             settings = [f"{name} = {text if text.isdigit() else literal(text)}" for name, text in options.items()]
             yield f"ALTER NAMESPACE {self._name} SET ({', '.join(settings)})"
         for field in filter(self._owns_sequence, separate):
-            yield f"ALTER SEQUENCE {printer.namespace(field.sequence)} OWNED BY {self._name}.{printer.name(field.name)}"
+            yield f"ALTER SEQUENCE {printer.relation(field.sequence)} OWNED BY {self._name}.{printer.name(field.name)}"
         for constraint in filter(self._is_added_later, record.constraints):
             yield f"ALTER TABLE {self._name} ADD {self._constraint(constraint)}"
         yield from [self.index(one) for one in record.indexes if not one.constraint]
@@ -66,7 +67,7 @@ class Creation:
             columns = printer.names([one.name for one in record.fields])
             return f"CREATE VIEW {self._name} {columns} AS {printer.view(self._records)}"
         if not record.fields:
-            return f"CREATE NAMESPACE {self._name}"
+            return f"CREATE {'TABLE' if '.' in printer.table else 'NAMESPACE'} {self._name}"
         inline = [self._counting_key(one) for one in record.fields]
         constraints = [one for one in record.constraints if one not in inline and not self._is_added_later(one)]
         elements = [*map(self._column, record.fields), *sorted(map(self._constraint, constraints))]
@@ -131,7 +132,10 @@ class Creation:
         comments = [(f"{'VIEW' if record.view else 'TABLE'} {self._name}", record.comment)]
         comments += [(f"COLUMN {self._name}.{printer.name(one.name)}", one.comment) for one in record.fields]
         comments += [(f"CONSTRAINT {printer.namespace(c.name)} ON {self._name}", c.comment) for c in record.constraints]
-        comments += [(f"INDEX {printer.namespace(one.name)}", one.comment) for one in record.shown_indexes]
+        home = schema_of(printer.table)
+        comments += [
+            (f"INDEX {printer.relation(full_name(home, one.name))}", one.comment) for one in record.shown_indexes
+        ]
         return (f"COMMENT ON {what} IS {literal(text)}" for what, text in comments if text)
 
 

@@ -8,12 +8,14 @@ from itertools import chain
 from typing import Any
 
 from kvql import ast
+from kvql.full_names import own_name, written_name
 from kvql.names import CLOCKS, RESERVED, VALUE, exact, in_quotes, is_metadata, part
 from kvql.node import changed
-from kvql.printer.words import Quoted
-from kvql.values.sql_types import SqlType, named
+from kvql.printer.words import Quoted, Verbatim
+from kvql.values.sql_types import SqlType, find, named
 from kvql_server.sql.definitions.decoding import chained
-from kvql_server.sql.definitions.sources import Merged, Reference, Sources
+from kvql_server.sql.definitions.sources import Merged, Reference, Source, Sources
+from kvql_server.sql.definitions.spelling import USUAL, Spelling
 from kvql_server.sql.definitions.translation import Translation, type_named
 from kvql_server.sql.definitions.typed import JSONB, UNKNOWN, with_operands
 from kvql_server.sql.functions.texts import quote_ident
@@ -37,7 +39,8 @@ class Place:
 class Expressions:
     """With ``is_standard``, names and types are spelt as PostgreSQL prints them. Both dialects read this spelling."""
 
-    def __init__(self, translation: Translation, *, is_standard: bool) -> None:
+    def __init__(self, translation: Translation, *, is_standard: bool, spelling: Spelling = USUAL) -> None:
+        self._spelling = spelling
         self.translation = translation
         self.types = translation.types
         self._is_standard = is_standard
@@ -45,6 +48,22 @@ class Expressions:
 
     def name(self, text: str) -> ast.Name:
         return ast.Name(Quoted(text) if self._is_standard and quote_ident(text) != text else text)
+
+    def relation(self, name: str) -> ast.Name:
+        is_plain = "." not in name and self._spelling.is_visible(name)
+        return self.name(name) if is_plain else ast.Name(Verbatim(self._spelling.name(name)))
+
+    def enum_name(self, node: ast.TypeName) -> ast.TypeName:
+        """Spell an enum for the reader. An expression has its key, and the text of a view its full name."""
+        if (sql := find(node.name)) is not None:
+            return ast.TypeName(self._spelling.type(sql)) if sql.has_labels else node
+        name, bracket, rest = node.name.partition("[")
+        return ast.TypeName(self._spelling.name(written_name(name)) + bracket + rest)
+
+    def qualifier(self, source: Source, sources: Sources) -> tuple[str, ...]:
+        """Return the name of a source before a column. It has the schema only if another source has the same name."""
+        own = own_name(source.name)
+        return tuple(map(self.part, [own] if sources.source(own) is source else source.name.split(".")))
 
     def part(self, name: str) -> str:
         return in_quotes(name) if self._is_standard and quote_ident(name) != name else part(name)
@@ -55,7 +74,7 @@ class Expressions:
             case ast.Column():
                 return self._column(node, place)
             case ast.Star(str(qualifier)) if (source := place.sources.source(qualifier)) is not None:
-                return changed(node, qualifier=self.part(source.name))
+                return changed(node, qualifier=self.part(own_name(source.name)))
             case ast.Name(text):
                 return self.name(text.lower() if self._is_standard else text)  # only windows have names here
             case ast.TypeName():
@@ -91,7 +110,7 @@ class Expressions:
         if not self._is_standard or sql is UNKNOWN or name.arguments or sql.name in ("bpchar", "_bpchar"):
             is_known = self._is_standard and sql.name in ("varchar", "numeric")
             return ast.TypeName(sql.name, name.arguments) if is_known else name
-        return ast.TypeName(sql.title)
+        return ast.TypeName(sql.key)
 
     def _chain(self, node: ast.Chain, place: Place) -> ast.Expression:
         """Translate the operators of a chain one by one, and join them again where they have stayed."""
@@ -122,6 +141,8 @@ class Expressions:
 
     def _column(self, node: ast.Column, place: Place) -> ast.Expression:
         parts = node.parts
+        if len(parts) > 2 and place.sources.source(full := ".".join(parts[:2])):
+            parts = (full, *parts[2:])
         if len(parts) == 1 and place.alias is not None and (aliased := place.alias(parts[0])) is not None:
             return aliased
         if found := place.sources.find(parts):
@@ -136,7 +157,7 @@ class Expressions:
             members = [(ast.Literal(name), self.merged((Reference(source, name),), place)) for name in source.columns]
             return self.types.marked(ast.Call("json_build_object", tuple(chain(*members))), JSONB)
         if source is not None and parts[0].lower() not in RESERVED:
-            return ast.Column((self.part(source.name), *map(self._other_part, parts[1:])))
+            return ast.Column((*self.qualifier(source, place.sources), *map(self._other_part, parts[1:])))
         return node if is_metadata(parts) else ast.Column(tuple(map(self._other_part, parts)))
 
     def _other_part(self, written: str) -> str:
@@ -155,7 +176,7 @@ class Expressions:
         is_item = bool(source.item) and reference.column == source.name
         is_needed = reference.is_qualified or not is_plain or (reference.path and sources.source(reference.column))
         is_possible = source.name and source.name.lower() not in RESERVED and sources.source(source.name) is source
-        before = (self.part(source.name),) if is_needed and is_possible and not is_item else ()
+        before = self.qualifier(source, sources) if is_needed and is_possible and not is_item else ()
         column = ast.Column((*before, self.part(reference.column)))
         self.types.marked(column, reference.type)
         if not reference.path:

@@ -28,6 +28,7 @@ from kvql_server.sql.definitions.decoding import tree_of
 from kvql_server.sql.definitions.expressions import Expressions, Place
 from kvql_server.sql.definitions.queries import Queries, Table
 from kvql_server.sql.definitions.sources import Source, Sources
+from kvql_server.sql.definitions.spelling import USUAL, Spelling
 from kvql_server.sql.definitions.to_kvql import ToKvql
 from kvql_server.sql.definitions.to_postgres import ToPostgres
 from kvql_server.sql.definitions.translation import Translation
@@ -40,6 +41,7 @@ class Reader(NamedTuple):
     dialect: Dialect
     is_standard: bool
     """Whether names, types and brackets are spelt as in PostgreSQL's catalog. Its dialect needs the quotes."""
+    spelling: Spelling = USUAL
 
 
 class _Text(NamedTuple):
@@ -53,7 +55,8 @@ def dialect_of_view(view: View) -> Dialect:
 
 def spelt_type(field: Field) -> str:
     """Return the type of a column with the name that its declaration has used."""
-    return type_text(ast.TypeName(field.type, field.arguments))
+    sql = named(field.type)
+    return sql.title if sql.has_labels else type_text(ast.TypeName(field.type, field.arguments))
 
 
 def has_sequence_default(field: Field, reader: Dialect) -> bool:
@@ -66,10 +69,12 @@ class Printer:
     """Prints the definitions of one namespace. If a text may have another meaning for the reader, a comment in it
     says so, and ``doubts`` gets the same sentence."""
 
-    def __init__(self, name: str, record: Namespace, dialect: Dialect, *, is_standard: bool = False) -> None:
+    def __init__(
+        self, name: str, record: Namespace, dialect: Dialect, *, is_standard: bool = False, spelling: Spelling = USUAL
+    ) -> None:
         self.table = name
         self.record = record
-        self.reader = Reader(dialect, is_standard or dialect.prints_standard_sql)
+        self.reader = Reader(dialect, is_standard or dialect.prints_standard_sql, spelling)
         self.doubts: list[str] = []
 
     def name(self, name: str) -> str:
@@ -77,6 +82,10 @@ class Printer:
 
     def namespace(self, name: str) -> str:
         return quote_ident(name) if self.reader.is_standard else words.column([name])
+
+    def relation(self, name: str) -> str:
+        """Return the name of a table, view or sequence, with its schema if the reader needs that."""
+        return self.reader.spelling.name(name) if self.reader.is_standard or "." in name else self.namespace(name)
 
     def names(self, names: Iterable[str]) -> str:
         return f"({', '.join(map(self.name, names))})"
@@ -89,18 +98,19 @@ class Printer:
     # ── columns ───────────────────────────────────────────────────────────────────────────────────────────────
 
     def type(self, field: Field) -> str:
-        return named(field.type, field.arguments).written if self.reader.is_standard else spelt_type(field)
+        sql = named(field.type, field.arguments)
+        return self.reader.spelling.type(sql) if self.reader.is_standard else spelt_type(field)
 
     def default(self, field: Field) -> str | None:
         """Return the default of a column, or the expression of a generated one."""
         if has_sequence_default(field, self.reader.dialect):
             if self.reader.is_standard:
-                return f"nextval({literal(quote_ident(field.sequence))}::regclass)"
+                return f"nextval({literal(self.relation(field.sequence))}::regclass)"
             return f"nextval({literal(quoted(field.sequence))})"
         if not field.default and not field.generated:
             return None
         text = self.expression(field)
-        return _standard_constant(text, named(field.type)) if self.reader.is_standard else text
+        return _standard_constant(text, named(field.type), self.reader.spelling) if self.reader.is_standard else text
 
     def expression(self, field: Field) -> str:
         """Return the stored expression of a column."""
@@ -124,7 +134,7 @@ class Printer:
             parts = [one.kind, self.names(one.columns)]
         gap = "" if self.reader.is_standard else " "
         clauses = {
-            f"REFERENCES {self.namespace(one.parent)}{gap}{self.names(one.parent_columns)}": one.parent,
+            f"REFERENCES {self.relation(one.parent)}{gap}{self.names(one.parent_columns)}": one.parent,
             "MATCH FULL": one.match_full,
             f"ON UPDATE {one.on_update}": one.on_update != NO_ACTION,
             f"ON DELETE {one.on_delete}": one.on_delete != NO_ACTION,
@@ -187,9 +197,11 @@ def _translation(source: Dialect, reader: Dialect) -> Translation:
 
 
 def _printed(source: Dialect, reader: Reader, rewrite: Callable[[Expressions], ast.Expression | ast.Select]) -> _Text:
-    expressions = Expressions(_translation(source, reader.dialect), is_standard=reader.is_standard)
+    expressions = Expressions(
+        _translation(source, reader.dialect), is_standard=reader.is_standard, spelling=reader.spelling
+    )
     try:
-        text = unparse(rewrite(expressions))
+        text = unparse(replaced(rewrite(expressions), ast.TypeName, expressions.enum_name))
     except (Error, RecursionError, ValueError):  # one such definition must not hide the catalog from everybody
         return _Text("?", ("the definition is too complex to print",))
     return _Text(text, tuple(dict.fromkeys(expressions.translation.doubts)))
@@ -235,9 +247,9 @@ def _spelt(constant: ast.Literal) -> ast.Literal:
     return ast.Literal(words.Verbatim(literal(constant.value))) if isinstance(constant.value, timedelta) else constant
 
 
-def _standard_constant(text: str, sql: SqlType) -> str:
+def _standard_constant(text: str, sql: SqlType, spelling: Spelling) -> str:
     if re.fullmatch(r"'([^']|'')*'", text):
         if sql.category in "NB" and re.fullmatch(r"'([0-9.]+|true|false)'", text):
             return text[1:-1]
-        return f"{text}::{'bpchar' if sql.name == 'bpchar' else sql.title}"
+        return f"{text}::{'bpchar' if sql.name == 'bpchar' else spelling.type(sql)}"
     return text.lower() if text in ("TRUE", "FALSE") else text

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from kvql import ast
 from kvql.compiler.operands import column_name
+from kvql.full_names import own_name
 from kvql.names import RESERVED, exact
 from kvql.node import changed, found
 from kvql.values.sql_types import SqlType
@@ -177,7 +178,7 @@ class Queries:
         is_open = any(one.is_open and not (expands_documents and one.has_pairs) for one in meant)
         if star.path or not meant or is_open or not excluded <= {name.lower() for name, _ in columns}:
             if len(meant) > 1 and not (excluded or sources.merged):
-                stars = [ast.Item(ast.Star(self._expressions.part(one.name))) for one in meant]
+                stars = [ast.Item(ast.Star(self._expressions.part(own_name(one.name)))) for one in meant]
                 return [one for each in stars for one in self._results(each, place, expands_documents=False)]
             if any(one.is_narrowed for one in meant):
                 self._translation.doubt(star, "also has the columns that were added after the view")
@@ -298,7 +299,7 @@ class Queries:
             is_catalog = schema in ("pg_catalog", "information_schema")
             source = _of_columns(node.alias or ast.Name(own if is_catalog else name), None)
             return node.namespace if is_catalog else self._expressions.name(name), source
-        return self._expressions.name(name), Source.of_table((node.alias or node.namespace).text, *table)
+        return self._expressions.relation(name), Source.of_table((node.alias or node.namespace).text, *table)
 
     def _function(self, node: ast.TableFunction, place: Place) -> tuple[ast.TableFunction, Source]:
         call = with_operands(node.call, lambda one: self._expressions.rewritten(one, place))

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from kvql.full_names import own_name
 from kvql.names import CLOCKS, KEY, RESERVED, VALUE, exact, is_metadata
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import Field
@@ -106,6 +107,9 @@ class Sources:
         """Return the nearest source with this name."""
         for level in self.levels():
             found = [one for one in level.members if one.name == exact(name)]
+            in_schemas = [one for one in level.members if own_name(one.name) == exact(name)]
+            if not found and len(in_schemas) == 1:
+                found = in_schemas
             # with one source of documents, a name in another case is its field
             if not found and (level.outer is not None or sum([one.is_open for one in level.members]) != 1):
                 found = [one for one in level.members if one.name.lower() == name.lower()]

@@ -15,7 +15,7 @@ from kvql.names import short
 from kvql.node import found
 from kvql.printer import unparse
 from kvql.values import Type
-from kvql.values.sql_types import SQL_TYPES, SqlType, named, spelling
+from kvql.values.sql_types import SqlType, find, named
 from kvql_server.sql.definitions.typed import (
     BIGINT,
     BOOLEAN,
@@ -158,7 +158,7 @@ class Changing(Translation):
 
 
 def type_named(name: ast.TypeName) -> SqlType:
-    return SQL_TYPES.get(spelling(name.name), UNKNOWN).sized(name.arguments)
+    return (find(name.name) or UNKNOWN).sized(name.arguments)
 
 
 def operands_of(node: ast.Expression) -> list[ast.Expression]:

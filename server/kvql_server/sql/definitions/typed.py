@@ -70,7 +70,7 @@ class Types:
         return node
 
     def cast(self, node: ast.Expression, sql: SqlType) -> ast.Expression:
-        return self.marked(ast.Cast(node, ast.TypeName(sql.title, sql.arguments)), sql)
+        return self.marked(ast.Cast(node, ast.TypeName(sql.key, sql.arguments)), sql)
 
     def result(self, node: ast.Expression, dialect: Dialect) -> SqlType | None:
         """Return the type of an operator whose operands have their types, or None if the dialect refuses it."""
@@ -84,7 +84,7 @@ class Types:
                 constants.append(operand)
                 return operand
             sql = TEXT if is_quoted(operand) else self.of(operand)
-            fields.append(Field(f"c{len(fields)}", sql.title, sql.arguments))
+            fields.append(Field(f"c{len(fields)}", sql.key, sql.arguments))
             return ast.Column((fields[-1].name,))
 
         alone = with_operands(node, column)

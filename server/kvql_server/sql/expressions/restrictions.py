@@ -279,7 +279,7 @@ def values_of(written: Written, constants: Sequence[Any]) -> list[Any]:
         items = arrays.items_of(values[0]) or []
         is_plain = len(items) <= _ITEMS_MAX and {*map(type, items)} <= {int, str}
         if sql and is_plain and (written.casts[0] or str in map(type, [*values, *items])):
-            return arrays.items_of(casts.caster(sql.array.title, (), rules)(values[0])) or []
+            return arrays.items_of(casts.caster(sql.array.key, (), rules)(values[0])) or []
         return items if is_plain else []
     for at, cast in enumerate(written.casts):
         value = values[at]
@@ -302,7 +302,7 @@ def values_of(written: Written, constants: Sequence[Any]) -> list[Any]:
         ):
             return []
         if cast or (type(value) is str and rules.dialect.infers_literal_types and written.operator in _COMPARISONS):
-            values[at] = casts.caster((cast or own).title, (), rules)(value)
+            values[at] = casts.caster((cast or own).key, (), rules)(value)
     return values
 
 

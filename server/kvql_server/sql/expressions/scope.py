@@ -16,6 +16,7 @@ from typing import Final, NamedTuple, TypeAlias, TypeVar
 
 from kvql import errors, names
 from kvql.errors import Error
+from kvql.full_names import own_name
 from kvql.names import CLOCKS, RESERVED, listed, nearest, short
 from kvql.values import Type
 from kvql.values.sql_types import named
@@ -165,13 +166,15 @@ class Scope:
             return Found("value", entry, nullable, (parts[0],), clock=clock)
         if self.namespace is None and not self.qualifiers:
             raise errors.error(errors.UNKNOWN_COLUMN, f"column {shown} does not exist", hint=self.hint)
-        if len(parts) > 1:
+        if len(parts) > 2 and ".".join(parts[:2]) == self.namespace:
+            parts = parts[2:]
+        elif len(parts) > 1:
             qualifier = self.qualifiers.get(parts[0].lower())
             if qualifier is not None:
                 (entry, nullable), parts = qualifier, parts[1:]
             elif parts[0].lower() in RESERVED:
                 pass  # ``key`` and ``value`` always mean the columns, even if the namespace has one of these names
-            elif parts[0] == self.namespace:
+            elif self.is_called(parts[0]):
                 parts = parts[1:]
             elif parts[0] in self.renamed:
                 raise self.hidden(parts)
@@ -197,6 +200,10 @@ class Scope:
                 raise self.unknown(first)
             return Found("value", entry, nullable, (declared.name, *rest), None if rest else declared)
         return Found("value", entry, nullable, (first, *rest))
+
+    def is_called(self, name: str) -> bool:
+        """Return whether this is the name of the namespace, with or without its schema."""
+        return self.namespace is not None and name in (self.namespace, own_name(self.namespace))
 
     def _of_key(self, rest: tuple[str, ...]) -> str:
         """Return the full name of the column for ``key`` or its metadata, such as ``key.ttl``. Raise error 42703 if it
@@ -238,7 +245,7 @@ class Scope:
         in a result, and the parts of its name in a statement. Raise 42P01 if this namespace is not read."""
         if qualifier.lower() in self.qualifiers:
             return _columns(self.fields, qualifier)
-        if qualifier and names.exact(qualifier) != self.namespace:
+        if qualifier and not self.is_called(names.exact(qualifier)):
             raise self.unread(qualifier, [self.namespace or ""])
         return _columns(self.fields)
 

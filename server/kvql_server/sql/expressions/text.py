@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from kvql import errors
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Json, literal
+from kvql.values import Json, literal, sql_types
 from kvql_server.sql.costing import count_steps
 from kvql_server.sql.expressions.decoding import nodes_of
 from kvql_server.sql.expressions.items import (
@@ -157,7 +157,7 @@ def _further(node: Node, parts: list[_Part], negated: str) -> _Part:
         return f"{'-' if op == pb.OP_NEGATE else '+'} {_within(parts[0], _UNARY)}", _UNARY
     if op == pb.OP_CAST:
         arguments = f"({', '.join(p for p, _ in parts[1:])})" if len(parts) > 1 else ""
-        return f"{_within(parts[0], _POSTFIX)}::{node.name}{arguments}", _POSTFIX
+        return f"{_within(parts[0], _POSTFIX)}::{sql_types.shown(node.name)}{arguments}", _POSTFIX
     if op == pb.OP_INDEX:
         return f"{_within(parts[0], _POSTFIX)}[{parts[1][0]}]", _POSTFIX
     if op == pb.OP_FIELD:

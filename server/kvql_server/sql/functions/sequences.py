@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvql import errors
 from kvql.dialects import Dialect
+from kvql.full_names import written_name
 from kvql.functions import Volatility
 from kvql.values import Type
 from kvql_server.sql.expressions.library import functions
@@ -25,16 +25,15 @@ _SEQUENCE: Final = VALUE._replace(sql="text")
 
 def _name(call: Call, given: Any) -> str:
     if type(given) is int:
+        if call.schema is not None and (found := call.schema.relation(given)) is not None:
+            return str(found.full_name)
         given = functions.get("regclassout", Scalar).bound(call).call(given)
     return name_in(str(given), call.dialect)
 
 
 def name_in(argument: str, dialect: Dialect) -> str:
     """Return the name of the sequence that an argument of ``nextval`` means."""
-    name = re.sub(r'^(public|"public")\.', "", argument)
-    if name.startswith('"') and name.endswith('"'):
-        return name[1:-1].replace('""', '"')
-    return name.lower() if dialect.folds_names else name
+    return written_name(argument, folds=dialect.folds_names)
 
 
 def _numbers(call: Call) -> Any:

@@ -6,15 +6,17 @@ from functools import partial
 from typing import Any, Final
 
 from kvql import __version__, errors
+from kvql.full_names import PG_CATALOG
 from kvql.functions import Volatility
 from kvql.values import Json
 from kvql_server.request.context import Call
+from kvql_server.request.search_path import USUAL, schemas_in
+from kvql_server.sql.describing import oid_of
 from kvql_server.sql.expressions.library.functions import Help, define
 from kvql_server.sql.expressions.library.signatures import BIGINT, BOOLEAN, TEXT, Signature, or_null
 from kvql_server.sql.session_settings import DATABASE, VERSION, settings_of
 
 _help: Final = partial(Help, "session")
-PUBLIC: Final = "public"
 _define: Final = partial(define, takes_call=True, volatility=Volatility.STABLE)
 _define(
     "current_database",
@@ -23,12 +25,25 @@ _define(
 )
 _define(
     "current_schema",
-    [Signature([], "name", lambda _: PUBLIC)],
-    _help("current_schema()", "The name of the schema of all tables.", ["current_schema()"]),
+    [Signature([], "name", lambda call: next(iter(call.lane.path.current), None))],
+    _help("current_schema()", "The schema in which tables are created.", ["current_schema()"]),
 )
+
+
+def current_schemas(call: Call, with_implicit: bool) -> Json:
+    path = call.lane.path
+    implicit = [*[name for name in path.searched if name not in path.current], PG_CATALOG]
+    return Json.dump([*implicit, *path.current] if with_implicit else list(path.current))
+
+
+def temporary_schema(call: Call) -> int:
+    name = call.lane.path.temporary
+    return oid_of(f"schema/{name}") if name else 0
+
+
 _define(
     "current_schemas",
-    [Signature([BOOLEAN], "name[]", lambda _, implicit: Json.dump(["pg_catalog"] * implicit + [PUBLIC]))],
+    [Signature([BOOLEAN], "name[]", current_schemas)],
     _help("current_schemas(with_catalog)", "The schemas in which names are searched.", ["current_schemas(TRUE)"]),
 )
 _define(
@@ -44,8 +59,8 @@ _define(
 _define("pg_is_in_recovery", [Signature([], "boolean", lambda _: False)], _help("pg_is_in_recovery()", "Always FALSE."))
 _define(
     "pg_my_temp_schema",
-    [Signature([], "oid", lambda _: 0)],
-    _help("pg_my_temp_schema()", "Always 0, because there is no schema for temporary tables."),
+    [Signature([], "oid", temporary_schema)],
+    _help("pg_my_temp_schema()", "The OID of the session's temporary schema, or 0."),
 )
 
 
@@ -133,8 +148,8 @@ _define(
 def set_config(call: Call, name: str, text: str | None, is_local: bool) -> str:
     settings = settings_of(call)
     before, value = settings.values.get(name.lower()), settings.set(name, text, is_local=is_local)
-    # each dump of PostgreSQL sets the search path, and none that is accepted changes a result
-    if not settings.process and value != before and name.lower() != "search_path":
+    is_harmless = name.lower() == "search_path" and schemas_in(value, False) in (USUAL, ())  # as in each dump
+    if not settings.process and value != before and not is_harmless:
         raise errors.error(errors.NOT_SUPPORTED, "set_config is supported only on the PostgreSQL port")
     return value
 

@@ -295,7 +295,7 @@ class ClauseBinder:
 
     def _star(self, projection: pb.Projection, star: Node) -> Sequence[Named]:
         names = self._names
-        parts = star.parts
+        parts = names.with_source(star.parts)
         if projection.excluded or self._is_summarized or len(parts) > 1 or (parts and not names.member(parts[0])):
             from kvql_server.sql.planning.stars import Stars
 

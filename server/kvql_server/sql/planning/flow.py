@@ -76,9 +76,7 @@ class Flow:
         """Return the values of each slot as its type in ``types``. With None, a slot stays as it is."""
         nodes = self.context.nodes
         both = zip(map(nodes.of_slot, slots), types, strict=True)
-        return self.slots(
-            [node if sql is None else nodes.operator(pb.OP_CAST, [node], sql.title) for node, sql in both]
-        )
+        return self.slots([node if sql is None else nodes.operator(pb.OP_CAST, [node], sql.key) for node, sql in both])
 
     def filter(self, conditions: Sequence[Node], name: str = "filter") -> None:
         """Keep the rows for which all conditions are TRUE. Those with subqueries are checked last, one by one."""

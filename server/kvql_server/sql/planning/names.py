@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 
 from kvql import errors, names
 from kvql.errors import Error
+from kvql.full_names import own_name
 from kvql.names import CLOCKS, RESERVED, exact, listed, nearest, short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
@@ -309,6 +310,7 @@ class Names:
     def find(self, parts: Sequence[str], *, has_rows: bool = True) -> Node:
         """Return the column or field that a name refers to. Raise 42703 if it does not exist, and 42702 if several
         sources can have it. ``has_rows`` is false where an expression refers to groups."""
+        parts = self.with_source(parts) if len(parts) > 2 else parts
         levels, first = self._levels(), parts[0]
         if (
             len(parts) == 1
@@ -344,8 +346,16 @@ class Names:
             raise self.members[0].scope.unknown(exact(first))
         raise unknown(parts, [name for member in self.members for name in member.columns])
 
+    def with_source(self, parts: Sequence[str]) -> Sequence[str]:
+        """Join the first two parts of a name, if they are the schema and the name of a source."""
+        full = ".".join(map(exact, parts[:2]))
+        is_known = len(parts) > 1 and any(one.name == full for level in self._levels() for one in level.members)
+        return [full, *parts[2:]] if is_known else parts
+
     def is_source(self, name: str) -> bool:
-        return any(one.name.lower() == exact(name).lower() for level in self._levels() for one in level.members)
+        return any(
+            own_name(one.name).lower() == exact(name).lower() for level in self._levels() for one in level.members
+        )
 
     def row(self, name: str, *, is_star: bool = False) -> Node | None:
         """Return the row of the source with this name, unless a column has it too. ``is_star`` is for ``name.*``."""
@@ -366,9 +376,13 @@ class Names:
     def member(self, name: str) -> Member | None:
         found = [one for one in self.members if one.name == exact(name)]
         found = found or [one for one in self.members if name.lower() in one.other_names]
+        if not found:
+            found = [one for one in self.members if own_name(one.name) == exact(name)]
+            if len(found) > 1:
+                raise errors.error("42P09", f'table reference "{name}" is ambiguous', hint="add its schema")
         # with one source of documents, a name in another case is its field
         if not found and (self.outer is not None or sum([one.has_documents for one in self.members]) != 1):
-            found = [one for one in self.members if one.name.lower() == name.lower()]
+            found = [one for one in self.members if own_name(one.name).lower() == name.lower()]
         return found[0] if found else None
 
     def _by_source(self, parts: Sequence[str]) -> Node | None:

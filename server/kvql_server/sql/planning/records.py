@@ -64,7 +64,7 @@ def records(flow: Flow, call: Node, source: pb.Source) -> Producer:
         )
     types = [named(one.type, one.type_arguments) for one in source.definitions]
     casters = [
-        None if sql.name in ("json", "jsonb") else casts.caster(sql.title, sql.arguments, context.builder.rules)
+        None if sql.name in ("json", "jsonb") else casts.caster(sql.key, sql.arguments, context.builder.rules)
         for sql in types
     ]
 

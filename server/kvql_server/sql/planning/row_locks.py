@@ -6,6 +6,7 @@ from collections.abc import Callable
 from functools import partial
 
 from kvql import errors
+from kvql.full_names import own_name
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.lock_modes import STRENGTHS
 from kvql_server.sql.expressions.items import malformed
@@ -34,7 +35,7 @@ def _targets(context: Context, clauses: Clauses) -> list[Target]:
         if lock.strength not in pb.RowLock.Strength.values() or lock.wait not in pb.RowLock.Wait.values():
             raise malformed("a locking clause is unknown")
         for name in lock.of:
-            if not any(member.name == name for member in members):
+            if not any(own_name(member.name) == name for member in members):
                 message = f'relation "{name}" in the locking clause not found in FROM clause'
                 raise errors.error(errors.UNKNOWN_TABLE, message)
     if not context.call.statement.locks_rows:
@@ -42,7 +43,7 @@ def _targets(context: Context, clauses: Clauses) -> list[Target]:
         return []
     targets: list[Target] = []
     for member in members:
-        if own := [lock for lock in locks if not lock.of or member.name in lock.of]:
+        if own := [lock for lock in locks if not lock.of or own_name(member.name) in lock.of]:
             mode = STRENGTHS[max(lock.strength for lock in own)]
             wait = max(lock.wait for lock in own)
             targets += [Target(table, keys, mode, wait) for table, keys in member.origins]

@@ -126,7 +126,8 @@ class From:
     def _source(self, at: int, source: pb.Source) -> Side:
         if (other := self._query.others.get(at)) is not None:
             plan = self._view(other, source.name) if isinstance(other, View) else self._computed(other, source.name)
-            alias = pb.Source(alias=source.alias or source.name.rpartition(".")[2], columns=source.columns)
+            own = source.name if isinstance(other, View) else source.name.rpartition(".")[2]
+            alias = pb.Source(alias=source.alias or own, columns=source.columns)
             return self._of_plan(plan, None, alias, hidden=["tableoid"] if isinstance(other, Computed) else ())
         if source.kind in READ:
             table = self._query.tables[at]

@@ -13,12 +13,12 @@ from kvql import errors
 from kvql.values.texts import shorten
 from kvql_server.catalog.records import Field
 from kvql_server.request.context import Call
-from kvql_server.sql.schemas import activity, built_in, functions, pg_catalog, standard
+from kvql_server.sql.schemas import activity, built_in, functions, pg_catalog, standard, user_defined
 from kvql_server.sql.schemas.layouts import LAYOUTS
 from kvql_server.sql.schemas.objects import ROWS, Schema
 from kvql_server.transaction import Transaction
 
-_SUBJECTS: Final = (activity, built_in, functions, pg_catalog, standard)
+_SUBJECTS: Final = (activity, built_in, functions, pg_catalog, standard, user_defined)
 """The modules that define rows and functions when they are imported."""
 _OF_SEQUENCE: Final = (Field("last_value", "bigint"), Field("log_cnt", "bigint"), Field("is_called", "boolean"))
 _WITH_COLUMNS: Final = ("pg_attribute", "information_schema.columns")
@@ -71,7 +71,7 @@ async def of_sequence(
     """Return the state of a sequence as one row, or None if the user may not see it."""
     schema = await load(transaction, call)
     for oid, one in schema.sequences.items():
-        if schema.relations[oid].name == name:
+        if schema.relations[oid].full_name == name:
             await schema.add_counters(transaction, [oid])
             last = schema.counters.get(oid, one.start - one.increment)
             is_called = oid in schema.counters and one.minimum <= last <= one.maximum

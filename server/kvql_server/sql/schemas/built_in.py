@@ -5,22 +5,13 @@ from __future__ import annotations
 from functools import cache
 from typing import Any, Final
 
+from kvql.full_names import PG_CATALOG, PUBLIC
 from kvql.values.sql_types import BY_OID, SqlType
 from kvql_server.catalog.auth import LOCAL_USER
 from kvql_server.sql.expressions.library import types
-from kvql_server.sql.functions.session import PUBLIC
 from kvql_server.sql.schemas import pg_catalog, procedures
 from kvql_server.sql.schemas.layouts import LAYOUTS
-from kvql_server.sql.schemas.objects import (
-    BUILT_IN,
-    DATABASE_OID,
-    FIRST_USER,
-    OWNER,
-    OWNER_OID,
-    PG_CATALOG,
-    SCHEMAS,
-    Rows,
-)
+from kvql_server.sql.schemas.objects import BUILT_IN, DATABASE_OID, FIRST_USER, OWNER, OWNER_OID, SCHEMAS, Rows
 from kvql_server.sql.schemas.pg_catalog import BTREE, DEFAULT_COLLATION, DEFAULT_OPERATORS, HEAP
 from kvql_server.sql.session_settings import DATABASE
 
@@ -34,28 +25,29 @@ def _converters(sql: SqlType) -> dict[str, str]:
     """Return the names of PostgreSQL's functions that read and write a type. Clients choose their decoders by them."""
     record = types.of(sql)
     stem = "array_" if sql.name.startswith("_") else sql.name + record.function_infix
+    if sql.has_labels:
+        stem = "array_" if sql.element else "enum_"
     return {column: stem + _ENDINGS[column] for column in [*_ENDINGS][: 4 if record.has_binary_form else 2]}
 
 
-CONVERTERS: Final = dict(
-    enumerate(sorted({name for sql in BY_OID.values() for name in _converters(sql).values()}), 8000)
-)
+_OF_BUILT_IN: Final = sorted({name for sql in BY_OID.values() for name in _converters(sql).values()})
+CONVERTERS: Final = dict(enumerate([*_OF_BUILT_IN, *[f"enum_{ending}" for ending in _ENDINGS.values()]], 8000))
+_CONVERTER_OIDS: Final = {name: oid for oid, name in CONVERTERS.items()}
 
 
-def _types() -> Rows:
-    oids = {name: oid for oid, name in CONVERTERS.items()}
-    for oid, sql in sorted(BY_OID.items()):
-        yield {
-            "oid": oid, "typname": sql.name, "typnamespace": _HOME, "typowner": FIRST_USER, "typisdefined": True,
-            "typtype": "p" if (sql.element or sql).category == "P" else "b", "typcategory": sql.category,
-            "typdelim": ",", "typelem": sql.element_oid, "typarray": sql.array_oid, "typtypmod": -1,
-            **pg_catalog.storage_of(sql, "typ"), **{column: oids[name] for column, name in _converters(sql).items()},
-        }  # fmt: skip
+def type_row(sql: SqlType) -> dict[str, Any]:
+    return {
+        "oid": sql.oid, "typname": sql.name, "typnamespace": _HOME, "typowner": FIRST_USER, "typisdefined": True,
+        "typtype": "p" if (sql.element or sql).category == "P" else "b", "typcategory": sql.category,
+        "typdelim": ",", "typelem": sql.element_oid, "typarray": sql.array_oid, "typtypmod": -1,
+        **pg_catalog.storage_of(sql, "typ"),
+        **{column: _CONVERTER_OIDS[name] for column, name in _converters(sql).items()},
+    }  # fmt: skip
 
 
 _ROWS: Final[dict[str, Rows]] = {
-    "pg_type": [*_types()],
-    "pg_class": [pg_catalog.class_row(one, FIRST_USER) for one in BUILT_IN.values()],
+    "pg_type": [type_row(sql) for _, sql in sorted(BY_OID.items())],
+    "pg_class": [pg_catalog.class_row(one, FIRST_USER, SCHEMAS[one.schema]) for one in BUILT_IN.values()],
     "pg_attribute": [row for one in BUILT_IN.values() for row in pg_catalog.attribute_rows(one)],
     "pg_namespace": [
         *[{"oid": oid, "nspname": name, "nspowner": FIRST_USER} for name, oid in SCHEMAS.items() if name != PUBLIC],

@@ -13,12 +13,16 @@ from itertools import accumulate
 from typing import Any, Final
 
 from kvql import errors
+from kvql.full_names import PG_CATALOG, PUBLIC, TEMPORARY, full_name, parts_in
 from kvql.functions import Volatility
 from kvql.values import Json, Type
+from kvql.values.enum_types import enum_in
 from kvql.values.sql_types import BY_OID, SQL_TYPES, spelling
 from kvql.values.texts import shorten
 from kvql_server.catalog.auth import ADMIN, READ, WRITE
+from kvql_server.catalog.schemas import no_schema
 from kvql_server.request.context import Call
+from kvql_server.sql.definitions.spelling import QUALIFIED
 from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.functions import Help, define
 from kvql_server.sql.expressions.library.signatures import (
@@ -31,11 +35,10 @@ from kvql_server.sql.expressions.library.signatures import (
     Signature,
     or_null,
 )
-from kvql_server.sql.functions.session import PUBLIC
 from kvql_server.sql.functions.texts import quote_ident
 from kvql_server.sql.schemas import activity
 from kvql_server.sql.schemas.built_in import UTF8, procedure_names, signatures
-from kvql_server.sql.schemas.objects import PG_CATALOG, SCHEMAS, Relation, Schema
+from kvql_server.sql.schemas.objects import SCHEMAS, Relation, Schema
 from kvql_server.sql.session_settings import DATABASE
 
 _help: Final = partial(Help, "catalog")
@@ -44,8 +47,6 @@ _OID: Final = Parameter("oid", {Type.INTEGER: None, Type.TEXT: casts.caster("big
 _OBJECT: Final = Parameter("text", {Type.TEXT: None, Type.INTEGER: None})
 """The name of an object, or its OID."""
 _NAME_MAX: Final = 1024
-_PART: Final = re.compile(r'"((?:[^"]|"")*)"|([^."\s]+)')
-_SEARCHED: Final = (PG_CATALOG, PUBLIC)
 
 
 def _schema(call: Call) -> Schema:
@@ -59,27 +60,46 @@ def _schema(call: Call) -> Schema:
 
 
 def _parts(call: Call, text: str) -> list[str]:
-    folded = str.lower if call.dialect.folds_names else str
-    return [inside.replace('""', '"') or folded(bare) for inside, bare in _PART.findall(text[:_NAME_MAX])] or [""]
+    return parts_in(text[:_NAME_MAX], folds=call.dialect.folds_names)
+
+
+def _searched(call: Call, written: list[str]) -> list[str]:
+    """Return the schemas in which to look for a name that follows these parts."""
+    if written[-1:] == [TEMPORARY]:
+        return [call.lane.path.temporary]
+    return written[-1:] or [PG_CATALOG, *_schema(call).searched]
 
 
 def _class_oid(call: Call, text: str) -> int | None:
     *homes, name = _parts(call, text)
-    return next((one.oid for home in homes[-1:] or _SEARCHED if (one := _schema(call).named.get((home, name)))), None)
+    return next((one.oid for home in _searched(call, homes) if (one := _schema(call).named.get((home, name)))), None)
 
 
 def _class_name(call: Call, oid: int) -> str | None:
-    one = _schema(call).relation(oid)
-    return None if one is None else ("" if one.schema in _SEARCHED else f"{one.schema}.") + quote_ident(one.name)
+    if (one := _schema(call).relation(oid)) is None:
+        return None
+    return quote_ident(one.name) if one.schema == PG_CATALOG else _schema(call).spelling.name(one.full_name)
 
 
 def _type_oid(call: Call, text: str) -> int | None:
-    sql = SQL_TYPES.get(spelling(" ".join(re.sub(r"\([\d, ]*\)", "", text[:_NAME_MAX]).split())))
+    text = " ".join(re.sub(r"\([\d, ]*\)", "", text[:_NAME_MAX]).split())
+    *homes, name = parts_in(text.removesuffix("[]"))
+    for home in _searched(call, homes) if text not in SQL_TYPES else ():
+        if enum := _schema(call).enums.get(full_name(home, name)):
+            return enum.oid + 1 if text.endswith("[]") else enum.oid
+    sql = SQL_TYPES.get(spelling(text))
     return None if sql is None else sql.oid
 
 
 def _type_name(call: Call, oid: int) -> str | None:
-    return BY_OID[oid].title if oid in BY_OID else None
+    if oid in BY_OID:
+        return BY_OID[oid].title
+    sql = _schema(call).types.get(oid)
+    return None if sql is None else _schema(call).spelling.type(sql)
+
+
+def _schema_names(call: Call) -> dict[int, str]:
+    return {oid: name for name, oid in _schema(call).homes.items()}
 
 
 def _define_casts(
@@ -119,7 +139,7 @@ def _define_listed(kind: str, noun: str, code: str, names: Callable[[Call], Mapp
 _read_class: Final = _define_casts("regclass", "relation", errors.UNKNOWN_TABLE, _class_oid, _class_name)
 _define_casts("regtype", "type", errors.NO_SUCH_OBJECT, _type_oid, _type_name)
 _define_listed("regproc", "function", errors.UNKNOWN_FUNCTION, lambda _: procedure_names())
-_define_listed("regnamespace", "schema", errors.NO_SUCH_OBJECT, lambda _: {oid: name for name, oid in SCHEMAS.items()})
+_define_listed("regnamespace", "schema", errors.NO_SUCH_OBJECT, _schema_names)
 _define_listed("regrole", "role", errors.NO_SUCH_OBJECT, lambda call: _schema(call).role_names)
 
 
@@ -129,7 +149,7 @@ def _relation(call: Call, which: str | int) -> Relation | None:
 
 def format_type(call: Call, oid: int, modifier: int | None) -> str:
     if (sql := BY_OID.get(oid)) is None:
-        return "???" if oid else "-"
+        return (_type_name(call, oid) or "???") if oid else "-"
     if modifier is None or modifier < 0:
         return sql.title
     return sql.with_modifier(modifier).written
@@ -166,7 +186,7 @@ _define(
 
 def is_visible(call: Call, oid: int) -> bool | None:
     one = _relation(call, oid)
-    return None if one is None else one.schema in _SEARCHED
+    return None if one is None else one.schema == PG_CATALOG or _schema(call).spelling.is_visible(one.full_name)
 
 
 _define(
@@ -176,15 +196,27 @@ _define(
 )
 
 
+def is_type_visible(call: Call, oid: int) -> bool:
+    sql = _schema(call).types.get(oid)
+    return sql is None or _schema(call).spelling.is_visible(enum_in(sql.key).name)
+
+
+_define(
+    "pg_type_is_visible",
+    [Signature([_OID], "boolean", is_type_visible)],
+    _help("pg_type_is_visible(oid)", "True if the name of a type needs no schema."),
+)
+
+
 def is_built_in_visible(call: Call, oid: int) -> bool:
     return True  # all of them are in pg_catalog
 
 
 _define(
-    "pg_type_is_visible",
+    "pg_function_is_visible",
     [Signature([_OID], "boolean", is_built_in_visible)],
-    _help("pg_type_is_visible(oid)", "Always TRUE, because all such objects are in `pg_catalog`."),
-    aliases=["pg_collation_is_visible", "pg_function_is_visible", "pg_opclass_is_visible"],
+    _help("pg_function_is_visible(oid)", "Always TRUE, because all such objects are in `pg_catalog`."),
+    aliases=["pg_collation_is_visible", "pg_opclass_is_visible"],
 )
 
 
@@ -248,8 +280,8 @@ def serial_sequence(call: Call, name: str, column: str) -> str | None:
     if table is None or not table.position(column):
         message = f'column "{shorten(column)}" of relation "{shorten(name)}" does not exist'
         raise errors.error(errors.UNKNOWN_COLUMN, message)
-    owned = [oid for oid, one in schema.sequences.items() if (one.table, one.column) == (table.name, column)]
-    return f"{PUBLIC}.{_class_name(call, owned[0])}" if owned else None
+    owned = [oid for oid, one in schema.sequences.items() if (one.table, one.column) == (table.full_name, column)]
+    return QUALIFIED.name(schema.relations[owned[0]].full_name) if owned else None
 
 
 _define(
@@ -262,7 +294,11 @@ _define(
 def comment(call: Call, oid: int, catalog: str = "") -> str | None:
     schema = _schema(call)
     one = schema.constraints[oid].record if oid in schema.constraints else schema.relation(oid)
-    return None if one is None else one.comment or None
+    if one is not None:
+        return one.comment or None
+    comments = {enum.oid: enum.comment for enum in schema.enums.values()}
+    comments |= {schema.homes[name]: home.comment for name, home in schema.schemas.items()}
+    return comments.get(oid) or None
 
 
 _define(
@@ -431,6 +467,11 @@ _define(
 
 def may_use_schema(call: Call, *arguments: Any) -> bool:
     creates = arguments[-2] in (DATABASE, PUBLIC, SCHEMAS[PUBLIC]) and call.access.may_create(_schema(call).subject)
+    name = _schema_names(call).get(arguments[-2], arguments[-2])
+    if record := _schema(call).schemas.get(name):
+        creates = record.gives(_schema(call).subject, WRITE)
+    elif isinstance(name, str) and name not in (DATABASE, *SCHEMAS):
+        raise no_schema(name)
     return (WRITE if creates else READ) >= _least_right(call, arguments)
 
 

@@ -13,21 +13,21 @@ from zlib import crc32
 
 from msgspec.structs import replace
 
+from kvql.full_names import PG_CATALOG, PUBLIC, full_name, own_name, schema_of
 from kvql.names import KEY, VALUE
 from kvql.values.sql_types import SqlType, named
-from kvql_server.catalog import records
+from kvql_server.catalog import records, schemas
 from kvql_server.catalog.auth import ADMIN, LOCAL_USER, READ, Subject
 from kvql_server.catalog.records import FOREIGN_KEY, PRIMARY_KEY, Constraint, Field, Index, Namespace, Role, User
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
 from kvql_server.sql.definitions.printing import Printer
+from kvql_server.sql.definitions.spelling import QUALIFIED, Spelling
 from kvql_server.sql.expressions.library.operand_types import OperandType
-from kvql_server.sql.functions.session import PUBLIC
 from kvql_server.sql.schemas.layouts import LAYOUTS
 from kvql_server.sql.session_settings import settings_of
 from kvql_server.transaction import Transaction
 
-PG_CATALOG: Final = "pg_catalog"
 DATABASE_OID: Final = 5
 SCHEMAS: Final = {PG_CATALOG: 11, PUBLIC: 2200, "information_schema": 13000}
 FIRST_USER: Final = 10
@@ -77,6 +77,10 @@ class Relation:
     right: int = READ
     size: tuple[int, int] | None = None
     """The number of pairs and their bytes, if the user may read all of them."""
+
+    @property
+    def full_name(self) -> str:
+        return full_name(self.schema, self.name)
 
     def position(self, column: str) -> int:
         """Return the number of a column, counted from 1, or 0 if there is no such column."""
@@ -128,7 +132,15 @@ class Schema:
         self.sessions = call.sessions
         self.relations: dict[int, Relation] = {}
         self.tables: dict[str, Relation] = {}
-        """Tables and views."""
+        """Tables and views, by their full names."""
+        self.schemas: dict[str, schemas.SchemaRecord] = {}
+        self.homes = dict(SCHEMAS)
+        """The OIDs of all schemas, also of the built-in ones."""
+        self.enums: dict[str, schemas.EnumRecord] = {}
+        self.types: dict[int, SqlType] = {}
+        """The enums and their arrays."""
+        self.searched = call.lane.path.searched
+        self.spelling = Spelling(self.searched if call.lane.path.schemas else ())
         self.named = {(one.schema, one.name): one for one in BUILT_IN.values()}
         self.indexes: dict[int, TableIndex] = {}
         self.constraints: dict[int, TableConstraint] = {}
@@ -147,11 +159,22 @@ class Schema:
             schema = cls(await call.access.subject(transaction, call.principal), call)
             await schema._read_tables(transaction, call)
             await schema._read_sequences(transaction, call)
+            await schema._read_schemas(transaction, call)
             await schema._read_accounts(transaction, call)
         for table in schema.tables.values():
             await call.work.turn()
             schema._add_parts(table)
+        schema.spelling = schema.spelling._replace(hidden=frozenset(schema._hidden()))
         return schema
+
+    def _hidden(self) -> Iterator[str]:
+        """Yield the full names that an earlier schema of the search path hides."""
+        path = self.spelling.path
+        for names in ({one.full_name for one in self.relations.values()}, set(self.enums)) if path[1:] else ():
+            for name in names:
+                earlier = path[: path.index(schema_of(name))] if schema_of(name) in path else ()
+                if any(full_name(home, own_name(name)) in names for home in earlier):
+                    yield name
 
     def oid(self, *parts: object) -> int:
         """Return the OID of the object that ``parts`` identify. It is below 2³¹, because some clients add a sign."""
@@ -173,7 +196,7 @@ class Schema:
 
     def printer(self, table: Relation) -> Printer:
         """Return the printer for the definitions of a table, which follows the rules of the statement."""
-        return Printer(table.name, table.record, self.dialect, is_standard=True)
+        return Printer(table.full_name, table.record, self.dialect, is_standard=True, spelling=self.spelling)
 
     def records(self, view: Relation) -> dict[str, Namespace]:
         """Return the tables of a view that the user may see."""
@@ -187,13 +210,13 @@ class Schema:
 
     def index_definition(self, index: TableIndex, *, is_pretty: bool = False) -> str:
         printer, one = self.printer(index.table), index.record
-        table = ("" if is_pretty else f"{PUBLIC}.") + printer.namespace(index.table.name)
+        table = (self.spelling if is_pretty else QUALIFIED).name(index.table.full_name)
         head = f"CREATE {'UNIQUE ' * one.unique}INDEX {printer.namespace(one.name)} ON {table}"
         return f"{head} USING btree {printer.index(one, is_enclosed=not is_pretty)}"
 
     def _add(self, relation: Relation) -> Relation:
         self.relations[relation.oid] = relation
-        self.named.setdefault((PUBLIC, relation.name), relation)
+        self.named.setdefault((relation.schema, relation.name), relation)
         self.role(relation.owner)
         return relation
 
@@ -206,9 +229,15 @@ class Schema:
                 continue
             storage, kind = record.storage_of(name), VIEW if record.view else TABLE
             table = Relation(
-                self.oid("table", storage), name, kind, record.owner, record.fields or _PAIR, record.comment
+                self.oid("table", storage),
+                own_name(name),
+                kind,
+                record.owner,
+                record.fields or _PAIR,
+                record.comment,
+                schema=schema_of(name),
             )
-            table.record, table.right = record if record.fields else _with_key(name, record), rights.right
+            table.record, table.right = record if record.fields else _with_key(table.name, record), rights.right
             if transaction.abilities.is_near and (rights.reach is None or rights.reach.reads is None):
                 table.size = call.engine.size(storage)
             self.tables[name] = self._add(table)
@@ -220,7 +249,7 @@ class Schema:
                 self.indexes[oid] = TableIndex(table, index)
                 columns = [table.fields[at - 1] if at else Field("expr", "jsonb") for at in self.indexes[oid].positions]
                 fields = tuple([Field(one.name, one.type, one.arguments) for one in columns])
-                self._add(Relation(oid, index.name, INDEX, table.owner, fields, index.comment))
+                self._add(Relation(oid, index.name, INDEX, table.owner, fields, index.comment, schema=table.schema))
         shown = [one for one in table.record.constraints if not one.parent or one.parent in self.tables]
         table.record = replace(table.record, constraints=tuple(shown))
         for one in shown:
@@ -232,10 +261,34 @@ class Schema:
         for name, one in await call.access.catalog.sequences(transaction):
             await call.work.turn()
             table = self.tables.get(one.table)
+            if table is None and not await schemas.may_use(transaction, subject, schema_of(name)):
+                continue
             if table or subject.is_admin or (not one.table and (one.owner, one.owner_id) == (subject.name, subject.id)):
                 oid, right = self.oid("sequence", one.counter), table.right if table else ADMIN
                 self.sequences[oid] = one
-                self._add(Relation(oid, name, SEQUENCE, (table or one).owner, comment=one.comment, right=right))
+                self._add(
+                    Relation(
+                        oid,
+                        own_name(name),
+                        SEQUENCE,
+                        (table or one).owner,
+                        comment=one.comment,
+                        schema=schema_of(name),
+                        right=right,
+                    )
+                )
+
+    async def _read_schemas(self, transaction: Transaction, call: Call) -> None:
+        used = {one.schema for one in self.relations.values()}
+        for name, record in (await schemas.schemas(transaction)).items():
+            await call.work.turn()
+            if name in used or await schemas.may_use(transaction, self.subject, name):
+                self.schemas[name] = record
+                self.homes[name] = self.oid("schema", name)
+        self.enums = await schemas.usable_enums(transaction, self.subject)
+        self.types = schemas.types_of(self.enums)
+        for owned in (*self.schemas.values(), *self.enums.values()):
+            self.role(owned.owner)
 
     async def _read_accounts(self, transaction: Transaction, call: Call) -> None:
         catalog, subject = call.access.catalog, self.subject

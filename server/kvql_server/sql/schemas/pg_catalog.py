@@ -5,24 +5,15 @@ from __future__ import annotations
 from typing import Any, Final
 
 from kvql.dialects import KVQL, Dialect
+from kvql.full_names import is_temporary, own_name, schema_of
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog import records
 from kvql_server.catalog.records import ALWAYS, BY_DEFAULT, CHECK, PRIMARY_KEY, User
+from kvql_server.catalog.schemas import OF_CATALOG
+from kvql_server.sql import enum_uses
 from kvql_server.sql.definitions.printing import has_sequence_default
-from kvql_server.sql.functions.session import PUBLIC
 from kvql_server.sql.schemas.layouts import LAYOUTS
-from kvql_server.sql.schemas.objects import (
-    INDEX,
-    SCHEMAS,
-    TABLE,
-    VIEW,
-    Relation,
-    Rows,
-    Schema,
-    identity_of,
-    rows_of,
-    type_of,
-)
+from kvql_server.sql.schemas.objects import INDEX, TABLE, VIEW, Relation, Rows, Schema, identity_of, rows_of, type_of
 from kvql_server.sql.session_settings import SETTINGS
 
 HEAP, BTREE, DEFAULT_COLLATION, DEFAULT_OPERATORS = 2, 403, 100, 10_000
@@ -49,17 +40,17 @@ def storage_of(sql: SqlType, prefix: str) -> dict[str, Any]:
     }  # fmt: skip
 
 
-def class_row(one: Relation, owner: int) -> dict[str, Any]:
+def class_row(one: Relation, owner: int, home: int) -> dict[str, Any]:
     record = one.record
     # relpages stays 0, or DuckDB would read by ctid. psql shows foreign keys only with relhastriggers.
     return {
-        "oid": one.oid, "relname": one.name, "relnamespace": SCHEMAS[one.schema], "relowner": owner,
+        "oid": one.oid, "relname": one.name, "relnamespace": home, "relowner": owner,
         "relam": {TABLE: HEAP, INDEX: BTREE}.get(one.kind, 0), "reltuples": float(one.size[0] if one.size else -1),
-        "relhasindex": bool(record.shown_indexes),
-        "relpersistence": "p", "relkind": one.kind, "relnatts": len(one.fields), "relispopulated": True,
+        "relhasindex": bool(record.shown_indexes), "relpersistence": "t" if is_temporary(one.full_name) else "p",
+        "relkind": one.kind, "relnatts": len(one.fields), "relispopulated": True,
         "relchecks": sum(constraint.kind == CHECK for constraint in record.constraints),
         "relhastriggers": bool(record.foreign_keys or record.children),
-        "relreplident": "d" if one.kind == TABLE and one.schema == PUBLIC else "n",
+        "relreplident": "d" if one.kind == TABLE and one.schema not in OF_CATALOG else "n",
     }  # fmt: skip
 
 
@@ -78,7 +69,7 @@ def attribute_rows(one: Relation, reader: Dialect = KVQL) -> Rows:
 
 @rows_of("pg_class")
 def _classes(schema: Schema) -> Rows:
-    return (class_row(one, schema.role(one.owner)) for one in schema.relations.values())
+    return (class_row(one, schema.role(one.owner), schema.homes[one.schema]) for one in schema.relations.values())
 
 
 @rows_of("pg_attribute")
@@ -115,7 +106,12 @@ def _index(schema: Schema) -> Rows:
 def _indexes(schema: Schema) -> Rows:
     for one in schema.indexes.values():
         text = schema.index_definition(one)
-        yield {"schemaname": PUBLIC, "tablename": one.table.name, "indexname": one.record.name, "indexdef": text}
+        yield {
+            "schemaname": one.table.schema,
+            "tablename": one.table.name,
+            "indexname": one.record.name,
+            "indexdef": text,
+        }
 
 
 @rows_of("pg_constraint")
@@ -123,7 +119,7 @@ def _constraints(schema: Schema) -> Rows:
     for oid, found in schema.constraints.items():
         (table, one, parent), index = found, found.unique_index
         row = {
-            "oid": oid, "conname": one.name, "connamespace": SCHEMAS[PUBLIC], "contype": one.kind[0].lower(),
+            "oid": oid, "conname": one.name, "connamespace": schema.homes[table.schema], "contype": one.kind[0].lower(),
             "condeferrable": one.deferrable, "condeferred": one.deferred, "convalidated": not one.not_valid,
             "conrelid": table.oid, "conindid": schema.oid("index", (parent or table).oid, index.name) if index else 0,
             "conkey": [*map(table.position, one.columns)] or None, "conislocal": True, "connoinherit": not one.check,
@@ -146,9 +142,9 @@ def _sequences(schema: Schema) -> Rows:
         yield {
             "seqrelid": oid, "seqtypid": kind, "seqstart": one.start, "seqincrement": one.increment,
             "seqmin": one.minimum, "seqmax": one.maximum, "seqcache": 1, "seqcycle": one.cycle,
-            "schemaname": PUBLIC, "sequencename": relation.name, "sequenceowner": relation.owner, "data_type": kind,
+            "schemaname": relation.schema, "sequencename": relation.name, "sequenceowner": relation.owner,
             "start_value": one.start, "increment_by": one.increment, "min_value": one.minimum, "max_value": one.maximum,
-            "cache_size": 1, "cycle": one.cycle, "last_value": schema.counters.get(oid),
+            "data_type": kind, "cache_size": 1, "cycle": one.cycle, "last_value": schema.counters.get(oid),
         }  # fmt: skip
 
 
@@ -164,10 +160,13 @@ def _dependencies(schema: Schema) -> Rows:
             kind = "i" if identity_of(table.fields[at - 1]) else "a"
             yield _needs("pg_class", oid, table.oid) | {"refobjsubid": at, "deptype": kind}
     for table in schema.tables.values():
+        for oid in enum_uses.of_record(table.record):
+            yield _needs("pg_class", table.oid, oid) | {"refclassid": LAYOUTS["pg_type"].oid}
         for name in filter(schema.tables.__contains__, table.record.view.reads if table.record.view else ()):
             yield _needs("pg_class", table.oid, schema.tables[name].oid)
         for at, field in enumerate(table.fields, 1):
-            if has_sequence_default(field, schema.dialect) and (sequence := schema.named.get((PUBLIC, field.sequence))):
+            sequence = schema.named.get((schema_of(field.sequence), own_name(field.sequence)))
+            if sequence and has_sequence_default(field, schema.dialect):
                 yield _needs("pg_attrdef", schema.oid("default", table.oid, at), sequence.oid)
 
 
@@ -177,6 +176,12 @@ def _comments(schema: Schema) -> Rows:
         for at, text in enumerate([one.comment, *[field.comment for field in one.fields]]):
             if text:
                 yield {"objoid": oid, "classoid": CLASS, "objsubid": at, "description": text}
+    for name, home in schema.schemas.items():
+        if home.comment:
+            yield {"objoid": schema.homes[name], "classoid": LAYOUTS["pg_namespace"].oid, "description": home.comment}
+    for enum in schema.enums.values():
+        if enum.comment:
+            yield {"objoid": enum.oid, "classoid": LAYOUTS["pg_type"].oid, "description": enum.comment}
     for oid, (_, constraint, _) in schema.constraints.items():
         if constraint.comment:
             yield {"objoid": oid, "classoid": LAYOUTS["pg_constraint"].oid, "description": constraint.comment}
@@ -186,9 +191,9 @@ def _comments(schema: Schema) -> Rows:
 def _tables(schema: Schema) -> Rows:
     for one in schema.tables.values():
         if one.kind == TABLE:
-            row = class_row(one, 0)
+            row = class_row(one, 0, 0)
             yield {
-                "schemaname": PUBLIC, "tablename": one.name, "tableowner": one.owner,
+                "schemaname": one.schema, "tablename": one.name, "tableowner": one.owner,
                 "hasindexes": row["relhasindex"], "hastriggers": row["relhastriggers"],
                 "relid": one.oid, "relname": one.name, "n_live_tup": one.size and one.size[0],
             }  # fmt: skip
@@ -196,11 +201,11 @@ def _tables(schema: Schema) -> Rows:
 
 @rows_of("pg_views")
 def _views(schema: Schema) -> Rows:
-    for name, one in schema.tables.items():
+    for one in schema.tables.values():
         if one.kind == VIEW:
             yield {
-                "schemaname": PUBLIC,
-                "viewname": name,
+                "schemaname": one.schema,
+                "viewname": one.name,
                 "viewowner": one.owner,
                 "definition": schema.view_definition(one),
             }

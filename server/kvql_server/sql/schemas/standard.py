@@ -4,21 +4,22 @@ from __future__ import annotations
 
 from typing import Any
 
+from kvql.full_names import PG_CATALOG, is_temporary, own_name, schema_of
+from kvql.values.enum_types import enum_in
 from kvql.values.sql_types import SqlType, named
 from kvql_server.catalog.records import CHECK, UNIQUE, Sequence
 from kvql_server.sql.definitions.creation import Creation
 from kvql_server.sql.expressions.library import types
-from kvql_server.sql.functions.session import PUBLIC
-from kvql_server.sql.schemas.objects import PG_CATALOG, TABLE, VIEW, Rows, Schema, identity_of, rows_of, type_of
+from kvql_server.sql.schemas.objects import TABLE, VIEW, Rows, Schema, identity_of, rows_of, type_of
 from kvql_server.sql.session_settings import DATABASE
 
 
-def _names(**names: str) -> dict[str, Any]:
+def _names(home: str, **names: str) -> dict[str, Any]:
     """Return the three columns that name each of these objects, such as ``table_catalog`` to ``table_name``."""
     return {
         f"{kind}_{part}": value
         for kind, name in names.items()
-        for part, value in (("catalog", DATABASE), ("schema", PUBLIC), ("name", name))
+        for part, value in (("catalog", DATABASE), ("schema", home), ("name", name))
     }
 
 
@@ -27,7 +28,11 @@ def _yes(**truths: object) -> dict[str, Any]:
 
 
 def _type(sql: SqlType) -> dict[str, Any]:
-    row = _names(udt=sql.name) | {"udt_schema": PG_CATALOG, "data_type": "ARRAY" if sql.element else sql.title}
+    if sql.has_labels:
+        name = enum_in(sql.key).name
+        prefix, kind = ("_", "ARRAY") if sql.element else ("", "USER-DEFINED")
+        return _names(schema_of(name), udt=prefix + own_name(name)) | {"data_type": kind}
+    row = _names(PG_CATALOG, udt=sql.name) | {"data_type": "ARRAY" if sql.element else sql.title}
     return row | types.of(sql).described()
 
 
@@ -40,21 +45,26 @@ def _numbers(one: Sequence, *columns: str) -> dict[str, str]:
 def _tables(schema: Schema) -> Rows:
     for name, table in schema.tables.items():
         kind = "BASE TABLE" if table.kind == TABLE else "VIEW"
-        yield _names(table=name) | {"table_type": kind} | _yes(is_insertable_into=table.kind == TABLE, is_typed=False)
+        kind = "LOCAL TEMPORARY" if is_temporary(name) else kind
+        yield (
+            _names(table.schema, table=table.name)
+            | {"table_type": kind}
+            | _yes(is_insertable_into=table.kind == TABLE, is_typed=False)
+        )
 
 
 @rows_of("information_schema.views")
 def _views(schema: Schema) -> Rows:
-    for name, table in schema.tables.items():
+    for table in schema.tables.values():
         if table.kind == VIEW:
             row = {"view_definition": schema.view_definition(table), "check_option": "NONE"}
-            yield _names(table=name) | row | _yes(is_updatable=False, is_insertable_into=False)
+            yield _names(table.schema, table=table.name) | row | _yes(is_updatable=False, is_insertable_into=False)
 
 
 @rows_of("information_schema.columns")
 def _columns(schema: Schema) -> Rows:
-    sequences = {schema.relations[oid].name: one for oid, one in schema.sequences.items()}
-    for name, table in schema.tables.items():
+    sequences = {schema.relations[oid].full_name: one for oid, one in schema.sequences.items()}
+    for table in schema.tables.values():
         for at, field in enumerate(table.fields, 1):
             identity = identity_of(field)
             row = {
@@ -67,16 +77,16 @@ def _columns(schema: Schema) -> Rows:
             if identity and field.sequence in sequences:
                 parts = "start", "increment", "minimum", "maximum", "cycle"
                 row |= _numbers(sequences[field.sequence], *[f"identity_{part}" for part in parts])
-            yield _names(table=name) | row | _type(type_of(field))
+            yield _names(table.schema, table=table.name) | row | _type(type_of(field))
 
 
 @rows_of("information_schema.sequences")
 def _sequences(schema: Schema) -> Rows:
     identities = {field.sequence for table in schema.tables.values() for field in table.fields if field.identity}
     for oid, one in schema.sequences.items():
-        if (name := schema.relations[oid].name) not in identities:
+        if (name := schema.relations[oid].full_name) not in identities:
             numbers = _numbers(one, "start_value", "increment", "minimum_value", "maximum_value", "cycle_option")
-            yield _names(sequence=name) | _type(named(one.type)) | numbers
+            yield _names(schema_of(name), sequence=own_name(name)) | _type(named(one.type)) | numbers
 
 
 @rows_of("information_schema.table_constraints")
@@ -84,14 +94,16 @@ def _constraints(schema: Schema) -> Rows:
     for table, one, _ in schema.constraints.values():
         flags = _yes(is_deferrable=one.deferrable, initially_deferred=one.deferred, enforced=True)
         flags |= _yes(nulls_distinct=True) if one.kind == UNIQUE else {}
-        yield _names(constraint=one.name, table=table.name) | {"constraint_type": one.kind} | flags
+        yield _names(table.schema, constraint=one.name, table=table.name) | {"constraint_type": one.kind} | flags
 
 
 @rows_of("information_schema.check_constraints")
 def _checks(schema: Schema) -> Rows:
     for table, one, _ in schema.constraints.values():
         if one.kind == CHECK:
-            yield _names(constraint=one.name) | {"check_clause": f"(({schema.printer(table).check(one)}))"}
+            yield _names(table.schema, constraint=one.name) | {
+                "check_clause": f"(({schema.printer(table).check(one)}))"
+            }
 
 
 @rows_of("information_schema.key_column_usage")
@@ -101,14 +113,19 @@ def _key_columns(schema: Schema) -> Rows:
         for at, column in enumerate(one.columns if one.kind != CHECK else ()):
             there = index.paths.index((one.parent_columns[at],)) + 1 if parent and index else None
             row = {"column_name": column, "ordinal_position": at + 1, "position_in_unique_constraint": there}
-            yield _names(constraint=one.name, table=table.name) | row
+            yield _names(table.schema, constraint=one.name, table=table.name) | row
 
 
 @rows_of("information_schema.constraint_column_usage")
 def _used_columns(schema: Schema) -> Rows:
     for table, one, parent in schema.constraints.values():
         for column in one.parent_columns or one.columns:
-            yield _names(constraint=one.name, table=(parent or table).name) | {"column_name": column}
+            used = parent or table
+            yield (
+                _names(table.schema, constraint=one.name)
+                | _names(used.schema, table=used.name)
+                | {"column_name": column}
+            )
 
 
 @rows_of("information_schema.referential_constraints")
@@ -116,9 +133,13 @@ def _references(schema: Schema) -> Rows:
     for found in schema.constraints.values():
         if found.parent is not None:
             one, index = found.record, found.unique_index
-            row = _names(unique_constraint=index.name) if index and index.constraint else {}
+            row = _names(found.parent.schema, unique_constraint=index.name) if index and index.constraint else {}
             row["match_option"] = "FULL" if one.match_full else "NONE"
-            yield _names(constraint=one.name) | row | {"update_rule": one.on_update, "delete_rule": one.on_delete}
+            yield (
+                _names(found.table.schema, constraint=one.name)
+                | row
+                | {"update_rule": one.on_update, "delete_rule": one.on_delete}
+            )
 
 
 @rows_of("sqlite_master")
@@ -130,4 +151,4 @@ def _sqlite(schema: Schema) -> Rows:
     for one in schema.indexes.values():
         if not one.record.constraint:
             text = schema.index_definition(one, is_pretty=True)
-            yield {"type": "index", "name": one.record.name, "tbl_name": one.table.name, "sql": text}
+            yield {"type": "index", "name": one.record.name, "tbl_name": one.table.full_name, "sql": text}

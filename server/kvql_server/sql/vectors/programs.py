@@ -12,7 +12,7 @@ import numpy as np
 
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Type, to_micros, type_of
+from kvql.values import Type, sql_types, to_micros, type_of
 from kvql.values.json_text import JSON_NULL
 from kvql_server.request.context import Work
 from kvql_server.sql.expressions import Builder, Item, branches, comparands, doubts, values
@@ -318,7 +318,11 @@ class Program:
             kernel = _doubting(kernel, node, items, constants)
         if kernel is not None and step.op == pb.OP_CAST and self._keeps_null(items[0]):
             kernel = jsons.of_numbers(kernel)
-        shown = f"::{name}" if step.op == pb.OP_CAST else name or _NAMES.get(step.op) or pb.Op.Name(step.op)[3:]
+        shown = (
+            f"::{sql_types.shown(name)}"
+            if step.op == pb.OP_CAST
+            else name or _NAMES.get(step.op) or pb.Op.Name(step.op)[3:]
+        )
         function = functions.find(name) if step.op == pb.OP_CALL else None
         reads_clock = function is not None and function.reads_clock(len(items))
         what = None if reads_clock else (step.op, step.flags, step.arity, step.argument * (step.op == pb.OP_ANY), name)

@@ -13,6 +13,7 @@ from kvql import errors
 from kvql.result import Result, ResultColumn
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
+from kvql_server.catalog import schemas
 from kvql_server.catalog.auth import ADMIN, NAMES, Subject, rights_on
 from kvql_server.catalog.records import Grant, Role, User
 from kvql_server.request.context import Call
@@ -112,6 +113,13 @@ async def _grants(transaction: Transaction, call: Call, subject: Subject) -> Res
             await call.work.turn()
             if is_shown(grant.to, grant.id, administers) and await _exists(transaction, call, grant):
                 rows.append(_row(name, grant.to, grant))
+    for name, schema in (await schemas.schemas(transaction)).items():
+        for grant in schema.grants:
+            await call.work.turn()
+            exists = grant.to == schemas.EVERYBODY or await _exists(transaction, call, grant)
+            if exists and is_shown(grant.to, grant.id, subject.is_admin or schema.belongs_to(subject)):
+                right = "USAGE" if grant.right == schemas.USAGE else "CREATE"
+                rows.append((f"{name}.", grant.to or "PUBLIC", right, None))
     return Result(GRANTS, rows, len(rows))
 
 

@@ -15,9 +15,10 @@ from msgspec.structs import replace
 from kvql.dialects import KVQL, Dialect, dialect_of
 from kvql.names import RESERVED, VALUE
 from kvql.result import Notice, Result, ResultColumn, WarningNotice
-from kvql.values import Type, display, from_micros, sql_types, timestamp_text
+from kvql.values import Type, display, from_micros, literal, sql_types, timestamp_text
 from kvql_server.catalog.records import ON_NULL, Field, Index, Namespace, Sequence
 from kvql_server.request.context import Call
+from kvql_server.sql import enum_uses
 from kvql_server.sql.definitions.creation import Creation, sequence_options
 from kvql_server.sql.definitions.printing import Printer, dialect_of_view, spelt_type
 from kvql_server.sql.history import retention, room
@@ -72,6 +73,7 @@ async def describe(transaction: Transaction, call: Call) -> Result:
     tables = await _tables(transaction, call, record)
     rows: list[Row] = [("owner", None, record.owner)]
     rows += [("field", one.name, spelt_type(one) + " NOT NULL" * one.not_null) for one in record.fields]
+    rows += [("enum", one.name, ", ".join(map(literal, one.labels))) for one in enum_uses.of_record(record).values()]
     rows += [("default", one.name, printer.default(one) or "") for one in record.fields if one.default]
     if record.view is not None:
         rows.append(("view", None, printer.view(tables)))

@@ -161,10 +161,14 @@ async def restore(transaction: Transaction, call: Call) -> Result:
         hint = f"ALTER NAMESPACE {new} SET (public = TRUE)"
         notices = [Notice(f"namespace {new} is not public any more", hint)]
     transaction.put(SYSTEM_NAMESPACE, NAMESPACE + new, encode(record), None)
-    if record.constrained or dropped.sequences:
+    if record.fields or "." in new:
+        from kvql_server.statements.admin.schemas import restoring as needs
         from kvql_server.statements.admin.tables import dropping, schema
 
-        await dropping.restored(changes := schema.Schema(transaction, call), name, new, dropped)
+        changes = schema.Schema(transaction, call)
+        await needs.ensure_schema(changes, new)
+        await needs.ensure_enums(changes, new)
+        await dropping.restored(changes, name, new, dropped)
         notices += changes.notices
     return Result(notices=notices)
 

@@ -11,6 +11,7 @@ import msgspec
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.full_names import own_name
 from kvql.names import VALUE, exact, short
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
@@ -25,7 +26,7 @@ from kvql_server.sql.expressions import Scope, partial
 from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.index_terms import definition
 from kvql_server.statements.admin.tables import formulas
-from kvql_server.statements.admin.tables.schema import NAME_LENGTH_MAX, Schema, check_name, named, taken
+from kvql_server.statements.admin.tables.schema import NAME_LENGTH_MAX, Schema, beside, check_name, named, taken
 from kvql_server.transaction import Transaction
 
 INDEXES_MAX: Final = 32
@@ -47,7 +48,7 @@ async def create(transaction: Transaction, call: Call) -> Result:
     condition = ""
     if command.HasField("where"):
         condition = partial.encoded(command.where, scope, call.settings.expression_steps_max, call.places)
-        if record.fields and namespace in command.where.names:
+        if record.fields and own_name(namespace) in command.where.names:
             condition = formulas.renamed(condition, scope, "", "")
     form = paths, command.unique, condition
     alike = (index for index in record.shown_indexes if (index.paths, index.unique, index.condition) == form)
@@ -61,7 +62,11 @@ async def create(transaction: Transaction, call: Call) -> Result:
             check_name(command.name, "index")
         if any(one.name == command.name and one.check for one in record.constraints):
             raise errors.error(errors.DUPLICATE_INDEX, f"constraint {command.name} already exists")
-    if schema.dialect.has_global_index_names and command.name and await schema.with_index(command.name):
+    if (
+        schema.dialect.has_global_index_names
+        and command.name
+        and await schema.with_index(beside(namespace, command.name))
+    ):
         schema.skip(taken(command.name), allowed=command.if_not_exists)
         return schema.result()
     if sum([not index.constraint for index in record.indexes]) >= INDEXES_MAX:
@@ -153,7 +158,7 @@ async def _paths(schema: Schema, record: Namespace) -> tuple[tuple[str, ...], ..
 
 def new_name(namespace: str, record: Namespace, paths: tuple[tuple[str, ...], ...]) -> str:
     """Choose a name for an index as PostgreSQL does, such as ``orders_email_idx``."""
-    parts = [namespace, *map(_word, paths)]
+    parts = [own_name(namespace), *map(_word, paths)]
     name = "_".join(parts)[: NAME_LENGTH_MAX - 6] + "_idx"
     used = {index.name for index in record.indexes}
     return next(new for new in (name, *[f"{name}{n}" for n in range(1, INDEXES_MAX + 1)]) if new not in used)

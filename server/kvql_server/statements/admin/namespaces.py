@@ -9,6 +9,7 @@ import msgspec
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.full_names import is_temporary
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import CREATES, READ, of_view
@@ -39,6 +40,10 @@ async def create(transaction: Transaction, call: Call) -> Result:
             part=pb.PART_NAMESPACE,
         )
     await _check_options(transaction, call, given)
+    if is_temporary(name):
+        _check_for_table(name, record, given)
+        given[retention.HISTORY] = 0
+        record = msgspec.structs.replace(record, on_commit=command.on_commit)
     record = msgspec.structs.replace(
         record, options=record.options | given, published=transaction.revision if PUBLIC in given else 0
     )
@@ -112,6 +117,8 @@ def _check_for_table(name: str, record: Namespace, given: dict[str, Any]) -> Non
     """Raise 0A000 for an option that would break a constraint."""
     if record.view is not None:
         raise of_view(name)
+    if is_temporary(name) and given.keys() & {retention.HISTORY, PUBLIC}:
+        raise errors.error(errors.NOT_SUPPORTED, "a temporary table has no history, and cannot be public")
     if record.children and given.get("default_ttl"):
         raise errors.error(errors.NOT_SUPPORTED, f"rows of table {name} cannot expire: a foreign key references it")
     if record.keyed and given.get(KEYS, TEXT) != TEXT:

@@ -8,9 +8,11 @@ from typing import Final
 import msgspec
 
 from kvql import errors
+from kvql.full_names import is_temporary
 from kvql.names import quoted
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
+from kvql_server.catalog import schemas
 from kvql_server.catalog.records import NAMESPACE, USER, User
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.model.key_ranges import prefix_end
@@ -62,6 +64,15 @@ async def alter(transaction: Transaction, call: Call) -> Result:
     return Result()
 
 
+async def _check_owns_nothing(transaction: Transaction, user: str, number: int) -> None:
+    owned: dict[str, schemas.Owned] = {f"TYPE {name}": one for name, one in (await schemas.enums(transaction)).items()}
+    owned |= {f"SCHEMA {name}": one for name, one in (await schemas.schemas(transaction)).items() if not one.machine}
+    for what, record in owned.items():
+        if (record.owner, record.owner_id) == (user, number):
+            message = f"user {user} cannot be dropped because a schema or type belongs to it"
+            raise errors.error(errors.STILL_NEEDED, message, hint=f"drop it, or write ALTER {what} OWNER TO …")
+
+
 async def drop(transaction: Transaction, call: Call) -> Result:
     """Carry out ``DROP USER u``. Raises error 2BP01 if the user owns namespaces, or is the last administrator."""
     await call.access.check_admin(transaction, call.principal, "drop user")
@@ -69,7 +80,10 @@ async def drop(transaction: Transaction, call: Call) -> Result:
     user = await roles.user_named(transaction, call, name)
     transaction.guard(SYSTEM_NAMESPACE, NAMESPACE, prefix_end(NAMESPACE))
     owned = await catalog.names(
-        transaction, lambda record: record.owner == name and record.owner_id == user.id, _LISTED_MAX + 1, call.work.turn
+        transaction,
+        lambda record: record.owner == name and record.owner_id == user.id and not is_temporary(record.storage),
+        _LISTED_MAX + 1,
+        call.work.turn,
     )
     if owned:
         listed = ", ".join(owned[:_LISTED_MAX]) + (", …" if len(owned) > _LISTED_MAX else "")
@@ -80,6 +94,7 @@ async def drop(transaction: Transaction, call: Call) -> Result:
             item=1,
             part=pb.PART_NAME,
         )
+    await _check_owns_nothing(transaction, name, user.id)
     transaction.delete(SYSTEM_NAMESPACE, USER + name)
     await roles.keep_administrator(transaction, call)
     return Result()

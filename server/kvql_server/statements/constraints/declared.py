@@ -13,9 +13,8 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.names import listed, nearest, short
 from kvql.v1 import kvql_pb2 as pb
-from kvql.values import Json, Type, type_of
+from kvql.values import Json, Type, sql_types, type_of
 from kvql.values.json_text import is_read_as_json
-from kvql.values.sql_types import TYPE_NAMES
 from kvql_server.catalog.records import Field
 from kvql_server.sql.expressions.fields import kvql
 from kvql_server.sql.expressions.library.assigning import assigned, of_member, storer
@@ -116,7 +115,7 @@ def dump_row(fields: Sequence[Field], row: Mapping[str, Any]) -> Json:
         if field.name in row:
             piece = row[field.name]
             # a FLOAT is decoded as a DECIMAL, which has another spelling
-            is_float = type(piece) is Decimal and TYPE_NAMES[field.type] is Type.FLOAT
+            is_float = type(piece) is Decimal and sql_types.named(field.type).stored is Type.FLOAT
             out[field.name] = float(piece) if is_float else piece
     if len(out) < len(row):
         _check_names(fields, row)

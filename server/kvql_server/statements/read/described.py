@@ -16,7 +16,7 @@ from kvql.node import Node as Syntax
 from kvql.node import changed, found
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type
-from kvql.values.sql_types import OF_STORED, SqlType, named
+from kvql.values.sql_types import OF_STORED, SQL_TYPES, SqlType, named
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call
 from kvql_server.sql.costing import steps_of, uses
@@ -33,6 +33,7 @@ from kvql_server.sql.planning.names import Names, Pairs
 from kvql_server.sql.planning.opening import STATEMENT
 from kvql_server.sql.planning.queries import Planner
 from kvql_server.sql.planning.sources import Plan
+from kvql_server.sql.resolving import Resolver, with_public
 from kvql_server.statements.read import history_columns, planned
 from kvql_server.transaction import Transaction
 
@@ -72,7 +73,9 @@ async def describe(
     """Describe a statement under the rules of ``call.request``. ``given`` are the types that the client has chosen."""
     weight = 0 if statement.span is None else statement.span.end - statement.span.start
     parameters = Parameters(given)
-    inner, request = await time_slices.aside(call.work, weight, lambda: _compiled(statement, parameters))
+    inner, request = await time_slices.aside(call.work, weight, lambda: _compiled(statement, parameters, call))
+    if request.resolves or call.lane.path.is_active:
+        await (await Resolver.of(transaction, call)).request(request)
     request.postgres, request.time_zone = call.request.postgres, call.request.time_zone
     request.namespace, is_open = call.request.namespace, None in parameters.types
     columns, seen = await _columns(transaction, call, request, parameters)
@@ -87,7 +90,7 @@ async def describe(
     return Description(types, columns, statement, seen)
 
 
-def _compiled(statement: ast.Statement, parameters: Parameters) -> tuple[Any, pb.Request]:
+def _compiled(statement: ast.Statement, parameters: Parameters, call: Call) -> tuple[Any, pb.Request]:
     """Return the part of a statement that can be planned, and its request with a mark for each parameter."""
     count = max([one.name + 1 for one in found(statement, ast.Param) if isinstance(one.name, int)], default=0)
     parameters.types += [None] * (count - len(parameters.types))
@@ -101,6 +104,8 @@ def _compiled(statement: ast.Statement, parameters: Parameters) -> tuple[Any, pb
         inner, plain = None, history_columns.as_select(plain)
     if not isinstance(plain, ast.Select) and not hasattr(plain, "returning"):
         inner, plain = None, getattr(plain, "select", None) if count else None
+    if call.lane.path.is_active:
+        plain = with_public(plain)
     marks = compiler.Parameters(range(MARK, MARK + count))
     marks.dialect = POSTGRES
     return inner, pb.Request() if plain is None else compiler.compile_statement(plain, marks)
@@ -109,7 +114,7 @@ def _compiled(statement: ast.Statement, parameters: Parameters) -> tuple[Any, pb
 def _without_operands(node: Any, parameters: Parameters, field: str = "") -> Any:
     """Type the parameters of casts and of clauses such as TTL. Replace those that the planning would need."""
     if isinstance(node, ast.Cast) and isinstance(node.operand, ast.Param) and isinstance(node.operand.name, int):
-        parameters.decide(node.operand.name, named(node.type.name))
+        parameters.decide(node.operand.name, SQL_TYPES.get(node.type.name))  # the planning finds an enum
     if isinstance(node, ast.Param) and isinstance(node.name, int) and field in _OPERANDS:
         parameters.decide(node.name, _OPERANDS[field][0])
         return ast.Literal(_OPERANDS[field][1])
@@ -135,7 +140,7 @@ def _cast(node: Any, types: Sequence[SqlType]) -> Any:
         isinstance(node, ast.Cast)
         and isinstance(node.operand, ast.Param)
         and isinstance(node.operand.name, int)
-        and named(node.type.name) == types[node.operand.name]
+        and SQL_TYPES.get(node.type.name) == types[node.operand.name]
     ):
         return node
     return changed(node, **{name: _cast(getattr(node, name), types) for name in node._fields if name not in _OPERANDS})

@@ -7,8 +7,21 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
+from kvql.full_names import is_temporary
+from kvql_server.catalog import schemas
 from kvql_server.catalog.auth import is_of_catalog
-from kvql_server.catalog.records import DROPPED, NAMESPACE, PUBLIC, SEQUENCES, Dropped, Namespace, Sequence, decode
+from kvql_server.catalog.records import (
+    DROPPED,
+    NAMESPACE,
+    PUBLIC,
+    SCHEMA,
+    SEQUENCES,
+    TYPE,
+    Dropped,
+    Namespace,
+    Sequence,
+    decode,
+)
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Change, Summary
 from kvql_server.engines.entries import Meta
 from kvql_server.model import statement_lines
@@ -121,7 +134,11 @@ class _Definitions:
         async for page in self._sight.snapshot.changes(SYSTEM_NAMESPACE, self._revision - 1, self._revision):
             for change in page:
                 await self._sight.call.work.turn()
-                if change.key.startswith(NAMESPACE):
+                if is_temporary(change.key.partition("/")[2]):
+                    continue
+                if change.key.startswith((SCHEMA, TYPE)):
+                    self._add_owned(change)
+                elif change.key.startswith(NAMESPACE):
                     before |= _by_storage(change.key, change.previous)
                     after |= _by_storage(change.key, change.entry)
                 elif change.key.startswith(DROPPED) and change.previous is not None:
@@ -143,6 +160,17 @@ class _Definitions:
         self.events[table.name] = "replaced" if table.name in self.events else event
         if event == "created":
             self.created[_RANDOM_PART.sub("", table.storage)] = table
+
+    def _add_owned(self, change: Change) -> None:
+        """Add a schema or an enum. Only its owner and administrators see its changes."""
+        record = schemas.decode((change.entry or change.previous).value, schemas.SchemaRecord)
+        if record.machine or change.key == f"{SCHEMA}public":
+            return
+        if self._sight.subject.is_admin or record.belongs_to(self._sight.subject):
+            event = "dropped" if change.entry is None else "created" if change.previous is None else "altered"
+            self.events[change.key.replace("/", " ", 1)] = event
+        else:
+            self.has_hidden = True
 
     async def _add_sequence(self, change: Change) -> None:
         sequence = decode((change.entry or change.previous).value, Sequence)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import NamedTuple, Self
 
+from kvql.full_names import is_temporary
 from kvql_server.catalog.auth import Subject, rights_on
 from kvql_server.catalog.records import NAMESPACE, Namespace, decode
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Removed
@@ -51,7 +52,7 @@ class Sight:
         for name, record in await call.access.catalog.namespaces(transaction):
             await call.work.turn()
             rights = rights_on(sight.subject, record)
-            if rights.right:
+            if rights.right and not is_temporary(name):
                 hides_keys = rights.reach is not None and rights.reach.reads is not None
                 table = Table(name, record, max(record.since, rights.published), rights.reach if hides_keys else None)
                 sight.tables[table.storage] = table
@@ -64,7 +65,7 @@ class Sight:
         table = self.tables.get(record.storage_of(name))
         if table is not None and table.record.since == record.since:
             return table if revision > table.since else None
-        if record.view is not None and (self.subject.is_admin or self.subject.owns(record)):
+        if record.view is not None and not is_temporary(name) and (self.subject.is_admin or self.subject.owns(record)):
             return Table(name, record, record.since)  # a dropped view leaves no record
         return None
 

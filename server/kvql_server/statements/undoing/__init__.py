@@ -10,6 +10,8 @@ commits changed goes back if it is still as they left it. The result of the merg
 3. ``rows`` merges and writes the pairs, in the form that ``cells`` gives them.
 4. ``dependencies`` checks the restored rows against other rows, and ``validating`` the restored definitions.
 
+``schemas`` surrounds the last three, for schemas and enums.
+
 Each phase adds its conflicts to the ``report``. If DO NOTHING must skip something that was merged already, the writes
 are taken back, and the phases begin again without it.
 """

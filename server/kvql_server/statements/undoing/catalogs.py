@@ -5,7 +5,19 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from typing import Generic, NamedTuple, TypeAlias, TypeVar
 
-from kvql_server.catalog.records import DROPPED, NAMESPACE, SEQUENCES, Dropped, Namespace, Sequence, decode_entry
+from kvql.full_names import PUBLIC, is_temporary
+from kvql_server.catalog import schemas
+from kvql_server.catalog.records import (
+    DROPPED,
+    NAMESPACE,
+    SCHEMA,
+    SEQUENCES,
+    TYPE,
+    Dropped,
+    Namespace,
+    Sequence,
+    decode_entry,
+)
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Page, Pause
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.transaction import Transaction
@@ -54,6 +66,8 @@ class Definitions:
         self.dropped: dict[Id, Relation] = {}
         """The namespaces that can still be restored."""
         self.sequences: dict[str, Sequence] = {}
+        self.schemas: dict[str, schemas.SchemaRecord] = {}
+        self.enums: dict[str, schemas.EnumRecord] = {}
 
     def stored(self, id: Id) -> Relation | None:
         return self.live.get(id) or self.dropped.get(id)
@@ -66,7 +80,8 @@ async def read(scan: Scan, now: int, turn: Pause) -> Definitions:
         async for page in scan(SYSTEM_NAMESPACE, prefix, prefix_end(prefix)):
             for key, entry in page:
                 await turn()
-                yield key.removeprefix(prefix), entry
+                if not is_temporary(key.removeprefix(prefix)):
+                    yield key.removeprefix(prefix), entry
 
     found = Definitions()
     async for name, entry in records(NAMESPACE):
@@ -79,6 +94,11 @@ async def read(scan: Scan, now: int, turn: Pause) -> Definitions:
             found.dropped[relation.id] = relation
     async for name, entry in records(SEQUENCES):
         found.sequences[name] = decode_entry(entry, Sequence)
+    async for name, entry in records(SCHEMA):
+        if not (record := schemas.decode(entry.value, schemas.SchemaRecord)).machine and name != PUBLIC:
+            found.schemas[name] = record
+    async for name, entry in records(TYPE):
+        found.enums[name] = schemas.decode(entry.value, schemas.EnumRecord)
     return found
 
 

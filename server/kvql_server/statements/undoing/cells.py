@@ -98,6 +98,8 @@ class _Row(NamedTuple):
 
 
 def has_type_of(field: Field, other: Field) -> bool:
+    if named(field.type).has_labels:  # ``schemas`` checks the labels
+        return named(field.type).oid == named(other.type).oid
     return (field.type, field.arguments) == (other.type, other.arguments)
 
 

@@ -8,6 +8,7 @@ from typing import Final
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.full_names import is_temporary
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import Subject, rights_on
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Change, Snapshot
@@ -54,7 +55,7 @@ class Commits:
         relations = [*now.live.values(), *now.dropped.values()]
         existed = {one.storage: one for one in relations if one.record.view is None and one.record.since < self.last}
         self.written = [one.id for storage, one in existed.items() if await self._search(storage)]
-        if not self._storages <= {SYSTEM_NAMESPACE, *existed}:
+        if not all(map(is_temporary, self._storages - {SYSTEM_NAMESPACE, *existed})):
             raise self.missing("a namespace was removed permanently")
         if 1 not in self._found:
             raise self.unknown()

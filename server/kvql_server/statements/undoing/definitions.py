@@ -10,6 +10,7 @@ from collections.abc import Hashable
 
 from msgspec.structs import replace
 
+from kvql.full_names import is_temporary
 from kvql_server.catalog.records import PUBLIC, Namespace, View
 from kvql_server.statements.undoing import sequences, tables
 from kvql_server.statements.undoing.catalogs import Definitions, Id, Relation, Sides
@@ -97,7 +98,9 @@ class Target:
         """Decide whether a namespace is altered, dropped or restored."""
         catalogs, report = self._catalogs, self._report
         before, after, now = [catalog.live.get(id) for catalog in catalogs]
-        if after and not now:
+        if now and any(map(is_temporary, now.record.readers)):
+            report.withdraw(id, Conflict(now.name, "a temporary view depends on it"))
+        elif after and not now:
             report.withdraw(id, Conflict(after.name, "it was dropped later"))
         elif now and not after:
             report.withdraw(id, Conflict(now.name, "it was restored later"))
@@ -195,7 +198,7 @@ class Target:
             linked = replace(
                 record,
                 children=_in_order_of(record.children, children.get(name, [])),
-                readers=_in_order_of(record.readers, readers.get(name, [])),
+                readers=_in_order_of(record.readers, [*readers.get(name, []), *filter(is_temporary, record.readers)]),
             )
             self.relations[id] = Relation(name, linked)
 

@@ -19,6 +19,7 @@ from kvql_server.statements.undoing.dependencies import Dependencies
 from kvql_server.statements.undoing.installing import Installation
 from kvql_server.statements.undoing.report import COLUMNS, Again, Conflict, Report
 from kvql_server.statements.undoing.rows import Undos
+from kvql_server.statements.undoing.schemas import SchemaUndo
 from kvql_server.statements.undoing.validating import Validation
 from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import StatementWrites
@@ -54,11 +55,13 @@ class Undo:
         """Find what the commits changed, and check the history and the user's rights."""
         commits = self.commits
         await commits.read()
+        self._schemas = SchemaUndo(self._schema, commits)
+        self._schemas.check_rights()
         self._changed = definitions.changed_by(commits)
         self._defines = bool(self._changed) or any(
             map(sequences.is_changed, sequences.matched(commits.catalogs).values())
         )
-        if not self._defines and not commits.written:
+        if not (self._defines or commits.written or self._schemas.has_changes):
             raise commits.unknown()
         return await rights.check(commits, self._changed)
 
@@ -108,6 +111,7 @@ class Undo:
 
     async def _attempt(self, report: Report) -> None:
         schema, commits = self._schema, self.commits
+        await self._schemas.begin(report)
         target = definitions.Target(commits, report)
         installed = []
         if self._defines:
@@ -134,5 +138,11 @@ class Undo:
         for id in installed:
             await validations[id].check(target.undone_rules.get(id, set()))
         report.settle()
+        await self._schemas.finish(report, names.values())
+        names = {
+            id: name
+            for id, name in self._schemas.tables.items()
+            if id not in commits.catalogs.now.live or id in target.relations
+        } | names
         if (installed or self._transaction.builds_indexes) and not self._transaction.is_block:  # or COMMIT does this
             self._transaction.keep_indexes({id[0]: (await schema.get(name)).indexes for id, name in names.items()})

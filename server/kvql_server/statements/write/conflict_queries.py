@@ -7,6 +7,7 @@ from contextlib import ExitStack
 from typing import Any
 
 from kvql import errors
+from kvql.full_names import own_name
 from kvql.result import Notice
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.request.context import Call
@@ -32,7 +33,7 @@ async def answers(
     expressions = [*[one.expression for one in command.on_conflict.assignments], command.on_conflict.where]
     if not (indexes := _inside(expressions)):
         return {}
-    _refuse_rows(call.statement, indexes, {"excluded", (command.alias or namespace).lower()})
+    _refuse_rows(call.statement, indexes, {"excluded", (command.alias or own_name(namespace)).lower()})
     *bases, end = starts(expressions, base)
     clauses = [Clause(*both) for both in zip(expressions, bases, strict=True)]
     steps = range(end, end + total_steps([one.expression for one in command.returning]))
@@ -52,7 +53,10 @@ def _refuse_rows(request: pb.Request, indexes: list[int], rows: set[str]) -> Non
         if (query := left.pop(index, None)) is None:
             continue
         sources = [one for one in sources_of(query) if one.name or one.kind != pb.Source.NAMESPACE]
-        names, has_source = outer - {(one.alias or one.name).lower() for one in sources}, is_inner or bool(sources)
+        names, has_source = (
+            outer - {(one.alias or own_name(one.name)).lower() for one in sources},
+            is_inner or bool(sources),
+        )
         for one in expressions_of(query):
             for node in nodes_with(one, (pb.OP_COLUMN, pb.OP_STAR_OF)):
                 is_qualified = len(node.parts) > 1 or node.op == pb.OP_STAR_OF

@@ -60,7 +60,7 @@ async def run(function_of: Callable[[str | None], Statement], transaction: Trans
         if columns:
             loose = () if is_declared else (Type.DECIMAL, Type.JSON)  # in documents, these stand for mixtures
             fields = [
-                Field(name, sql.title if is_known and sql.stored not in loose else "any")
+                Field(name, sql.key if is_known and sql.stored not in loose else "any")
                 for name, sql, is_known, *_ in columns
             ]
             rows = [row[: len(fields)] async for page in pages_of(result) for row in page]

@@ -205,7 +205,9 @@ async def _allow(transaction: Transaction, call: Call, name: str) -> None:
             raise errors.error(errors.PERMISSION_DENIED, f"permission denied for sequence {name}")
         return
     subject = await call.access.subject(transaction, call.principal)
-    if sequence is None or not (subject.is_admin or (sequence.owner, sequence.owner_id) in subject.names):
+    if sequence is None or subject.is_locked_out(name):
+        raise _missing(name)
+    if not (subject.is_admin or (sequence.owner, sequence.owner_id) in subject.names):
         raise _missing(name)
 
 

@@ -127,7 +127,7 @@ def test_damaged_values_and_rows_raise_only_known_errors():
         array = struct.pack("!iiIii", 1, 0, sql.element_oid, 1, 1) + sized(bytes(8))
         for data in (array, bytes(4), bytes(8), bytes(16), b"{1}", b"2020-01-01", b"1") * 10:
             try:
-                values.decoder(sql.oid, rng.randrange(2), "")(damaged(rng, data))
+                values.decoder(sql, rng.randrange(2), "")(damaged(rng, data))
             except Error as e:
                 classes.add(e.sqlstate[:2])
     assert classes == {"0A", "22"}

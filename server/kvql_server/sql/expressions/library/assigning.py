@@ -42,7 +42,7 @@ def is_assignable(source: SqlType, target: SqlType) -> bool:
         other = target if source.name == "time" else source
         return other.name in ("time", "interval") or (other is source and other.name.startswith("timestamp"))
     is_json = source.stored is target.stored is Type.JSON
-    return source.category == target.category and (source.category != "U" or source.name == target.name or is_json)
+    return source.category == target.category and (source.category not in "EU" or source.oid == target.oid or is_json)
 
 
 def adapter(source: SqlType, field: Field, rules: Rules) -> Conversion | None:

@@ -40,6 +40,7 @@ MODULES: Final = (
     "functions.hashes",
     "functions.regexps",
     "functions.sequences",
+    "functions.enums",
     "functions.session",
     "schemas.functions",
 )

@@ -168,8 +168,8 @@ def common(each: Iterable[OperandType]) -> SqlType | None:
     known = [sql for sql in found if sql is not None]
     if not known or len(known) < len(found):
         return None
-    if len({sql.name for sql in known}) == 1:
-        return BY_OID[known[0].oid] if known[1:] else known[0]
+    if len({sql.oid for sql in known}) == 1:
+        return BY_OID.get(known[0].oid, known[0]) if known[1:] else known[0]
     if all(sql.element_oid for sql in known):
         element = common([of_type(sql.element or sql) for sql in known])
         return element and element.array

@@ -149,7 +149,7 @@ def cast(builder: Builder, item: Item, sql: SqlType) -> Item:
     # the kernels for vectors know neither the smaller types nor the zone
     is_other = (own.category != "D" or bool(sql.arguments)) if sql.category == "D" else target.narrows
     builder.is_special |= is_other and not item.is_constant
-    return marked(values.cast(builder, sql.title, [item, *map(builder.constant, sql.arguments)]), sql)
+    return marked(values.cast(builder, sql.key, [item, *map(builder.constant, sql.arguments)]), sql)
 
 
 def _with_words_read(builder: Builder, item: Item) -> Item:
@@ -166,7 +166,8 @@ def _check_cast(own: SqlType, sql: SqlType) -> None:
     both = {own.category, sql.category}
     is_bit = both == {"B", "N"} and Type.INTEGER in (own.stored, sql.stored)
     is_clock = {own.name, sql.name} == {"time", "interval"}
-    if len(both) == 2 and both <= set("ABDNT") and not is_bit and not is_clock:
+    are_other_enums = both == {"E"} and own.oid != sql.oid
+    if are_other_enums or (len(both) == 2 and both <= set("ABDENT") and not is_bit and not is_clock):
         raise errors.error("42846", f"cannot cast type {own.title} to {sql.title}")
 
 
@@ -239,4 +240,8 @@ def clashing(items: Sequence[Item]) -> list[str]:
     """Return the names of two types that have no common type, if there are such. Documents store times as texts, so
     these fit."""
     found = {sql.category: sql.title for sql in map(sql_of, items) if sql.category in "ABDNST"}
+    enums = {sql.oid: sql.title for sql in map(sql_of, items) if sql.category == "E"}
+    if enums:  # a text is read as a label, because drivers send labels so
+        others = [*enums.values(), *[title for category, title in found.items() if category != "S"]]
+        return others if others[1:] else []
     return [*found.values()] if len(found) > 1 and found.keys() != {"D", "S"} else []

@@ -11,7 +11,7 @@ from kvql import errors
 from kvql.errors import Error
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type, zones
-from kvql.values.sql_types import SQL_TYPES, VECTORS, SqlType, named, spelling
+from kvql.values.sql_types import SQL_TYPES, VECTORS, SqlType, find, named, spelling
 from kvql.values.times import difference
 from kvql_server.sql.expressions import comparands, conditions
 from kvql_server.sql.expressions.calls import call
@@ -82,7 +82,7 @@ def translated(builder: Builder, step: pb.Step, name: str, operands: list[Item],
     if step.op == pb.OP_CALL:
         item = calls.translated(builder, name.lower(), operands, own)
     elif step.op == pb.OP_CAST and all(one.kind is int for one in operands[1:]):
-        if spelling(name) not in SQL_TYPES:
+        if find(name) is None:
             raise errors.error("42704", f'type "{name[:64]}" does not exist')
         is_one_character = spelling(name).removesuffix("[]") in ("char", "character")
         sizes = [one.value for one in operands[1:]] or ([1] if is_one_character else [])
@@ -177,7 +177,7 @@ def _logic(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) 
 
 
 def _search(builder: Builder, step: pb.Step, operands: list[Item], plain: Plain) -> Item:
-    if (sql := sql_of(operands[0])).category in "ABDNT":
+    if (sql := sql_of(operands[0])).category in "ABDENT":
         raise _no_operator(sql.title, "~" if step.op == pb.OP_MATCH else "~~", "text")
     operands = [as_plain(builder, item) for item in operands]
     return plain([operands[0], calls.pattern(builder, operands[1])] if step.op == pb.OP_MATCH else operands)
@@ -231,7 +231,7 @@ def _arithmetic(builder: Builder, step: pb.Step, operands: list[Item], plain: Pl
         return _of_times(builder, sign, a, b, plain)
     if kinds + sign in _OF_INTERVALS:
         return computed(builder, _OF_INTERVALS[kinds + sign], INTERVAL, a, b)
-    if set(kinds) <= set("ABDNT"):
+    if set(kinds) <= set("ABDENT"):
         raise _no_operator(left.title, sign, right.title)
     return marked(plain([a, b]), JSONB if left.name in JSONS and sign == "-" and right.category != "N" else UNKNOWN)
 

@@ -6,8 +6,9 @@ from functools import partial
 from typing import Final
 
 from kvql.v1 import kvql_pb2 as pb
+from kvql.values import sql_types
 from kvql_server.model.statement_lines import CUT, UNNAMED
-from kvql_server.sql.history.texts.printer import Printer, clause, flag, name, words
+from kvql_server.sql.history.texts.printer import Printer, clause, flag, full_name, name, words
 
 _ACTIONS: Final[dict[int, str]] = {
     pb.Alteration.ADD_COLUMN: "ADD COLUMN {field} {constraints}",
@@ -28,6 +29,10 @@ _ACTIONS: Final[dict[int, str]] = {
     pb.Alteration.ALTER_CONSTRAINT: "ALTER CONSTRAINT {name} …",
     pb.Alteration.RENAME: "RENAME TO {new}",
     pb.Alteration.OWNER: "OWNER TO {new}",
+    pb.Alteration.SET_SCHEMA: "SET SCHEMA {new}",
+    pb.Alteration.ADD_VALUE: "ADD VALUE ?",
+    pb.Alteration.ADD_VALUE_BEFORE: "ADD VALUE ? BEFORE ?",
+    pb.Alteration.RENAME_VALUE: "RENAME VALUE ? TO ?",
 }
 
 
@@ -52,6 +57,10 @@ def statement(out: Printer, request: pb.Request) -> str:
             return words(verb, out.table(view.name), out.columns(view.columns), "AS", out.select(view.select))
         case pb.CreateSequenceCommand() as sequence:
             return words("CREATE SEQUENCE", _object(out, "SEQUENCE", sequence.name))
+        case pb.CreateSchemaCommand() as schema:
+            return words("CREATE SCHEMA", _object(out, "SCHEMA", schema.name))
+        case pb.CreateTypeCommand() as enum:
+            return words("CREATE TYPE", _object(out, "TYPE", enum.name), f"AS ENUM ({CUT})")
         case pb.AlterCommand() as alter:
             actions = out.each(partial(_action, out), alter.actions)
             return words("ALTER", name(alter.kind), _object(out, alter.kind, alter.name), actions)
@@ -65,10 +74,10 @@ def statement(out: Printer, request: pb.Request) -> str:
 
 
 def _object(out: Printer, kind: str, given: str) -> str:
-    if kind not in ("INDEX", "SEQUENCE"):
+    if kind not in ("INDEX", "SEQUENCE", "SCHEMA", "TYPE"):
         return out.table(given)
     out.names[UNNAMED] = None
-    return name(given)
+    return full_name(given)
 
 
 def _create(out: Printer, create: pb.CreateNamespaceCommand) -> str:
@@ -137,7 +146,7 @@ def _field(out: Printer, field: pb.FieldDefinition) -> str:
 
 
 def _type(out: Printer, field: pb.FieldDefinition) -> str:
-    return field.type + flag(f"({out.each(str, field.type_arguments)})", field.type_arguments)
+    return sql_types.shown(field.type) + flag(f"({out.each(str, field.type_arguments)})", field.type_arguments)
 
 
 def _constraint(out: Printer, one: pb.ConstraintDefinition) -> str:

@@ -37,6 +37,10 @@ def flag(keyword: str, is_set: object) -> str:
     return keyword if is_set else ""
 
 
+def full_name(given: str) -> str:
+    return ".".join(map(name, given.split(".", 1)))
+
+
 def name(given: str) -> str:
     return quoted(given[:NAMESPACE_LENGTH_MAX]) if given else ""
 
@@ -61,9 +65,9 @@ class Printer:
 
     def table(self, given: str, alias: str = "") -> str:
         """Print a namespace; an empty name means the one in use."""
-        namespace = given[:NAMESPACE_LENGTH_MAX] or self._in_use
+        namespace = given[: 2 * NAMESPACE_LENGTH_MAX + 1] or self._in_use
         self.names[namespace] = None
-        return f"{name(namespace)} AS {name(alias)}" if alias else name(namespace)
+        return f"{full_name(namespace)} AS {name(alias)}" if alias else name(namespace)
 
     def each(self, show: Callable[[T], str], items: Iterable[T], separator: str = ", ") -> str:
         texts = []

@@ -7,6 +7,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvql import errors
+from kvql.full_names import own_name, schema_of
 from kvql.names import SESSION_NAMES, short
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
@@ -19,14 +20,19 @@ from kvql_server.statements.admin.tables import columns, constraints, fields, re
 from kvql_server.statements.admin.tables.schema import (
     INDEX,
     INVALID_DEFINITION,
+    SCHEMA,
     SEQUENCE,
     TABLE,
+    TYPE,
     WRONG_KIND,
     WRONG_STATE,
     Schema,
+    beside,
     changed,
     field_of,
+    index_named,
     named,
+    new_name,
     wrong_kind,
 )
 from kvql_server.transaction import Transaction
@@ -41,14 +47,21 @@ async def alter(transaction: Transaction, call: Call) -> Result:
     schema, command = Schema(transaction, call), call.request.alter
     schema.check_format()
     name, added = command.name, list[pb.ConstraintDefinition]()
+    if command.kind in (SCHEMA, TYPE):
+        from kvql_server.statements.admin.schemas import enums, statements
+
+        for action in command.actions:
+            await (enums.alter if command.kind == TYPE else statements.alter)(schema, name, action)
+        return schema.result()
     kind = await schema.kind_of(name, command.kind, if_exists=command.if_exists, is_loose=True)
     for actions in retyping.in_order(command.actions) if kind else ():
         await call.work.turn()
         action = actions[0]
-        if action.action == _DO.RENAME:
+        if action.action in (_DO.RENAME, _DO.SET_SCHEMA):
             if len(command.actions) > 1:
-                raise errors.error(errors.SYNTAX, "RENAME TO cannot be combined with other actions")
-            await {SEQUENCE: sequences.rename, INDEX: _rename_index}.get(kind, _rename)(schema, name, action.new_name)
+                words = "RENAME TO" if action.action == _DO.RENAME else "SET SCHEMA"
+                raise errors.error(errors.SYNTAX, f"{words} cannot be combined with other actions")
+            await _move(schema, kind, name, action)
         elif action.action == _DO.OWNER and kind != INDEX:
             await give(schema, name, action.new_name)
         elif kind != (wanted := SEQUENCE if action.action == _DO.SET_SEQUENCE else TABLE):
@@ -61,6 +74,19 @@ async def alter(transaction: Transaction, call: Call) -> Result:
             added += action.constraints
     await constraints.add_all(schema, name, added)
     return schema.result()
+
+
+async def _move(schema: Schema, kind: str, name: str, action: pb.Alteration) -> None:
+    """Carry out RENAME TO or SET SCHEMA. Indexes and owned sequences are always in the schema of their table."""
+    if action.action == _DO.SET_SCHEMA:
+        if kind == INDEX or (kind == SEQUENCE and (await sequences.own(schema, name)).table):
+            raise errors.error(errors.NOT_SUPPORTED, f'cannot move "{name}" without its table')
+        if action.new_name == schema_of(name):
+            return
+    if kind == INDEX:
+        await _rename_index(schema, name, action.new_name)
+    else:
+        await (sequences.rename if kind == SEQUENCE else rename)(schema, name, new_name(name, action))
 
 
 async def _act(schema: Schema, table: str, action: pb.Alteration) -> bool:
@@ -160,11 +186,17 @@ async def _of_identity(schema: Schema, table: str, field: Field, action: pb.Alte
             await schema.change_field(table, field.name, identity=given.identity)
 
 
-async def _rename(schema: Schema, name: str, new: str) -> None:
+async def rename(schema: Schema, name: str, new: str) -> None:
     """Move the record of a table or view. The pairs stay in their storage (ADR 24)."""
     transaction = schema.transaction
     await schema.new(new)
-    views.check_none((await schema.own(name)).readers, f"rename {name}")
+    readers = (await schema.own(name)).readers
+    if readers and own_name(new) == own_name(name):
+        from kvql_server.statements.admin.schemas import moving
+
+        await moving.follow(schema, readers, name, new)
+    else:
+        views.check_none(readers, f"rename {name}")
     keys = (await schema.get(name)).foreign_keys
     for child, key in await constraints.referencing(schema, name):
         await schema.change(child, constraints=changed((await schema.get(child)).constraints, key.name, parent=new))
@@ -180,12 +212,14 @@ async def _rename(schema: Schema, name: str, new: str) -> None:
     transaction.open(name, name)
     transaction.open(new, storage, None, record.conversion)
     await views.replace_reader(schema, record.view, name, new)
+    for owned in await sequences.owned(schema, new) if schema_of(new) != schema_of(name) else ():
+        await sequences.rename(schema, owned, beside(new, own_name(owned)))
 
 
 async def _rename_index(schema: Schema, name: str, new: str) -> None:
     record = await schema.get(table := await schema.table_of_index(name))
-    index = named(record.shown_indexes, name)
-    constraint = named(record.constraints, name) if index and index.constraint else None
+    index = index_named(table, record, name)
+    constraint = named(record.constraints, index.name) if index and index.constraint else None
     await constraints.rename(schema, table, constraint, index, new)
 
 
@@ -220,7 +254,11 @@ async def comment(transaction: Transaction, call: Call) -> Result:
     name, text = command.name, command.text
     if len(text.encode()) > _COMMENT_BYTES_MAX:
         raise errors.error(errors.INVALID, f"a comment has at most {_COMMENT_BYTES_MAX:,} bytes")
-    if command.kind == "COLUMN":
+    if command.kind in (SCHEMA, TYPE):
+        from kvql_server.statements.admin.schemas import owning
+
+        await owning.comment(schema, command.kind, name, text)
+    elif command.kind == "COLUMN":
         await schema.change_field(name, field_of(name, await schema.own(name), command.part).name, comment=text)
     elif command.kind == "CONSTRAINT":
         if not named(own := (await schema.own(name)).constraints, command.part):
@@ -233,7 +271,9 @@ async def comment(transaction: Transaction, call: Call) -> Result:
     elif kind == INDEX:
         record = await schema.get(table := await schema.table_of_index(name))
         # the engine knows an index by its whole record
-        new = {index: replace(index, comment=text) for index in record.shown_indexes if index.name == name}
+        new = {
+            index: replace(index, comment=text) for index in record.shown_indexes if beside(table, index.name) == name
+        }
         await columns.build_again(schema, table, new)
     else:
         await schema.change(name, comment=text)

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.full_names import is_temporary, own_name, schema_of
 from kvql.names import short
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Type, sql_types
@@ -23,6 +24,7 @@ from kvql_server.statements.admin.tables.schema import (
     TABLE,
     VIEW,
     Schema,
+    beside,
     changed,
     check_name,
     default_name,
@@ -53,7 +55,8 @@ async def add_all(schema: Schema, table: str, given: Sequence[pb.ConstraintDefin
         raise errors.error(errors.INVALID, "unknown kind of constraint or action")
     used = {one.name for one in given}
     for name, other in await schema.visible():
-        used.update([name], [one.name for one in other.constraints], [one.name for one in other.indexes])
+        if schema_of(name) == schema_of(table):
+            used.update([own_name(name)], [one.name for one in other.constraints], [one.name for one in other.indexes])
     keys = set[tuple[str, ...]]()
     for one in sorted(given, key=lambda one: list(_ENDINGS).index(one.kind)):
         await schema.call.work.turn()
@@ -114,7 +117,8 @@ async def check_free(schema: Schema, table: str, name: str, *, is_index: bool) -
     check_name(name, "constraint")
     record = await schema.get(table)
     if is_index and (
-        named(record.shown_indexes, name) or (schema.dialect.has_global_index_names and await schema.with_index(name))
+        named(record.shown_indexes, name)
+        or (schema.dialect.has_global_index_names and await schema.with_index(beside(table, name)))
     ):
         raise taken(name)
     if named(record.constraints, name):
@@ -170,6 +174,11 @@ async def link(schema: Schema, table: str, key: Constraint) -> None:
         e.hint = e.hint and e.hint.replace(CREATES, "create it before the tables that reference it")
         e.part = pb.PART_UNSPECIFIED
         raise
+    if is_temporary(table) != is_temporary(key.parent):
+        kind = "temporary" if is_temporary(table) else "permanent"
+        raise errors.error(INVALID_DEFINITION, f"constraints on {kind} tables may reference only {kind} tables")
+    if parent.on_commit == "DELETE ROWS" and not (await schema.get(table)).on_commit:
+        raise errors.error(errors.NOT_SUPPORTED, "unsupported ON COMMIT and foreign key combination")
     if parent.view is not None:
         raise wrong_kind(key.parent, TABLE, VIEW)
     names = key.parent_columns or (parent.primary_key.columns if parent.primary_key else ())
@@ -206,7 +215,8 @@ async def check_types(schema: Schema, table: str, key: Constraint) -> None:
     for own, other in zip(key.columns, key.parent_columns, strict=True):
         types = [sql_types.named(field_of(table, *one).type) for one in ((child, own), (parent, other))]
         stored = {one.stored for one in types} - {Type.NULL}
-        if len(stored) > 1 and not stored.issubset(NUMBERS):
+        are_other_enums = any(one.has_labels for one in types) and types[0].oid != types[1].oid
+        if are_other_enums or (len(stored) > 1 and not stored.issubset(NUMBERS)):
             hint = f'columns "{own}" and "{other}" are of incompatible types: {types[0].title} and {types[1].title}'
             message = f'foreign key constraint "{key.name}" cannot be implemented'
             raise errors.error(errors.TYPE_MISMATCH, message, hint=hint)

@@ -7,19 +7,38 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from kvql import errors
+from kvql.full_names import schema_of
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import records
 from kvql_server.request.context import Call
 from kvql_server.statements.admin import dropped
 from kvql_server.statements.admin.tables import constraints, sequences, views
-from kvql_server.statements.admin.tables.schema import INDEX, SEQUENCE, TABLE, VIEW, Schema, changed, named, wrong_kind
+from kvql_server.statements.admin.tables.schema import (
+    INDEX,
+    SCHEMA,
+    SEQUENCE,
+    TABLE,
+    TYPE,
+    VIEW,
+    Schema,
+    changed,
+    index_named,
+    wrong_kind,
+)
 from kvql_server.transaction import Transaction
 
 
 async def drop(transaction: Transaction, call: Call) -> Result:
-    """Carry out DROP of tables, views, sequences or indexes."""
+    """Carry out DROP of tables, views, sequences, indexes, schemas or types."""
     schema, command = Schema(transaction, call), call.request.drop
+    if command.kind in (SCHEMA, TYPE):
+        from kvql_server.statements.admin.schemas import enums, statements
+
+        await (enums.drop if command.kind == TYPE else statements.drop)(
+            schema, [*dict.fromkeys(command.names)], command
+        )
+        return schema.result()
     names = []
     for name in dict.fromkeys(command.names):
         await call.work.turn()
@@ -29,7 +48,7 @@ async def drop(transaction: Transaction, call: Call) -> Result:
         await sequences.drop(schema, name, cascade=command.cascade)
     for name in names if command.kind == INDEX else ():
         record = await schema.get(table := await schema.table_of_index(name))
-        if index := named(record.shown_indexes, name):
+        if index := index_named(table, record, name):
             await constraints.drop_index(schema, table, index, cascade=command.cascade)
     if command.kind in (TABLE, VIEW):
         await namespaces(schema, names, cascade=command.cascade, purge=command.purge)
@@ -66,7 +85,8 @@ async def restored(schema: Schema, old: str, name: str, kept: records.Dropped) -
     names = {}
     for was, sequence in kept.sequences.items():
         is_taken = await schema.catalog.sequence(transaction, was) or await schema.catalog.namespace(transaction, was)
-        names[was] = await sequences.free_name(schema, name, sequence.column) if is_taken else was
+        is_free = not is_taken and schema_of(was) == schema_of(name)
+        names[was] = was if is_free else await sequences.free_name(schema, name, sequence.column)
         sequences.put(schema, names[was], replace(sequence, table=name))
     for field in record.fields:
         if field.sequence in names:

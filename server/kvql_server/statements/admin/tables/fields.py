@@ -23,10 +23,6 @@ from kvql_server.statements.constraints import declared, defaults
 
 FIELDS_MAX: Final = 1_000
 _INVALID_FORMULA: Final = "42P17"
-_SERIALS: Final = {
-    "smallserial": "smallint", "serial2": "smallint", "serial": "integer", "serial4": "integer",
-    "bigserial": "bigint", "serial8": "bigint",
-}  # fmt: skip
 
 
 async def add(
@@ -60,7 +56,7 @@ async def add(
     for item, field in new.values():
         with about(item, pb.PART_COLUMN):
             one = given[item - 1]
-            if one.identity or one.type.lower() in _SERIALS:
+            if one.identity or one.type.lower() in sql_types.SERIALS:
                 await schema.call.work.turn()
                 await sequences.for_column(schema, table, field, one.sequence, one.identity)
             elif one.HasField("generated"):
@@ -74,7 +70,7 @@ def check_name(name: str) -> None:
 
 
 async def _read(schema: Schema, given: pb.FieldDefinition) -> Field:
-    serial = _SERIALS.get(given.type.lower())
+    serial = sql_types.SERIALS.get(given.type.lower())
     if bool(serial) + bool(given.identity) + given.HasField("default_value") + given.HasField("generated") > 1:
         raise errors.error(errors.SYNTAX, f'multiple default values specified for column "{given.name}"')
     field = typed(Field(given.name, "", not_null=given.not_null), serial or given.type, given.type_arguments)

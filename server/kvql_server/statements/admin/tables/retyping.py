@@ -112,6 +112,7 @@ def _using(old: Field, target: SqlType, action: pb.Alteration) -> pb.Expression:
         return action.using
     source = named(old.type)
     is_alike = source.category == target.category and (source.category != "U" or source.stored is target.stored)
+    is_alike = is_alike and not target.has_labels
     if not (is_alike or is_assignable(source, target)):
         message = f'column "{old.name}" cannot be cast automatically to type {target.title}'
         raise errors.error(errors.TYPE_MISMATCH, message, hint=f"add USING {old.name}::{target.title}")

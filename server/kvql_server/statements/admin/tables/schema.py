@@ -14,10 +14,11 @@ from msgspec.structs import replace
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.full_names import full_name, is_temporary, own_name, schema_of
 from kvql.names import exact, listed, nearest, quoted, short
 from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
-from kvql_server.catalog.auth import ADMIN, READ, is_of_catalog, rights_on
+from kvql_server.catalog.auth import ADMIN, READ, Subject, is_of_catalog, rights_on
 from kvql_server.catalog.records import NAMESPACE, Constraint, Field, Index, Namespace, encode
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.request.context import Call
@@ -26,6 +27,8 @@ from kvql_server.statements import formats
 from kvql_server.transaction import Transaction
 
 TABLE, VIEW, SEQUENCE, INDEX = "TABLE", "VIEW", "SEQUENCE", "INDEX"
+SCHEMA: Final = "SCHEMA"
+TYPE: Final = "TYPE"
 WRONG_KIND: Final = "42809"
 INVALID_DEFINITION: Final = "42P16"
 WRONG_STATE: Final = "55000"
@@ -90,8 +93,11 @@ class Schema:
         with self.transaction.looking():
             return await self.catalog.namespaces(self.transaction)
 
+    async def subject(self) -> Subject:
+        return await self.call.access.subject(self.transaction, self.call.principal)
+
     async def visible(self, right: int = READ) -> list[tuple[str, Namespace]]:
-        subject = await self.call.access.subject(self.transaction, self.call.principal)
+        subject = await self.subject()
         return [one for one in await self.every() if rights_on(subject, one[1]).right >= right]
 
     # ── names ─────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -130,8 +136,8 @@ class Schema:
         return kind
 
     async def with_index(self, name: str) -> list[str]:
-        """Return the namespaces that the user may read, and that have an index of this name."""
-        return [table for table, record in await self.visible() if named(record.shown_indexes, name)]
+        """Return the namespaces that the user may read, and that have an index of this full name."""
+        return [table for table, record in await self.visible() if index_named(table, record, name)]
 
     async def table_of_index(self, name: str) -> str:
         """Return the namespace of an index that exists. Raise 42501 unless the user may change it."""
@@ -159,6 +165,27 @@ def check_unreserved(name: str) -> None:
 
         if name.lower() in (*LAYOUTS, "sqlite_schema"):
             raise errors.error(_RESERVED, f'the name "{name}" belongs to the catalog', part=pb.PART_NAMESPACE)
+
+
+def beside(table: str, name: str) -> str:
+    """Return the full name that an object has in the schema of a table."""
+    return full_name(schema_of(table), name)
+
+
+def index_named(table: str, record: Namespace, name: str) -> Index | None:
+    """Return the index of a table that has this full name."""
+    return next((one for one in record.shown_indexes if beside(table, one.name) == name), None)
+
+
+def new_name(name: str, action: pb.Alteration) -> str:
+    """Return the full name that RENAME TO or SET SCHEMA gives an object."""
+    if action.action == pb.Alteration.RENAME:
+        if "." in action.new_name:
+            raise errors.error(errors.INVALID, f"invalid name {short(action.new_name)}", hint="use SET SCHEMA")
+        return beside(name, action.new_name)
+    if is_temporary(name) or action.new_name.startswith("pg_temp"):
+        raise errors.error(errors.NOT_SUPPORTED, "cannot move objects into or out of temporary schemas")
+    return full_name(action.new_name, own_name(name))
 
 
 def token() -> str:
@@ -200,7 +227,7 @@ def default_name(table: str, columns: Iterable[str], ending: str, used: Containe
     def numbered(number: int) -> str:
         last = f"{ending}{number or ''}"
         room = NAME_LENGTH_MAX - 2 - len(last) - bool(middle)
-        first = table[: max(room - len(middle), (room + 1) // 2)]
+        first = own_name(table)[: max(room - len(middle), (room + 1) // 2)]
         return "_".join(filter(None, [first, middle[: room - len(first)], last]))
 
     return next(name for name in map(numbered, count()) if name not in used)

@@ -8,7 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from kvql import errors
-from kvql.names import exact
+from kvql.full_names import own_name, written_name
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import sql_types
 from kvql_server.catalog import records
@@ -16,7 +16,7 @@ from kvql_server.catalog.records import SEQUENCES, Field, Namespace, Sequence, e
 from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.sql.expressions.decoding import tree_of
 from kvql_server.sql.expressions.trees import without_casts
-from kvql_server.statements.admin.tables.schema import SEQUENCE, Schema, default_name, field_of, missing, token
+from kvql_server.statements.admin.tables.schema import SEQUENCE, Schema, beside, default_name, field_of, missing, token
 
 BITS: Final = {"smallint": 15, "integer": 31, "bigint": 63}
 
@@ -28,9 +28,9 @@ def put(schema: Schema, name: str, sequence: Sequence) -> None:
 async def own(schema: Schema, name: str) -> Sequence:
     """Return a sequence. Raise 42P01 if it does not exist, and 42501 unless the user may change it."""
     sequence = await schema.catalog.sequence(schema.transaction, name)
-    if sequence is None:
+    subject = await schema.subject()
+    if sequence is None or subject.is_locked_out(name):
         raise missing(SEQUENCE, name)
-    subject = await schema.call.access.subject(schema.transaction, schema.call.principal)
     if sequence.table:
         await schema.own(sequence.table)
     elif not subject.is_admin and (subject.name, subject.id) != (sequence.owner, sequence.owner_id):
@@ -53,7 +53,8 @@ async def create(schema: Schema, name: str, owner: Namespace, options: pb.Sequen
 async def free_name(schema: Schema, table: str, column: str) -> str:
     used, transaction, catalog = set[str](), schema.transaction, schema.catalog
     while True:
-        used.add(name := default_name(table, [re.sub(r"\W", "_", column)], "seq", used))
+        used.add(own := default_name(table, [re.sub(r"\W", "_", column)], "seq", used))
+        name = beside(table, own)
         if await catalog.sequence(transaction, name) is None and await catalog.namespace(transaction, name) is None:
             return name
 
@@ -70,9 +71,9 @@ async def for_column(schema: Schema, table: str, field: Field, given: pb.Sequenc
         raise errors.error(errors.INVALID, "unknown kind of identity")
     if identity == records.ON_NULL:
         options.type = "bigint"  # as in SQLite
+    name = beside(table, own_name(given.name)) if given.name else await free_name(schema, table, field.name)
     if given.name:
-        await schema.new(given.name)
-    name = given.name or await free_name(schema, table, field.name)
+        await schema.new(name)
     await create(schema, name, await schema.get(table), options)
     await schema.change_field(table, field.name, sequence=name, identity=identity, not_null=True)
 
@@ -201,11 +202,8 @@ def argument_of(default: pb.Expression) -> str | None:
 
 async def as_default(schema: Schema, text: str) -> str:
     """Return the name of the sequence that the argument of ``nextval`` means."""
-    written = re.sub(r'(?i)^"?public"?\.', "", text)
-    name = exact(written)
-    if name == written and (
-        schema.dialect.folds_names or await schema.catalog.sequence(schema.transaction, name) is None
-    ):
-        name = name.lower()
+    name = written_name(text, folds=schema.dialect.folds_names)
+    if await schema.catalog.sequence(schema.transaction, name) is None:
+        name = written_name(text)
     put(schema, name, await own(schema, name))  # so that DROP SEQUENCE conflicts with this transaction
     return name

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from kvql import errors
 from kvql.errors import Error
+from kvql.full_names import schema_of
 from kvql.result import Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.auth import LOCAL, Principal
@@ -53,7 +54,7 @@ async def fields_of(schema: Schema, request: pb.Request, names: Sequence[str], u
         if name.lower() in out:
             message, hint = f'column "{name}" specified more than once', "give each column a name of its own with AS"
             raise errors.error(errors.DUPLICATE_COLUMN, message, hint=hint)
-        out[name.lower()] = Field(name, one.type.title, one.type.arguments) if one.is_known else Field(name, "any")
+        out[name.lower()] = Field(name, one.type.key, one.type.arguments) if one.is_known else Field(name, "any")
     return list(out.values())
 
 
@@ -173,7 +174,7 @@ async def reading(schema: Schema, table: str, column: str) -> list[str]:
     for name in record.readers:
         try:
             request = request_for(schema.call, pb.SelectCommand(namespace=name, projections=[star]))
-            await fields_of(schema, request, (), LOCAL)
+            await fields_of(schema, request, (), replace(LOCAL, temporary=schema_of(name)))
         except Error as e:
             if not e.sqlstate.startswith("42"):
                 raise

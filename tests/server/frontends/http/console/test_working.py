@@ -84,6 +84,25 @@ def test_a_value_of_each_type_passes_the_form_unchanged(console, admin):
     assert admin.query("SELECT value, key.version FROM kinds", values="exact").rows == before
 
 
+def test_a_table_of_a_schema_with_an_enum(open_console, admin):
+    admin.run(
+        """CREATE SCHEMA app; CREATE TYPE app."State" AS ENUM ('new', 'done');
+        CREATE TABLE app.jobs (id serial PRIMARY KEY, state app."State"); INSERT INTO app.jobs (state) VALUES ('new')"""
+    )
+    console = open_console(admin.port)
+    console.click("app.jobs")
+    expect(console["[role=gridcell]"]).to_contain_text(["new"])
+    open_row(console, "Edit")
+    expect(console["dialog"]).to_contain_text('app."State"')
+    console["[name=state]"].fill("lost")
+    console.click("Preview")
+    expect(console["dialog [role=alert]"]).to_contain_text("the labels are new, done")
+    console["[name=state]"].fill("done")
+    console.click("Preview")
+    apply(console)
+    assert admin.query("SELECT state FROM app.jobs").rows == [["done"]]
+
+
 def test_tables_and_views(open_console, admin):
     admin.run(
         """CREATE TABLE my_items (id serial PRIMARY KEY, key text, value int CHECK (value > 0));

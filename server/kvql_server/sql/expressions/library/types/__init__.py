@@ -8,6 +8,7 @@ from kvql_server.sql.expressions.library.types import (
     array_types,
     booleans,
     catalog,
+    enums,
     intervals,
     jsons,
     network,
@@ -19,7 +20,7 @@ from kvql_server.sql.expressions.library.types import (
 )
 from kvql_server.sql.expressions.library.types.base import DataType, class_of, of
 
-FAMILIES = (booleans, numbers, texts, times, intervals, uuids, network, jsons, rows, array_types, catalog)
+FAMILIES = (booleans, numbers, texts, times, intervals, uuids, network, jsons, rows, array_types, catalog, enums)
 """The modules whose types the client lists (``kvql/_gen/types.py``)."""
 
 __all__ = ["FAMILIES", "DataType", "class_of", "of"]

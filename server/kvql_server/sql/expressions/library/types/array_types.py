@@ -126,6 +126,9 @@ class Array(DataType):
             raise self.mismatch(value)
         return value
 
+    def parse_parameter(self, data: bytes) -> Any:
+        return self.element.parse_parameter(data) if self.sql.has_labels else super().parse_parameter(data)
+
     def pack(self, value: Json) -> bytes:
         element = self.element
         items = self._items(value)
@@ -141,7 +144,8 @@ class Array(DataType):
 
     def unpack(self, data: bytes) -> Json:
         count, _, oid = _HEAD.unpack_from(data)
-        if not 0 <= count <= _DIMENSIONS_MAX or oid not in BY_OID or BY_OID[oid].stored is not self.element.stored:
+        given = self.element.sql if oid == self.element.sql.oid else BY_OID.get(oid)
+        if not 0 <= count <= _DIMENSIONS_MAX or given is None or given.stored is not self.element.stored:
             raise ValueError
         sizes = struct.unpack_from(f"!{2 * count}i", data, _HEAD.size)[::2]
         cells = _cells(data, _HEAD.size + 8 * count)

@@ -265,7 +265,7 @@ class Ordered(Spelt):
 
 _Class = TypeVar("_Class", bound=type[DataType])
 CLASSES: Final[dict[str, type[DataType]]] = {}
-"""The classes by the names of their types. All arrays share the class under the name ``[]``."""
+"""The classes by the names of their types. All arrays share one class, and all enums another."""
 ROWS: Final[dict[str, sql_types.Row]] = {}
 """The facts about each type that the client needs."""
 
@@ -290,7 +290,7 @@ def define(
 
 
 def class_of(sql: SqlType) -> type[DataType]:
-    return CLASSES.get(sql.name) or CLASSES["[]"]
+    return CLASSES.get(sql.name) or CLASSES["[]" if sql.element_oid else sql_types.ENUM_KEY]
 
 
 @lru_cache(maxsize=1024)

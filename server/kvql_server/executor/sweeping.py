@@ -1,0 +1,77 @@
+"""Drop the temporary schemas whose sessions have ended, also by a crash of their process."""
+
+from __future__ import annotations
+
+import logging
+import math
+import os
+import time
+from contextlib import closing
+from typing import TYPE_CHECKING, Final
+
+from msgspec.structs import replace
+
+from kvql.errors import Error
+from kvql.full_names import TEMPORARY
+from kvql.result import Result
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.catalog import schemas
+from kvql_server.catalog.auth import Principal
+from kvql_server.catalog.schemas import SchemaRecord
+from kvql_server.engines.base import StoreFull
+from kvql_server.request.context import Call, Lane
+from kvql_server.request.search_path import SWEEP_S
+from kvql_server.statements.admin.schemas import temporary
+from kvql_server.transaction import Transaction
+
+if TYPE_CHECKING:
+    from kvql_server.executor.executor import Executor
+
+_LOG: Final = logging.getLogger("kvql.server")
+CONFIRM_US: Final = 3_600 * 1_000_000
+ABANDONED_US: Final = 24 * CONFIRM_US
+"""The time without a confirmation after which a session on another machine counts as ended."""
+
+
+async def sweep(executor: Executor) -> bool:
+    """Drop or confirm one temporary schema. Return whether there may be more to do now."""
+    own = executor.sessions.temporary
+    own.due_s = math.inf
+    with closing(Transaction(executor.engine, "", tracked=False, read_only=True)) as transaction:
+        found = await schemas.schemas(transaction, TEMPORARY)
+        now = transaction.time
+    if found or own.open or executor.peers is not None:
+        own.due_s = min(own.due_s, time.monotonic() + SWEEP_S)
+    for name, record in found.items():
+        if name in own.open and record.seen_at + CONFIRM_US < now:
+            statement = _confirm
+        elif name not in own.open and (executor.is_alone or _has_ended(record, now)):
+            statement = temporary.discard
+        else:
+            continue
+        call = executor.call(pb.Request(), Lane(), Principal(record.owner, local=True, temporary=name), executor.work())
+        try:
+            await executor.autocommit(call, statement)
+        except (Error, StoreFull) as e:
+            _LOG.warning("the temporary schema %s cannot be changed yet: %s", name, e)
+        else:
+            own.due_s = 0.0
+            return True
+    return False
+
+
+async def _confirm(transaction: Transaction, call: Call) -> Result:
+    name = call.principal.temporary
+    if (record := await schemas.schema(transaction, name)) is not None:
+        schemas.put(transaction, name, replace(record, seen_at=transaction.time))
+    return Result()
+
+
+def _has_ended(record: SchemaRecord, now: int) -> bool:
+    if record.machine != temporary.machine():
+        return record.seen_at + ABANDONED_US < now
+    try:
+        os.kill(record.process, 0)  # it only tests whether the process exists
+    except OSError as e:
+        return isinstance(e, ProcessLookupError)
+    return record.process == os.getpid()

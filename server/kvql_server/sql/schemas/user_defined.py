@@ -1,0 +1,52 @@
+"""Compute the rows of the catalog for the schemas and enums that users have created."""
+
+from __future__ import annotations
+
+from kvql.full_names import own_name, schema_of
+from kvql.values.enum_types import enum_in
+from kvql_server.catalog.schemas import CREATE, USAGE, SchemaRecord
+from kvql_server.sql.functions.texts import quote_ident
+from kvql_server.sql.schemas.built_in import type_row
+from kvql_server.sql.schemas.objects import Rows, Schema, rows_of
+from kvql_server.sql.session_settings import DATABASE
+
+
+def _rights(record: SchemaRecord) -> list[str] | None:
+    letters: dict[str, str] = {}
+    for right, letter in ((USAGE, "U"), (CREATE, "C")):
+        for grant in record.grants:
+            if grant.right == right and grant.to != record.owner:
+                letters[grant.to] = letters.get(grant.to, "") + letter
+    owner = quote_ident(record.owner)
+    granted = [f"{name and quote_ident(name)}={own}/{owner}" for name, own in letters.items()]
+    return [f"{owner}=UC/{owner}", *granted] if granted else None
+
+
+@rows_of("pg_namespace", "information_schema.schemata")
+def _schemas(schema: Schema) -> Rows:
+    for name, one in schema.schemas.items():
+        rights = _rights(one) if schema.subject.is_admin or one.belongs_to(schema.subject) else None
+        yield {
+            "oid": schema.homes[name], "nspname": name, "nspowner": schema.role(one.owner), "nspacl": rights,
+            "catalog_name": DATABASE, "schema_name": name, "schema_owner": one.owner,
+        }  # fmt: skip
+
+
+@rows_of("pg_type")
+def _types(schema: Schema) -> Rows:
+    for sql in schema.types.values():
+        name = enum_in(sql.key).name
+        yield type_row(sql) | {
+            "typname": ("_" if sql.element else "") + own_name(name),
+            "typnamespace": schema.homes[schema_of(name)],
+            "typowner": schema.role(schema.enums[name].owner),
+            "typtype": "b" if sql.element else "e",
+        }
+
+
+@rows_of("pg_enum")
+def _labels(schema: Schema) -> Rows:
+    for one in schema.enums.values():
+        first = schema.oid("labels", one.oid)  # some clients sort the labels by their OIDs
+        for at, label in enumerate(one.labels):
+            yield {"oid": first + at, "enumtypid": one.oid, "enumsortorder": at + 1.0, "enumlabel": label}

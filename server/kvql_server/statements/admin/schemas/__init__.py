@@ -1,0 +1,1 @@
+"""Carry out the statements about schemas, enums and temporary tables. ``catalog.schemas`` has their records."""

@@ -1,0 +1,88 @@
+"""Carry out GRANT and REVOKE on a schema, and on all its tables."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from kvql import errors
+from kvql.full_names import PUBLIC, schema_of
+from kvql.names import listed, short
+from kvql.result import Notice, Result
+from kvql.v1 import kvql_pb2 as pb
+from kvql_server.catalog import schemas
+from kvql_server.catalog.auth import ADMIN, READ, WRITE
+from kvql_server.catalog.records import NAMESPACE, Grant
+from kvql_server.catalog.schemas import CREATE, EVERYBODY, USAGE
+from kvql_server.request.context import Call
+from kvql_server.statements.admin import grants, roles
+from kvql_server.statements.admin.schemas import owning
+from kvql_server.statements.admin.tables.schema import Schema
+from kvql_server.transaction import Transaction
+
+_WRITES: Final = frozenset({"INSERT", "UPDATE", "DELETE"})
+_OF_SCHEMA: Final = {"USAGE": [USAGE], "CREATE": [CREATE], "ALL": [USAGE, CREATE]}
+_OF_TABLES: Final = {"READ": [READ], "WRITE": [WRITE], "ADMIN": [ADMIN], "SELECT": [READ], "ALL": [READ, WRITE]}
+
+
+async def grant(transaction: Transaction, call: Call) -> Result:
+    changes = Schema(transaction, call)
+    command = call.request.grant_schema
+    if command.tables:
+        await _on_tables(changes, command)
+    elif command.name == PUBLIC and not command.revoke:
+        if CREATE in _rights(command.privileges, _OF_SCHEMA) and call.settings.create_namespaces != "everyone":
+            hint = "the setting create_namespaces decides this; grant the right on another schema"
+            raise errors.error(errors.NOT_SUPPORTED, "GRANT CREATE ON SCHEMA public is not supported", hint=hint)
+        changes.notices.append(Notice("everybody has these rights on schema public already"))
+    else:
+        await _on_schema(changes, command)
+    return changes.result()
+
+
+def _rights(words: Collection[str], known: Mapping[str, list[pb.Right.ValueType]]) -> set[pb.Right.ValueType]:
+    for word in sorted(words):
+        if word not in known:
+            raise errors.error(errors.INVALID, f"invalid privilege {short(word)}", hint=f"use {listed([*known])}")
+    return {right for word in words for right in known[word]}
+
+
+async def _on_schema(changes: Schema, command: pb.GrantSchemaCommand) -> None:
+    transaction = changes.transaction
+    rights = _rights(command.privileges, _OF_SCHEMA)
+    record = await owning.own_schema(changes, command.name)
+    grantee = EVERYBODY if command.grantee.lower() == PUBLIC else owning.user_meant(changes, command.grantee)
+    number = 0 if grantee == EVERYBODY else (await roles.existing(transaction, changes.call, grantee)).id
+    if command.revoke and USAGE in rights:  # each of the other rights includes it
+        rights.add(CREATE)
+        for table in await schemas.names_in(transaction, command.name, NAMESPACE):
+            await changes.call.work.turn()
+            old = (await changes.get(table)).grants
+            if any(one.to == grantee for one in old):
+                await changes.change(table, grants=tuple([one for one in old if one.to != grantee]))
+                changes.notices[:] = [Notice(f"{grantee} also loses the rights on the tables of this schema")]
+    kept = [one for one in record.grants if one.to != grantee or one.right not in rights]
+    added = [] if command.revoke else [Grant(grantee, right, id=number) for right in sorted(rights)]
+    schemas.put(transaction, command.name, replace(record, grants=(*kept, *added)))
+
+
+async def _on_tables(changes: Schema, command: pb.GrantSchemaCommand) -> None:
+    call = changes.call
+    words = set(command.privileges)
+    if words >= _WRITES:
+        words = words - _WRITES | {"WRITE"}
+    elif words & _WRITES:
+        message = "separate rights for INSERT, UPDATE and DELETE are not supported"
+        raise errors.error(errors.NOT_SUPPORTED, message, hint="name all three, or WRITE")
+    rights = _rights(words | {"ADMIN"} if command.revoke and "ALL" in words else words, _OF_TABLES)
+    if not await schemas.may_use(changes.transaction, await changes.subject(), command.name):
+        raise schemas.no_schema(command.name)
+    await roles.existing(changes.transaction, call, command.grantee)
+    for table, _ in await changes.visible():
+        await call.work.turn()
+        if schema_of(table) == command.name:
+            one = pb.GrantCommand(revoke=command.revoke, grantee=command.grantee, rights=rights, namespace=table)
+            own = call.other(pb.Request(grant=one), call.lane, call.principal, call.work)
+            changes.notices += (await grants.grant(changes.transaction, own)).notices
