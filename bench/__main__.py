@@ -35,6 +35,7 @@ from bench import (
     short,
     start,
     tables,
+    timeline,
     together,
     turns,
     undo,
@@ -85,6 +86,7 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
         history.measure,
         "resident memory of the store in process; keys and values of the present not counted.",
     ),
+    "timeline": (timeline.measure, timeline.METHOD),
     "checkpoint": (together.checkpoint, "durable over TLS; below 1: how many times longer it takes meanwhile."),
     "snapshots": (together.snapshots, "over TLS; below 1: how many times longer it takes meanwhile."),
     "count": (
