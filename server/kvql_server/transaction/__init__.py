@@ -883,6 +883,10 @@ class Transaction(Moving):
         return base.Transaction(guards, (), self.user, writes.comment, self.idempotency_key, time, writes.recorded)
 
     async def _commit_pages(self, work: Work) -> base.CommitOutcome:
+        # Other commits can come between the checks of this one, and a new index would misread their layout.
+        altered = {name for name, one in conversions_of(self._snapshot).items() if not one.is_committed}
+        indexed = {guard.namespace for guard in self.uses.guards if type(guard) is base.NoDuplicates} if altered else ()
+        self._ranges |= {(storage, "", None) for storage in altered.intersection(indexed)}
         transaction = await self._head(work)
         self.close()
 

@@ -87,6 +87,8 @@ class Volume(msgspec.Struct, array_like=True, frozen=True, gc=False):
     """The size of all pairs before its steps. So a large deletion does not shrink the budget for its own history."""
     is_stamped: bool = False
     """Whether it was written before its commit, which is then in ``History.stamps``."""
+    scrubbed: _Count = 0
+    """The revision up to which the values of dropped columns were removed from it."""
 
 
 class History(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -1,7 +1,10 @@
 """Columns that are added, renamed and dropped without writing rows, as each kind of reader sees them."""
 
+import random
 import shutil
+import subprocess
 import time
+from base64 import b85encode
 from datetime import UTC, datetime
 from decimal import Decimal
 
@@ -9,7 +12,8 @@ import pytest
 from kvql_server.system.clock import SystemClock
 
 import kvql
-from tests.servers import WAIT_S
+from tests.servers import BIN, WAIT_S
+from tests.spilling import spill_early
 from tests.stores.make import HERE
 
 TABLE = """
@@ -41,6 +45,7 @@ def revision(con):
         "ADD n int DEFAULT 0",
         "ADD at date DEFAULT now()",
         "RENAME id TO k",
+        "DROP title",
         "ADD n int DEFAULT 0, ALTER secret TYPE text",
     ],
 )
@@ -114,6 +119,21 @@ def test_an_older_transaction_keeps_its_columns(con, tmp_path):
         assert rows(other, "SELECT * FROM posts WHERE title = 'one'") == before == [("a", "one", "x")]
 
 
+@pytest.mark.parametrize("is_bulk", [False, True])
+def test_a_new_index_has_the_rows_that_others_commit_first(con, tmp_path, monkeypatch, is_bulk):
+    con.executescript(f"BEGIN; {MIGRATION}")
+    bulk_commits = spill_early(monkeypatch, 5_000 if is_bulk else 1 << 30)
+    with kvql.connect(tmp_path / "store", autocommit=True) as other:
+        other.execute("INSERT INTO posts SELECT 'k' || n, 't' || n, '' FROM generate_series(1, 300) n")
+    assert bool(bulk_commits) == is_bulk
+    if is_bulk:  # it does not keep the unfinished indexes of others
+        with pytest.raises(kvql.Error, match="40001"):
+            con.execute("COMMIT")
+        con.executescript(f"BEGIN; {MIGRATION}")
+    con.execute("COMMIT")
+    assert rows(con, "SELECT id FROM posts WHERE heading IN ('one', 't7')") == [("a",), ("k7",)]
+
+
 def test_a_table_that_is_altered_renamed_and_dropped_at_once_comes_back(con):
     con.executescript(f"""
         BEGIN; {MIGRATION}; UPDATE posts SET likes = 8 WHERE id = 'b'; ALTER TABLE posts RENAME TO old; DROP TABLE old;
@@ -160,6 +180,46 @@ def shift_clock(monkeypatch, seconds):
         return SystemClock(lambda: time.time_ns() + seconds * 10**9)
 
     monkeypatch.setattr("kvql_server.frontends.local.SystemClock", clock)
+
+
+@pytest.mark.quick(1)
+@pytest.mark.parametrize("is_saved", [False, True])
+@pytest.mark.parametrize("is_shortened", [False, True])
+def test_dropped_values_leave_the_disk_when_their_history_ends(tmp_path, monkeypatch, is_saved, is_shortened):
+    secrets = {key: b85encode(random.Random(key).randbytes(24)).decode() for key in ("kept", "updated", "deleted")}
+
+    def after(hours):
+        shift_clock(monkeypatch, hours * 3600)
+        return kvql.connect(tmp_path, autocommit=True)
+
+    def on_disk():
+        files = b"".join([path.read_bytes() for path in tmp_path.iterdir()])
+        return [key for key, secret in secrets.items() if secret.encode() in files]
+
+    with after(0) as con:
+        con.execute("CREATE TABLE posts (id text PRIMARY KEY, secret text UNIQUE, other text) WITH (history = '10h')")
+        con.executemany("INSERT INTO posts VALUES (?, ?, 'stays')", secrets.items())
+        past = f"SELECT id, secret FROM posts AS OF REVISION {revision(con)}"
+        if is_saved:
+            con.execute("VACUUM")
+        con.executescript("ALTER TABLE posts DROP secret; ALTER TABLE posts RENAME other TO secret")
+    with after(9) as con:
+        con.executescript("UPDATE posts SET secret = 'new' WHERE id = 'updated'; DELETE FROM posts WHERE id < 'e'")
+        if is_saved:
+            con.execute("VACUUM")
+        assert dict(rows(con, past)) == secrets
+    assert on_disk() == list(secrets)
+    if is_shortened:
+        with after(9) as con:
+            con.execute("ALTER NAMESPACE posts SET (history = '5h')")
+    for _ in range(2):
+        with after(11) as con:
+            assert rows(con, "SELECT * FROM posts") == [("kept", "stays"), ("updated", "new")]
+            assert rows(con, "SELECT secret FROM HISTORY OF posts WHERE id = 'deleted'") == [("stays",)]
+            with pytest.raises(kvql.Error, match="72000"):
+                rows(con, past)
+        assert on_disk() == []
+    assert subprocess.run([BIN / "kvql-server", "verify", tmp_path], check=False).returncode == 0
 
 
 def test_the_columns_of_an_older_store_get_numbers(tmp_path, monkeypatch):

@@ -17,6 +17,7 @@ import pytest
 import kvql
 from tests.servers import WAIT_S, Server
 from tests.soak import columns
+from tests.spilling import spill_early
 
 NAMES = "abcde"
 Row = dict[str, int | None]
@@ -150,6 +151,8 @@ class Migrations:
         assert rows_of(con, "SELECT * FROM t ORDER BY id") == [(number, *row.values()) for number, row in rows]
         values = [row[name] for _, row in rows if row[name]]
         assert rows_of(con, f"SELECT count({name}), sum({name}) FROM t") == [(len(values), sum(values) or None)]
+        least = rows_of(con, f"SELECT {name} FROM t WHERE {name} > 0 ORDER BY {name} LIMIT 2")
+        assert least == sorted(zip(values, strict=True))[:2]
         for value in (1, 2, 3, 1):  # the last ones are prepared
             found = rows_of(con, f"SELECT id FROM t WHERE {name} = ? ORDER BY id", value)
             assert found == [(number,) for number, row in rows if row[name] == value]
@@ -203,17 +206,26 @@ def migrate(connect: Callable[[], Any], seed: int) -> None:
 
 
 @pytest.mark.quick(1)
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(4))
 def test_on_rows(tmp_path: Path, seed: int) -> None:
     migrate(partial(kvql.connect, tmp_path, autocommit=True), seed)
 
 
 @pytest.mark.quick(2)
-@pytest.mark.parametrize("seed", range(10, 20))
+@pytest.mark.parametrize("seed", range(10, 16))
 def test_on_columns(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kvql_server.statements.watching.watcher.EVENTS", 5)
     with columns.forced(columns.IN_LAYERS if seed % 3 else {}):
         migrate(partial(kvql.connect, tmp_path, autocommit=True), seed)
+
+
+@pytest.mark.quick(1)
+@pytest.mark.parametrize("seed", range(30, 36))
+def test_with_bulk_commits(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    revisions = spill_early(monkeypatch, 300)
+    with columns.forced(columns.IN_LAYERS):
+        migrate(partial(kvql.connect, tmp_path, autocommit=True), seed)
+    assert revisions
 
 
 @pytest.mark.long

@@ -71,6 +71,15 @@ def test_export_backup_and_copy(tmp_path):
     assert posts_in(tmp_path / "backup") == posts_in(tmp_path / "copy") == ROWS
 
 
+def test_a_backup_of_an_earlier_time(tmp_path):
+    with kvql.connect(tmp_path / "store", autocommit=True) as con:
+        con.executescript(f"{TABLE}; {MIGRATION}")
+        [(then,)] = rows(con, "SELECT now()")
+        con.executescript("ALTER TABLE posts DROP heading; UPDATE posts SET likes = 8 WHERE id = 'a'")
+    run("kvql-server", "backup", "--as-of", then.isoformat(), tmp_path / "store", tmp_path / "backup")
+    assert posts_in(tmp_path / "backup") == ROWS
+
+
 def test_a_copy_in_mongodb_has_converted_rows(tmp_path, mongodb):
     with kvql.connect(tmp_path / "store", autocommit=True) as con:
         con.executescript(f"{TABLE}; {MIGRATION}; ALTER TABLE posts RENAME likes TO secret")

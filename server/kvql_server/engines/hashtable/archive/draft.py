@@ -32,7 +32,8 @@ _TAKEN_STEPS: Final = 1024
 class Binder:
     """Takes steps in the order of their revisions, and makes volumes of about ``size`` bytes."""
 
-    def __init__(self, now: int, size: int) -> None:
+    def __init__(self, now: int, size: int, scrubbed: int = 0) -> None:
+        self._scrubbed = scrubbed
         self._now = now
         self._size = min(size, VOLUME_BYTES)
         self._steps: list[Step] = []
@@ -61,10 +62,10 @@ class Binder:
         yield from self.end()
 
     def _take(self, count: int) -> tuple[manifest.Volume, bytes]:
-        volume = encode(self._steps[:count], self._sizes[:count], self._now)
+        listed, data = encode(self._steps[:count], self._sizes[:count], self._now)
         del self._steps[:count], self._sizes[:count]
         self._bytes = sum(self._sizes)
-        return volume
+        return replace(listed, scrubbed=self._scrubbed), data
 
 
 class Draft:

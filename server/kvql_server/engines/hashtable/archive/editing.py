@@ -79,6 +79,7 @@ class Edit:
         keep_us, limit = self._keeper.limits(name)
         left, floor, last = iter(steps), self._of(name).floor, None
         kept: Iterable[Step] = ()
+        scrubbed = self._keeper.scrubbed(name, self._now)
         for step in left:
             if step.revision > floor and step.meta.time > self._now - keep_us:
                 kept = _scrubbed(chain([step], left), self._keeper.scrubs(name, self._now))
@@ -86,7 +87,7 @@ class Edit:
             last = step
         if last is not None:
             self.raise_floor(name, last.revision, last.meta.time)
-        volumes = Binder(self._now, min(size, limit // _PARTS)).all(kept)
+        volumes = Binder(self._now, min(size, limit // _PARTS), scrubbed).all(kept)
         self._draft.add(name, ((replace(listed, pair_bytes=pair_bytes), data) for listed, data in volumes))
 
     # ── saving ────────────────────────────────────────────────────────────────────────────────────────────────
@@ -279,7 +280,8 @@ class BulkHistory:
         if namespace == SYSTEM_NAMESPACE:
             self._system += steps
         elif namespace not in self.draft.lost:
-            binder = self._binders.setdefault(namespace, Binder(self._now, VOLUME_BYTES))
+            scrubbed = self._keeper.scrubbed(namespace, self._now)
+            binder = self._binders.setdefault(namespace, Binder(self._now, VOLUME_BYTES, scrubbed))
             self.draft.add(namespace, binder.add(_scrubbed(steps, self._keeper.scrubs(namespace, self._now))))
 
     def flush(self) -> None:

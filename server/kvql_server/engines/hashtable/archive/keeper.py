@@ -132,16 +132,21 @@ class Keeper:
     def scrubs(self, namespace: str, now: int) -> list[Scrub]:
         return [scrub for scrub in self.store.scrubs.get(namespace, ()) if scrub.due_us <= now]
 
+    def scrubbed(self, namespace: str, now: int) -> int:
+        """Return the last revision whose dropped columns a new volume must not have."""
+        return max([scrub.revision for scrub in self.scrubs(namespace, now)], default=0)
+
     def ended(self, history: History, now: int, written_by: int) -> list[manifest.Volume]:
         """Return the volumes with values that must leave the disk. To spare a volume many rewrites, leave out those
         that were written after the time ``written_by``."""
         name = history.namespace
         floor, ended = max(history.floor, self.store.journal_of(name).floor), now - self.limits(name)[0]
-        scrubbed = max([scrub.due_us for scrub in self.scrubs(name, now)], default=0)
+        scrubbed = self.scrubbed(name, now)
         return [
             one
             for one in history.volumes
-            if one.written < scrubbed or ((one.first <= floor or one.first_time <= ended) and one.written <= written_by)
+            if one.scrubbed < scrubbed
+            or ((one.first <= floor or one.first_time <= ended) and one.written <= written_by)
         ]
 
     def within_budget(self, histories: dict[str, History]) -> dict[str, History]:
