@@ -123,7 +123,7 @@ class Locking:
         name = (TABLE, storage, None)
         if (keys is None or is_whole) and self._may_lock_table(storage):
             mode = modes.EXCLUSIVE if keys is None else modes.SHARE_ROW_EXCLUSIVE
-            await self._locker.take(name, mode, self._call.work, is_firm=self._is_firm, is_optional=True)
+            await self._take(name, mode)
         await self._take(name, modes.ROW_EXCLUSIVE)
         if not keys or self._covers(storage, len(keys), is_firm=self._is_firm):
             return

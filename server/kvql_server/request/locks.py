@@ -3,7 +3,9 @@
 Locks only decide who goes first. The guards of a commit keep the data right, also if a lock is lost or passed.
 
 A *firm* lock lasts until it is released. Any other is *advice*: a waiter passes it when its holder has been idle for
-``lock_idle_s``, or when half of the waiter's time is over. Both then hold it. Use the table only in the event loop.
+``lock_idle_s``, when half of the waiter's time is over, or in a deadlock. Both then hold it.
+
+Use the table only in the event loop.
 """
 
 from __future__ import annotations
@@ -227,16 +229,14 @@ class Locker:
             self.taken.append((name, after ^ before))
             self.table.lockers.add(self)
 
-    async def take(
-        self, name: Name, mode: int, work: Work, *, is_firm: bool, lasts: bool = False, is_optional: bool = False
-    ) -> None:
-        """Wait for a lock, and take it. If it ``is_optional``, pass advice rather than cause a deadlock."""
+    async def take(self, name: Name, mode: int, work: Work, *, is_firm: bool, lasts: bool = False) -> None:
+        """Wait for a lock, and take it."""
         if self.try_take(name, mode, is_firm=is_firm, lasts=lasts):
             return
         wait = Wait(self, name, mode)
         wait.passes_queue = bool(self.modes(name))  # those in the queue may be waiting for this locker
         if self.table.is_blocked(wait):
-            await self._queue(wait, work, is_optional)
+            await self._queue(wait, work)
         for other in self._rivals(name, mode) if is_firm else ():
             other.is_overtaken = True
         self._grant(name, mode, is_firm, lasts)
@@ -250,9 +250,9 @@ class Locker:
                 wait = Wait(self, name, mode)
                 wait.passes_advice = wait.passes_queue = True
                 if self.table.is_blocked(wait):
-                    await self._queue(wait, work, False)
+                    await self._queue(wait, work)
 
-    async def _queue(self, wait: Wait, work: Work, is_optional: bool) -> None:
+    async def _queue(self, wait: Wait, work: Work) -> None:
         table = self.table
         if self.before_wait is not None:
             self.before_wait()
@@ -261,7 +261,7 @@ class Locker:
         table.lockers.add(self)
         self.wait = wait
         try:
-            self._check_deadlock(wait, is_optional)
+            self._check_deadlock(wait)
             await self._sleep(wait, work)
         finally:
             self.wait = None
@@ -275,7 +275,8 @@ class Locker:
         if not self._rivals(wait.name, wait.mode):
             self.waits += 1
 
-    def _check_deadlock(self, wait: Wait, is_optional: bool) -> None:
+    def _check_deadlock(self, wait: Wait) -> None:
+        """End each cycle as gently as possible. Without explicit locks, programs expect 40001 only from COMMIT."""
         while (self.taken or self.lasting) and (cycle := self.table.deadlock(wait)):
             harmless = [one for one in cycle if one.locker.can_restart and not one.locker.lasting]
             if harmless:
@@ -283,8 +284,9 @@ class Locker:
                 harmless[0].wake()
                 if harmless[0] is wait:
                     return
-            elif is_optional and not wait.passes_advice:
-                wait.passes_advice = True
+            elif patient := [one for one in cycle if not one.passes_advice]:
+                patient[0].passes_advice = True
+                patient[0].wake()
             else:
                 self.table.figures.deadlocks += 1
                 numbers = [self.table.number_of(one.locker) for one in (*cycle, wait)]

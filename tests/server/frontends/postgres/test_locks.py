@@ -96,7 +96,9 @@ READ_COMMITTED = {
     " | a: COMMIT => ok, b 2",
 }
 SERIALIZABLE = {
-    "a deadlock": f"a: {ADD} | b: {ADD_2} | a: {ADD_2} => waits | b: {ADD} => 40001, a 1",
+    "a deadlock": f"a: {ADD} | b: {ADD_2} | a: {ADD_2} => waits | b: {ADD} | b: COMMIT | a: COMMIT => 40001",
+    "a deadlock of explicit locks": f"a: {ROW} FOR SHARE | b: {ROW} FOR SHARE | a: {ADD} => waits"
+    f" | b: {ADD} => 40001, a 1",
     "a duplicate that was absent": f"b: SELECT count(*) FROM p WHERE name = 'new' | a: {NEW} | b: {NEW} => waits"
     " | a: COMMIT | b: COMMIT => 40001",
     "an outdated read": f"b: {ROW} | c: {ADD} | b: {ADD} => 1 | b: COMMIT => 40001",
