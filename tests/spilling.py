@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import runpy
+import sys
+from pathlib import Path
 from typing import Any
 
 import pytest
 from kvql_server import transaction
 from kvql_server.engines.hashtable.layers import sorting
 from kvql_server.transaction import batches, bulk_writes, index_use, spilled, write_set
+
+SERVER_PREFIX = ("env", f"PYTHONPATH={Path(__file__).parents[1]}", sys.executable, "-m", "tests.spilling")
+"""For ``Server.prefix``: runs the server with the same small sizes."""
 
 
 def spill_early(monkeypatch: pytest.MonkeyPatch, size: int) -> list[int]:
@@ -31,3 +37,9 @@ def spill_early(monkeypatch: pytest.MonkeyPatch, size: int) -> list[int]:
     monkeypatch.setattr(sorting, "RUN_TEXTS", 40)
     monkeypatch.setattr(sorting, "PAGE_TEXTS", 9)
     return revisions
+
+
+if __name__ == "__main__":
+    spill_early(pytest.MonkeyPatch(), 5000)
+    del sys.argv[0]
+    runpy.run_path(sys.argv[0], run_name="__main__")

@@ -89,6 +89,15 @@ class Watchers:
             if waiting := self._waiting.get(journal):
                 waiting.wake()
 
+    def archived(self, journal: Journal) -> None:
+        """Note that the newest commit of a namespace has no records in its journal, and may have changed any key."""
+        with self._mutex:
+            if waiting := self._waiting.get(journal):
+                self._changed.add(waiting)
+                for interest in waiting.interests.all:
+                    interest.changed(journal.newest, journal.newest)
+                    waiting.expect(interest)
+
     def close(self) -> None:
         """End all watches with :class:`base.Closed`."""
         self._closed = True

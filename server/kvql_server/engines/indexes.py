@@ -103,6 +103,12 @@ class Indexes:
         index.users += 1
         return index
 
+    def keep(self, index: Index) -> None:
+        """Record that a bulk commit has created an index."""
+        index.is_kept = True
+        if index.unique:
+            self._enforce(index)
+
     def _add(self, namespace: str, definition: Definition) -> Index:
         indexes = self.of(namespace)
         index = indexes.get(definition.name)
@@ -113,6 +119,7 @@ class Indexes:
     def _fill(self, namespace: str, index: Index) -> Iterator[Fetch | None]:
         if index.complete or self.pairs.use_stored(index):
             return
+        entries = index.entries
         for key in self.pairs.live_keys(namespace):
             if index.complete:
                 return  # the namespace was emptied meanwhile, or another session has completed the same index
@@ -126,6 +133,8 @@ class Indexes:
                 index.add(term, key)
                 self.pairs.add_bytes(namespace, index.bytes - size)
             yield None
+        if index.entries is not entries:  # a bulk commit has replaced the pairs meanwhile
+            yield from self._fill(namespace, index)
         index.complete = True
 
     def release(self, index: Index) -> None:

@@ -74,7 +74,7 @@ class Threads:
         self.is_on = is_on
         """Whether layers are read and loaded in threads."""
         self.is_cancelled = False
-        self.rest = 1
+        self.rest = 1.0
         """How many times as long as it has computed the worker then sleeps."""
         self.waits = 0
         """The number of reads for which a request has waited."""

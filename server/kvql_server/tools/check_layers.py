@@ -112,10 +112,11 @@ class LayersCheck:
     def _part(self, layer: Layer, namespace: str, part: Part, last: str | None) -> None:
         firsts, offsets, slots, expiring, blocks, known = [], [], [], [], [], len(self.findings)
         slices = [Slice.of(layer, part)] if self._slices is None else self._slices.get((layer, part.offset), [])
+        newest = part.newest if layer.stamp is None else layer.stamp.revision
         is_spare = INDEX in namespace or not (slices or layer.is_old)
         with self._noted(layer, None if is_spare else partial(_lost_keys, layer, namespace, part)):
             for offset, keys, entries in layer.blocks(part):
-                if (why := why_unordered(last, keys) or _why_wrong(entries, part)) is not None:
+                if (why := why_unordered(last, keys) or _why_wrong(entries, newest)) is not None:
                     raise Damaged(layer.path, offset, why)
                 firsts.append(keys[0])
                 blocks.append((keys, entries))
@@ -159,8 +160,8 @@ class LayersCheck:
                 self.findings.append(Finding(layer.name, layer.directory_at, reason, Effect.UNSEEN))
 
 
-def _why_wrong(entries: list[Entry], part: Part) -> str | None:
-    if not all(entry is GONE or (0 < entry.revision <= part.newest and entry.version > 0) for entry in entries):
+def _why_wrong(entries: list[Entry], newest: int) -> str | None:
+    if not all(entry is GONE or (0 < entry.revision <= newest and entry.version > 0) for entry in entries):
         return "a pair has an invalid revision or version"
     return why_no_entries(entries)
 

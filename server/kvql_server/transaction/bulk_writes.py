@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterator
 from functools import partial
 from itertools import islice
@@ -38,6 +39,7 @@ async def commit(
     bulk = Bulk(head, revision, namespaces, writes.new_file, built, work.check, work.pause)
     checked = {guard.index for guard in head.guards if isinstance(guard, base.NoDuplicates)}
     has_choice = all(index.name in checked for index in built if index.unique)  # only a bulk commit checks the others
+    work.renew(math.inf)  # as in PostgreSQL, the time limit of a statement ends before its commit
     try:
         outcome = await cast(BulkEngine, engine).commit_bulk(bulk) if names else None
     except (base.StoreFull, base.DamagedLayer):

@@ -15,7 +15,7 @@ from collections.abc import (
     MutableMapping,
     Sequence,
 )
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from itertools import islice, pairwise
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -35,6 +35,7 @@ from kvql_server.engines.index_entries import (
     term_of,
 )
 from kvql_server.engines.index_guards import dropping
+from kvql_server.engines.management import file_reading
 from kvql_server.engines.sorted_texts import SortedTexts
 from kvql_server.engines.unique import Check
 from kvql_server.model.key_ranges import Range, Reach
@@ -414,7 +415,9 @@ class IndexUse:
     async def _forbidden(self, storage: str, keys: Iterable[str], turn: base.Pause) -> Duplicate | None:
         own = self.writes.of(storage)
         if not isinstance(own, dict):
-            return await self._forbidden_spilled(storage, keys, turn)
+            files = file_reading(self._engine) if turn is base.at_once else None  # a prepared statement cannot wait
+            with nullcontext() if files is None else files.blocking():
+                return await self._forbidden_spilled(storage, keys, turn)
         puts = [write for write in map(own.get, keys) if isinstance(write, Put)]
         if (shared := peers.of(self._engine)) is not None:
             if storage in self.writes.cleared:

@@ -50,6 +50,9 @@ class Work(Protocol):
     def check(self) -> None:
         """Raise an error if the request was cancelled or its deadline has passed."""
 
+    def renew(self, limit_s: float) -> None:
+        """Give the request so many more seconds, but not more than its client allows."""
+
     def saw(self, revision: int) -> None:
         """Record that the answer depends on this commit, which must then be durable before the answer is sent."""
 

@@ -1,6 +1,8 @@
 """A transaction whose writes are in a temporary file behaves as one that has them in memory."""
 
 import random
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 from decimal import Decimal
 
@@ -12,7 +14,8 @@ from kvql_server.tools.examine import examine
 from kvql_server.transaction.spilled import spill
 
 import kvql
-from tests.spilling import spill_early
+from tests.servers import Server
+from tests.spilling import SERVER_PREFIX, spill_early
 
 SCHEMA = """
 CREATE TABLE shops (id int PRIMARY KEY, code text UNIQUE, boss int REFERENCES shops ON DELETE SET NULL);
@@ -106,7 +109,7 @@ def play(stored, seed, rounds):
 
 
 @pytest.mark.quick(1)
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", range(4))
 def test_random_transactions_in_a_program(tmp_path, monkeypatch, seed):
     commits = spill_early(monkeypatch, 5000)
     monkeypatch.setattr(transaction, "READS_MAX", 100)
@@ -114,6 +117,87 @@ def test_random_transactions_in_a_program(tmp_path, monkeypatch, seed):
         play(con, seed, 6)
     assert len(commits) > 3
     assert not examine(OsReader(), str(tmp_path)).findings
+
+
+@pytest.fixture
+def spilling_server(tmp_path):
+    server = Server(tmp_path, prefix=SERVER_PREFIX).start()
+    yield server
+    server.kill()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [4, 5])
+def test_random_transactions_on_a_server_beside_another_client(spilling_server, seed):
+    server, ended = spilling_server, threading.Event()
+
+    def count():
+        with server.connect() as other:
+            number = 0
+            while not ended.wait(0.01):
+                other.execute("INSERT INTO log VALUES (?, 1)", [f"k{number}"])
+                number += 1
+        return number
+
+    with server.connect() as con, ThreadPoolExecutor(1) as pool:
+        con.execute("CREATE NAMESPACE log")
+        counted = pool.submit(count)
+        try:
+            play(con, seed, 6)
+        finally:
+            ended.set()
+        queries = [*QUERIES, "SELECT key, key.revision, key.updated_at FROM HISTORY OF orders"]
+        before = [con.execute(text).fetchall() for text in queries]
+    server.kill()
+    assert not examine(OsReader(), str(server.data)).findings
+    with server.start().connect() as con:
+        assert [outcome(con, text) for text in queries] == before
+        assert outcome(con, "SELECT count(*) FROM log") == [(counted.result(),)]
+
+
+@pytest.mark.long
+def test_readers_and_watchers_of_a_server_see_a_bulk_commit_at_once(spilling_server):
+    total = "SELECT count(*), sum(total) FROM orders"
+    with spilling_server.connect() as con, spilling_server.connect() as reader:
+        con.executescript(SCHEMA)
+        first = con.execute("SELECT 1").revision
+        con.execute("UPDATE orders SET total = 1 WHERE id = 3")
+        queries = [
+            total,
+            f"{total} WHERE shop = 3",
+            f"{total} AS OF REVISION {first}",
+            "SELECT id FROM HISTORY OF orders",
+        ]
+        reader.execute("BEGIN")
+        before = [reader.execute(text).fetchall() for text in queries]
+        with con.watch("WATCH orders") as events:
+            for number in (2, 3):
+                revision = con.execute("UPDATE orders SET total = ?, shop = 3", [number]).revision
+                assert {next(events).revision for _ in range(200)} == {revision}
+                assert outcome(con, queries[1]) == [(200, 200 * number)]
+                assert [outcome(reader, text) for text in queries] == before
+        reader.execute("COMMIT")
+        con.execute(f"RESTORE REVISION {revision}")
+        assert outcome(reader, total) == [(200, 400)]
+
+
+@pytest.mark.long
+def test_a_migration_exceeds_the_default_limit_of_a_server(tmp_path):
+    server = Server(tmp_path).start()
+    try:
+        with server.connect() as con:
+            con.executescript("""
+                BEGIN;
+                CREATE TABLE posts (id int PRIMARY KEY, n int UNIQUE, body text);
+                INSERT INTO posts SELECT i, i, repeat('x', 20000) FROM generate_series(1, 1200) i;
+                UPDATE posts SET n = n + 1;
+                ALTER TABLE posts ALTER n TYPE text;
+                COMMIT;
+            """)
+            assert outcome(con, "SELECT id FROM posts WHERE n = '8'") == [(7,)]
+            assert outcome(con, "INSERT INTO posts VALUES (0, '8')") == "23505"
+    finally:
+        server.kill()
 
 
 def test_each_version_of_a_spilled_dict_keeps_its_items(monkeypatch):

@@ -95,6 +95,7 @@ class Store:
         self.backlog: Backlog | None = None
         """The large commit that is being applied, or None. Some of its writes are not in the tables yet."""
         self._held = ""
+        self._frozen: set[str] = set()
         self._postponed: list[tuple[str, str, int]] = []
         """Expired pairs that must stay for now, because :meth:`hold_expiry` was called for their namespace."""
         self.abandoned: set[str] = set()
@@ -488,6 +489,19 @@ class Store:
                 self._release_table(old)
         return before, old if sweep else None
 
+    def replace_table(self, namespace: str, revision: int) -> Table:
+        """Put an empty table in the place of one that a bulk commit has changed. Open snapshots keep the old one."""
+        old = self.table(namespace)
+        old.replaced = True
+        old.holders = 1
+        self.frames.drop(old)
+        self.indexes.clear(namespace, revision)
+        self.pair_bytes -= old.bytes
+        new = self.tables[namespace] = Table(namespace, revision, old.journal, old.indexes, old)
+        new.unsaved = {}
+        self.readers.keep(revision, new, None)
+        return new
+
     def settle(self, table: Table, key: str) -> None:
         """Apply those writes of a large commit that change this key, if they are not in the table yet."""
         if self.backlog is not None and table.unapplied is not None and key in table.unapplied:
@@ -514,7 +528,7 @@ class Store:
         due: dict[base.Delete, None] = {}  # a pair can be in the wheel and in a layer
         for (namespace, key, expires_at), entry in zip(taken, entries, strict=True):
             if entry is not None and entry.expires_at == expires_at:
-                if namespace == self._held:
+                if namespace == self._held or namespace in self._frozen:
                     self._postponed.append((namespace, key, expires_at))
                 else:
                     due[base.Delete(namespace, key)] = None
@@ -544,6 +558,11 @@ class Store:
             postponed, self._postponed = self._postponed, []
             for pair in postponed:
                 self.wheel.add(*pair)
+
+    def freeze(self, namespaces: set[str]) -> None:
+        """Do the same as :meth:`hold_expiry` for the namespaces of a bulk commit."""
+        self._frozen = namespaces
+        self.hold_expiry(self._held)
 
     @property
     def holds_expired(self) -> bool:

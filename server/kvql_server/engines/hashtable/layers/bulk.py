@@ -8,8 +8,11 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
-from itertools import compress
+from itertools import compress, groupby
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
+
+from msgspec.structs import replace
 
 from kvql_server.engines import base
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Delete, Put
@@ -19,7 +22,7 @@ from kvql_server.engines.disk.folder import Folder
 from kvql_server.engines.disk.log import FULL
 from kvql_server.engines.entries import ChangedEntry, Entry, Meta
 from kvql_server.engines.hashtable.layers.bulk_indexes import IndexChanges, Twins, touched
-from kvql_server.engines.hashtable.layers.file import GONE, Directory, Section, Totals
+from kvql_server.engines.hashtable.layers.file import GONE, Directory, Section, Stamp, Totals
 from kvql_server.engines.hashtable.layers.output import Output
 from kvql_server.engines.hashtable.layers.sorting import Sorter
 from kvql_server.engines.hashtable.layers.stack import Stack, look_up, stored_pages
@@ -41,11 +44,28 @@ _Page: TypeAlias = tuple[list[str], list[Any], list[Any]]
 """Keys, their writes, and their old entries. None stands for a missing write or entry."""
 
 
-def doubtful_guards(store: Store, bulk: Bulk) -> list[base.Guard]:
-    """Leave out the guards for keys of unchanged namespaces. To check them would need a look-up for each."""
-    changed = {SYSTEM_NAMESPACE, *[table.name for table in store.tables.values() if table.changed > bulk.revision]}
-    keyed = (base.Absent, base.Unchanged)
-    return [guard for guard in bulk.transaction.guards if guard.namespace in changed or type(guard) not in keyed]
+class BulkGuards:
+    """The guards of a bulk commit. One for a key needs a look-up, so it is checked only if the key may have changed."""
+
+    def __init__(self, store: Store, bulk: Bulk) -> None:
+        self._store = store
+        self._revision = bulk.revision
+        self._keyed: dict[tuple[str, type], list[Any]] = {}
+        self._others: list[base.Guard] = []
+        for (namespace, kind), guards in groupby(bulk.transaction.guards, attrgetter("namespace", "__class__")):
+            if namespace != SYSTEM_NAMESPACE and hasattr(kind, "key"):
+                self._keyed.setdefault((namespace, kind), []).extend(guards)
+            else:
+                self._others += guards
+
+    def conflict(self) -> base.Conflict | None:
+        store, doubtful = self._store, list(self._others)
+        for (namespace, _), guards in self._keyed.items():
+            if namespace in store.tables and store.tables[namespace].changed > self._revision:
+                places = {guard.key: at for at, guard in enumerate(guards)}
+                doubtful += [guards[at] for at in store.guards.touched(namespace, self._revision, places)]
+        broken = store.guards.broken(doubtful)
+        return None if broken is None else base.Conflict(doubtful[broken], broken)
 
 
 def system_writes(bulk: Bulk) -> list[SortedWrites]:
@@ -89,16 +109,40 @@ class BulkLayer:
             return base.Duplicate(index.namespace, index.definition, key, None, other)
         return None
 
-    def finish(self) -> tuple[manifest.Layer, ...]:
-        """Return the layers for MANIFEST. From now on, :meth:`close` leaves their files."""
+    def write_ahead(self, namespaces: Sequence[SortedWrites]) -> base.Duplicate | None:
+        """Do the same as :meth:`write`, and complete the files. Other commits may come before :meth:`move_onto`."""
+        duplicate = self.write(namespaces)
+        if duplicate is None:
+            self.writer.end_file()
+            self.history.flush()
+        return duplicate
+
+    def move_onto(self, stack: Stack, now: int) -> None:
+        """Let the commit follow newer layers, in which the namespaces that were written are unchanged."""
+        self.stack = stack
+        self.revision = stack.revision + 1
+        self.meta = replace(self.meta, time=now)
+        self.expired = min(self.expired, self.store.expired(now))
+        self.writer.move_onto(stack, Stamp(self.revision, replace(self.meta, statements="")))
+
+    @property
+    def names(self) -> set[str]:
+        """The names of the files that were begun."""
+        return {*self.writer.names, *self.history.draft.names}
+
+    def finish(self) -> manifest.Manifest:
+        """Return the MANIFEST that commits. From now on, :meth:`close` leaves the files."""
+        found = self._folder.manifest
         directory = Directory(self.stack.revision, self.revision, self.meta.time, self.expired, self._sections)
-        layers = self.writer.finish(directory, self._folder.manifest.layers)
+        layers = self.writer.finish(directory, found.layers)
+        history = self.history.finish(self.revision, self.meta)
         self._is_finished = True
-        return layers
+        return replace(found, layers=layers, history=history)
 
     def close(self) -> None:
         """Free all that the commit holds. Unless it was published, nothing has changed."""
         self.temporary.close()
+        self.history.close()
         if not self._is_finished:
             self.writer.abandon()
 
@@ -106,7 +150,7 @@ class BulkLayer:
         """Return the indexes whose entries the layer gets. Others are built when a query needs them."""
         removed = {write.key for write in self.bulk.transaction.writes if type(write) is Delete}
         chosen: dict[str, Index] = {}
-        for index in sorted(self.store.indexes.of(writes.namespace).values(), key=lambda one: one.enforced):
+        for index in sorted(self.store.indexes.of(writes.namespace).values(), key=lambda one: one.unique):
             is_dropped = dropping(index.namespace, index.definition) in removed
             is_needed = index.enforced or not writes.is_small or section_name(index) in self.stack.sections
             if (index.is_kept or index in self.bulk.built) and is_needed and not is_dropped:

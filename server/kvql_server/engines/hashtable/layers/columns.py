@@ -171,7 +171,9 @@ class PartRows:
         offsets, read = self._offsets(), list[Entry]()
         if 2 * len(blocks) > len(rows):
             places = zip(numbers.tolist(), (rows - (ends - counts)[numbers]).tolist(), strict=True)
-            return [self._layer.decoded(offsets[block], partial(entry_at, at)) for block, at in places]
+            return [
+                self._layer.decoded(offsets[block], partial(entry_at, at, self._layer.stamp)) for block, at in places
+            ]
         for block in blocks.tolist():
             read += self._layer.block(offsets[block])[1]
         return list(map(read.__getitem__, (rows + (counts[blocks].cumsum() - ends[blocks])[index]).tolist()))

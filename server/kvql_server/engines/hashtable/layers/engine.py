@@ -38,6 +38,11 @@ if TYPE_CHECKING:
     from kvql_server.engines.hashtable.layers.merger import Merger
     from kvql_server.engines.hashtable.layers.merging import Job
     from kvql_server.engines.row_layouts import Scrub
+from kvql_server.engines.entries import Meta
+
+if TYPE_CHECKING:
+    from kvql_server.engines.bulk import Bulk
+    from kvql_server.engines.hashtable.layers.bulk import BulkLayer
 
 RUNNING = (2048, 1 << 20)
 CLOSING = (256, 32 << 10)
@@ -503,6 +508,33 @@ class LayeredEngine(HashTableEngine):
         # if no layer has changed, the tables need not move
         self._stack, self._error = self._stack if stack.layers == self._stack.layers else stack, None
         self._remove_unlisted(keeps_log=keeps_log)
+
+    def _switch_to(self, new: manifest.Manifest) -> None:
+        """Make a bulk commit: write its MANIFEST, with a new log file. The engine is then ``broken`` until the tables
+        show the commit."""
+        folder, found = self._folder, self._folder.manifest
+        self.broken = "a bulk commit was interrupted"  # until it is known what MANIFEST says
+        try:
+            segment = folder.new_segment(new)
+        except (OSError, base.StoreFull) as e:
+            with suppress(OSError, base.EngineError):
+                if manifest.read(folder.files, folder.path) == found:
+                    self.broken = None
+                    self._make_room()
+            if self.broken is None:
+                raise
+            raise base.OutcomeUnknown(self.broken) from e
+        self._log.segment.file.close()
+        self._log.rotate(segment, new.revision)
+
+    def _bulk_layer(self, bulk: Bulk) -> BulkLayer:
+        from kvql_server.engines.hashtable.layers.bulk import BulkLayer
+
+        about = bulk.transaction
+        meta = Meta(self._clock.now(), about.user, about.comment, about.statements)
+        layer = BulkLayer(self._folder, self._store, self._stack, bulk, meta, self._keeper.bulk(meta.time))
+        layer.writer.reserve = self._reserve_layer
+        return layer
 
     def _unlisted(self) -> list[str]:
         return recovery.unlisted(self._folder.files, self._folder.path, self._folder.manifest)

@@ -9,7 +9,7 @@ import os
 import struct
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import pairwise
 from typing import Annotated, Any, Final, NamedTuple, TypeAlias, TypeVar
 from zlib import crc32
@@ -166,6 +166,13 @@ class Map(msgspec.Struct, array_like=True, frozen=True):
     outdated: dict[str, dict[str, int]]
 
 
+class Stamp(msgspec.Struct, array_like=True, frozen=True):
+    """The commit of all pairs in a layer that was written before its revision and time were known."""
+
+    revision: Annotated[int, msgspec.Meta(gt=0, le=2**62)]
+    meta: Meta
+
+
 class Directory(msgspec.Struct, array_like=True, frozen=True):
     """The contents of a layer with the changes after the revision ``after``, up to ``revision``."""
 
@@ -183,6 +190,8 @@ class Directory(msgspec.Struct, array_like=True, frozen=True):
     map: Map | None = None
     scrubbed: dict[str, int] = {}
     """For some namespaces, the revision up to which dropped columns were left out."""
+    stamps: list[tuple[Stamp, list[_Count]]] = []
+    """Each with the indexes of its layers in ``before``."""
 
 
 class _Keys(msgspec.Struct, array_like=True, gc=False):
@@ -252,6 +261,8 @@ class Pieces:
         self.path = path
         self.name = os.path.basename(path)
         self.size = file.size()
+        self.stamp: Stamp | None = None
+        """The stack sets this."""
         data = file.read_at(HEADER_BYTES, 0)
         if len(data) < HEADER_BYTES or not data.startswith(MAGIC):
             raise Damaged(path, 0, "it is not a layer")
@@ -301,7 +312,7 @@ class Pieces:
         while at >= 0:
             if at % 8 == 4 and bucket[at - 4 : at + 4] != EMPTY_SLOT:
                 offset = part.offset + int.from_bytes(bucket[at - 4 : at], "little")
-                entry = self.decoded(offset, lambda payload: _entry_in(payload, key))
+                entry = self.decoded(offset, lambda payload: _entry_in(payload, key, self.stamp))
                 if entry is not None:
                     return entry
             at = bucket.find(wanted, at + 1)
@@ -336,7 +347,7 @@ class Layer(Pieces):
         return {start: end - start for start, end in pairwise(sorted(offsets))}
 
     def block(self, offset: int) -> tuple[list[str], list[Entry]]:
-        return self.decoded(offset, decode_pairs)
+        return self.decoded(offset, partial(decode_pairs, stamp=self.stamp))
 
     def listed(self, part: Part) -> tuple[list[str], list[int]]:
         """Return the first key and the offset of each block of a part. The last offset is the end of the blocks."""
@@ -362,7 +373,9 @@ class Layer(Pieces):
         """Yield the offset, keys and entries of each block of a part. This needs neither hash table nor list."""
         offset = part.offset
         while offset < part.buckets_at:
-            length, (keys, entries) = self.decoded(offset, lambda payload: (len(payload), decode_pairs(payload)))
+            length, (keys, entries) = self.decoded(
+                offset, lambda payload: (len(payload), decode_pairs(payload, self.stamp))
+            )
             yield offset, keys, entries
             offset += PIECE.size + length
 
@@ -387,8 +400,19 @@ def _keys_in(payload: memoryview) -> tuple[list[str], list[int]]:
     return block.keys, block.gone
 
 
-def decode_pairs(payload: memoryview) -> tuple[list[str], list[Entry]]:
+def _block_in(payload: memoryview, stamp: Stamp | None) -> Block:
     block = _decode_block(payload)
+    if stamp is not None:
+        block.revisions = stamp.revision.to_bytes(8, "little") * len(block.keys)
+        block.metas = [stamp.meta] * len(block.metas)
+        for number in [number for number, extra in enumerate(block.extras) if extra[1] == 1]:
+            at, version, _, expires_at = block.extras[number]
+            block.extras[number] = at, version, stamp.meta.time, expires_at
+    return block
+
+
+def decode_pairs(payload: memoryview, stamp: Stamp | None = None) -> tuple[list[str], list[Entry]]:
+    block = _block_in(payload, stamp)
     entries = decode_states(block)
     for at in block.gone:
         entries[at] = GONE
@@ -397,13 +421,13 @@ def decode_pairs(payload: memoryview) -> tuple[list[str], list[Entry]]:
     return block.keys, entries
 
 
-def entry_at(at: int, payload: memoryview) -> Entry:
+def entry_at(at: int, stamp: Stamp | None, payload: memoryview) -> Entry:
     """Return one entry of a block. Its key must not be removed."""
-    return decode_state(_decode_block(payload), at)
+    return decode_state(_block_in(payload, stamp), at)
 
 
-def _entry_in(payload: memoryview, key: str) -> Entry | None:
-    block = _decode_block(payload)
+def _entry_in(payload: memoryview, key: str, stamp: Stamp | None) -> Entry | None:
+    block = _block_in(payload, stamp)
     at = bisect_left(block.keys, key)
     if at == len(block.keys) or block.keys[at] != key:
         return None

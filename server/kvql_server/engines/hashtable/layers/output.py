@@ -5,6 +5,7 @@ The layers of one save or bulk commit are a *batch*. Its last layer describes th
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
@@ -15,7 +16,7 @@ from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import Files
 from kvql_server.engines.entries import Entry, Tombstone
-from kvql_server.engines.hashtable.layers.file import NO_PAIRS, Directory, Layer, Section, namespace_of
+from kvql_server.engines.hashtable.layers.file import NO_PAIRS, Directory, Layer, Section, Stamp, namespace_of
 from kvql_server.engines.hashtable.layers.stack import BEFORE_ALL, Stack
 from kvql_server.engines.hashtable.layers.writer import UNLIMITED, Writer
 
@@ -55,6 +56,7 @@ class Output:
         after = stack.revision if revision > stack.revision else 0  # a merge copies pairs of any revision
         self._directory = Directory(after, revision, time, BEFORE_ALL, [], stack.number + 1)
         self._paths: list[str] = []
+        self._stamps = stack.stamps
         self._writer: Writer | None = None
         self._sections: dict[str, Section] = {}
         self._namespaces: set[str] = set()
@@ -128,6 +130,15 @@ class Output:
         self._ended_bytes += writer.offset
         self._writer, self._sections, self._namespaces = None, {}, set()
 
+    @property
+    def names(self) -> list[str]:
+        return list(map(os.path.basename, self._paths))
+
+    def move_onto(self, stack: Stack, stamp: Stamp) -> None:
+        """Go on after a newer stack, and give the layers so far a stamp. Call :meth:`end_file` first."""
+        self._stamps = stack.stamps | dict.fromkeys(self.names, stamp)
+        self._directory = Directory(stack.revision, stamp.revision, stamp.meta.time, BEFORE_ALL, [], stack.number + 1)
+
     def opened(self, first: int = 0) -> list[Layer]:
         """Complete the present layer, and open those that were written, from the ``first`` on."""
         self.end_file()
@@ -138,7 +149,13 @@ class Output:
         parts = {name: own.parts for name, own in self._sections.items()}
         sections = [replace(section, parts=parts.get(section.namespace, [])) for section in directory.sections]
         before = [one.file for one in (*earlier, *self.layers)]
-        self._directory = replace(directory, sections=sections, number=self._directory.number, before=before)
+        stamped: dict[Stamp, list[int]] = {}
+        for at, name in enumerate(before):
+            if name in self._stamps:
+                stamped.setdefault(self._stamps[name], []).append(at)
+        self._directory = replace(
+            directory, sections=sections, number=self._directory.number, before=before, stamps=list(stamped.items())
+        )
         self._end(self._directory)
         self._files.sync_folder(self._folder)
         return (*earlier, *self.layers)

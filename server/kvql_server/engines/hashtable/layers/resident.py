@@ -64,6 +64,8 @@ class Resident:
         """The layers on which the tables lie. No open snapshot is older than they are."""
         self._waiting: Stack | None = None
         """The oldest layers that were too new for an open snapshot."""
+        self._ahead: dict[str, Stack] = {}
+        """The newer layers on which the tables of bulk commits lie."""
         self._wanted: dict[str, None] = {}
         """The namespaces that the worker should load."""
         self._leaving: deque[Iterator[None]] = deque()
@@ -73,12 +75,7 @@ class Resident:
         store, self.stack = self._store, stack
         store.revision = stack.revision
         for namespace in stack.namespaces:
-            table, totals = store.table(namespace), stack.totals(namespace)
-            if totals.pairs:
-                table.in_layers = LayerPairs(stack.parts(namespace), totals.pairs, self.budget // 2)
-            table.expiring, table.longest = totals.expiring, totals.longest
-            table.kinds = {KINDS[name] for name in totals.kinds if name in KINDS}
-            store.grow(table, totals.bytes)
+            self._lay(store.table(namespace), stack)
         assert store.archive is not None
         for name in store.archive.histories:
             store.journal(name)
@@ -88,6 +85,29 @@ class Resident:
         # Code that cannot wait reads the catalog. If it is damaged, the start must fail before it changes any file.
         if store.threads.is_on and (system := store.tables.get(base.SYSTEM_NAMESPACE)) is not None:
             self.load(system)
+
+    def _lay(self, table: Table, stack: Stack) -> None:
+        totals = stack.totals(table.name)
+        if totals.pairs:
+            table.in_layers = LayerPairs(stack.parts(table.name), totals.pairs, self.budget // 2)
+        table.expiring, table.longest = totals.expiring, totals.longest
+        table.kinds = {KINDS[name] for name in totals.kinds if name in KINDS}
+        self._store.grow(table, totals.bytes)
+
+    def install(self, stack: Stack, namespaces: Iterable[str]) -> None:
+        """Show a bulk commit: give its namespaces new tables on its layers, however old the open snapshots are."""
+        store = self._store
+        self._waiting = stack  # no table may move onto older layers any more
+        store.wheel.follow(StoredExpiry(stack))
+        for namespace in namespaces:
+            self._ahead[namespace] = stack
+            table = store.replace_table(namespace, stack.revision)
+            self._lay(table, stack)
+            for index in table.indexes.values():
+                if not self.use_stored(table, index):
+                    store.grow(table, index.forget())
+            self.shed(table.journal)
+            store.watchers.archived(table.journal)
 
     def load_all(self, history_bytes: int = 2**62) -> None:
         """Read all pairs into memory, and about so many bytes of each history. Then close the layers."""
@@ -177,7 +197,7 @@ class Resident:
 
     def use_stored(self, table: Table, index: Index) -> bool:
         """Let an index read its entries from the layers, instead of keeping them. Return False if they lack it."""
-        stack = self.stack
+        stack = self._ahead.get(table.name, self.stack)
         if not index.is_kept or table.born > stack.revision or section_name(index) not in stack.sections:
             return False
         unsaved = sorted(entries_for(index, [(key, table.entries.get(key)) for key in table.all_unsaved()]))
@@ -214,6 +234,7 @@ class Resident:
             if stack.revision > newest:
                 return
         self._waiting = None
+        self._ahead.clear()
         old, self.stack = self.stack, stack
         store.wheel.follow(StoredExpiry(stack))
         for table in store.tables.values():
@@ -316,7 +337,7 @@ class Resident:
 
     def shed(self, journal: Journal) -> bool:
         """Leave the saved changes of a journal to the archive. Return False if it has done so already."""
-        archive, revision = self._store.archive, self.stack.revision
+        archive, revision = self._store.archive, self._ahead.get(journal.namespace, self.stack).revision
         if archive is None or journal.archived >= revision:
             return False
         history = archive.of(journal.namespace)

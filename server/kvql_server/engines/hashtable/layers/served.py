@@ -1,6 +1,7 @@
 """The engine of a server on a folder. Its worker saves, merges and loads layers while the event loop answers requests.
 
-Once the store is open, only the worker changes MANIFEST. It runs one job at a time, and upkeep chooses the next one.
+Once the store is open, only the worker and the last step of a bulk commit change MANIFEST. The worker runs one job at a
+time, and upkeep chooses the next one.
 """
 
 from __future__ import annotations
@@ -18,8 +19,9 @@ from kvql_server.engines import base
 from kvql_server.engines.hashtable.archive.keeper import Unsaved
 from kvql_server.engines.hashtable.engine import HashTableEngine
 from kvql_server.engines.hashtable.layers import choosing, saving
-from kvql_server.engines.hashtable.layers.engine import CLOSING, MANY_LEVELS, RUNNING, LayeredEngine
+from kvql_server.engines.hashtable.layers.engine import CLOSING, MANY_LEVELS, RUNNING
 from kvql_server.engines.hashtable.layers.resident import default_budget
+from kvql_server.engines.hashtable.layers.served_bulk import BulkServing
 from kvql_server.engines.hashtable.layers.stored_index import StoredEntries
 from kvql_server.engines.hashtable.store import Store
 from kvql_server.engines.index_entries import Search, entries_of
@@ -31,16 +33,18 @@ wait for it."""
 BULK_WRITES: Final = 16
 REST: Final = 3
 """The worker sleeps so many times as long as it computes, unless it is behind or VACUUM waits for it."""
+BULK_REST: Final = 0.25
+"""The same during a bulk commit, for which the writers of its tables wait."""
 _HISTORY_JOB_BYTES: Final = 16 << 20
 _ALL: Final = 2**62
 _LOOK_US: Final = 1_000_000
 _WAIT_S: Final = 0.01
 
 
-class ServedEngine(LayeredEngine):
+class ServedEngine(BulkServing):
     """A store in a folder that a server has opened. It has the methods of ``management.FileReading``."""
 
-    abilities = base.Abilities(waits_for_files=True)
+    abilities = base.Abilities(waits_for_files=True, commits_bulk=True)
     erases_catalog = True  # it has old signing keys, passwords, and the stored results of requests
     vacuum = HashTableEngine.vacuum
 
@@ -139,8 +143,12 @@ class ServedEngine(LayeredEngine):
         is_behind = self._is_log_long(_ALL, BEHIND * self._load_bytes) and self._error is None
         self._is_overrun = is_behind and self._is_log_long(_ALL, 2 * BEHIND * self._load_bytes)
         store.threads.rest = 0 if is_behind else 1 if self._ended < self._requested else REST
+        if self.has_worker:
+            store.threads.rest = min(store.threads.rest, BULK_REST)
 
     def _next_job(self) -> Callable[[], object] | None:
+        if self.has_worker:
+            return None
         if self._is_erasing and not self._merger.is_erasing:
             self._is_erasing, self._ended = False, self._begun
             self._forget()

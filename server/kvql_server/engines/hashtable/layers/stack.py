@@ -29,6 +29,7 @@ from kvql_server.engines.hashtable.layers.file import (
     Part,
     Run,
     Section,
+    Stamp,
     Totals,
     namespace_of,
     span,
@@ -79,6 +80,10 @@ class Stack:
     def __init__(self, layers: Sequence[Layer] = ()) -> None:
         self.layers = layers
         self.bytes = sum(layer.size for layer in layers)
+        self.stamps: dict[str, Stamp] = {}
+        for stamp, places in layers[-1].directory.stamps if layers else ():
+            for layer in [layers[at] for at in places if at < len(layers)]:
+                layer.stamp = self.stamps[layer.name] = stamp
         self.number = max((layer.directory.number for layer in layers), default=0)
         self.revision = layers[-1].directory.revision if layers else 0
         self.time = layers[-1].directory.time if layers else 0
