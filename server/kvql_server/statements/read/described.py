@@ -118,6 +118,8 @@ def _without_operands(node: Any, parameters: Parameters, field: str = "") -> Any
     if isinstance(node, ast.Param) and isinstance(node.name, int) and field in _OPERANDS:
         parameters.decide(node.name, _OPERANDS[field][0])
         return ast.Literal(_OPERANDS[field][1])
+    if isinstance(node, ast.RestoreRevision):
+        _without_operands((node.first, node.last), parameters, "revision")
     if isinstance(node, tuple):
         return tuple([_without_operands(one, parameters, field) for one in node])
     if not isinstance(node, Syntax) or isinstance(node, ast.Literal | ast.Param | ast.Column):

@@ -97,6 +97,7 @@ ACCIDENTS = [
     ("ALTER TABLE customers DROP CONSTRAINT customers_email_key; UPDATE customers SET email = ''", CREDIT),
     ("ALTER TABLE lines DROP CONSTRAINT lines_ord_fkey; DELETE FROM orders", PHONE),
     ("ALTER TABLE lines DROP CONSTRAINT lines_pkey", "UPDATE lines SET item = 'lid'"),
+    ('DELETE doc; PUT a {"a": 1}; CREATE UNIQUE INDEX once ON main (a)', 'PUT b {"a": 2}'),
     ("DROP SEQUENCE receipts", ""),
     ("ALTER SEQUENCE receipts INCREMENT 5", "ALTER SEQUENCE receipts RENAME TO slips"),
     (

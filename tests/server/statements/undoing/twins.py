@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -55,18 +56,16 @@ class Store(TimedStore):
         self.clock.advance(1)
         return f"RESTORE REVISION {first} TO {self.revision}"
 
-    def definition(self, name: str) -> list[str]:
-        lines = "\n".join(str(row[-1]) for row in self(f"SHOW CREATE TABLE {name}")).splitlines()
-        return sorted(line.rstrip(",") for line in lines)
-
     def state(self) -> dict[str, Any]:
-        """Return all definitions and rows, but not the counters of sequences."""
-        seen: dict[str, Any] = {}
-        for name, *_ in self("SHOW TABLES"):
-            seen[f"definition of {name}"] = self.definition(name)
-            result = self.first.result(f"SELECT * FROM {name}")
-            seen[name] = [column.name for column in result.columns or ()], sorted(map(repr, result.rows))
-        seen["pairs"] = repr(self("SELECT key, value, key.expires_at FROM main"))
-        seen["constraints"] = self("SELECT conname, pg_get_constraintdef(oid) FROM pg_constraint ORDER BY 1")
-        seen["sequences"] = self("SELECT * FROM information_schema.sequences ORDER BY sequence_name")
-        return seen
+        return state_of(self) | {"expiry": self("SELECT key.expires_at FROM main")}
+
+
+def state_of(ask: Callable[[str], list[Any]]) -> dict[str, Any]:
+    """Return all definitions and rows, but not the counters of sequences."""
+    seen: dict[str, Any] = {}
+    for name, *_ in ask("SHOW TABLES"):
+        seen[f"definition of {name}"] = ask(f"SHOW CREATE TABLE {name}")
+        seen[name] = sorted(map(repr, ask(f"SELECT * FROM {name}")))
+    seen["pairs"] = repr(ask("SELECT key, value, key.ttl IS NULL FROM main"))
+    seen["sequences"] = ask("SELECT * FROM information_schema.sequences ORDER BY sequence_name")
+    return seen
