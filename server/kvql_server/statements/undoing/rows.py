@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import AsyncIterator, MutableMapping, Sequence
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from kvql.errors import Error
@@ -124,10 +124,14 @@ class PairUndo:
                 await work.turn()
                 async for piece in work.pieces(list(whole)):
                     present = dict(piece)
+                    states: list[States] = []
                     async for some in changes.until(piece[-1][0]):
-                        yield [(one.key, one.previous, one.entry, present.pop(one.key, None)) for one in some]
+                        if states:
+                            yield states
+                        states = [(one.key, one.previous, one.entry, present.pop(one.key, None)) for one in some]
                     unchanged = await stored_entries(earlier, storage, list(present)) if present else []
-                    yield [(key, old, old, now) for (key, now), old in zip(present.items(), unchanged, strict=True)]
+                    states += [(key, old, old, now) for (key, now), old in zip(present.items(), unchanged, strict=True)]
+                    yield sorted(states, key=itemgetter(0))
         async for some in changes.until(None):
             yield [(one.key, one.previous, one.entry, None) for one in some]
 
