@@ -11,6 +11,7 @@ from typing import Any, Final, TypeVar, cast
 from kvql.commands import COMMANDS
 from kvql.errors import Error
 from kvql.result import Notice, Result
+from kvql_server.engines.base import SYSTEM_NAMESPACE
 from kvql_server.engines.errors import Unusual
 from kvql_server.request import context
 from kvql_server.request.context import Call
@@ -131,6 +132,9 @@ async def _has_rights(transaction: Transaction, call: Call, prepared: Prepared) 
             return False
     if call.principal.local or not transaction.is_block:
         return True
+    is_newest = transaction.abilities.is_only_server and transaction.snapshot.changed(SYSTEM_NAMESPACE)
+    if is_newest and SYSTEM_NAMESPACE not in transaction.writes.writes:
+        return True  # the snapshot has the newest catalog
     newest = transaction.newest()
     try:
         io = _reader(newest, call, weighs=False)

@@ -59,6 +59,7 @@ class Hold:
         import asyncio
 
         while self.call is not None and self.call is not call and self._stops(call, transaction):
+            await asyncio.sleep(0)  # a short statement begins without the task that a timeout needs
             call.work.check()
             try:
                 async with asyncio.timeout(LOOK_S):

@@ -37,6 +37,8 @@ class Connection(Stream):
     """The connection of one client. Answers are added to ``out``."""
 
     unread_max = AHEAD_BYTES
+    is_eager = False
+    """Whether messages are being answered without a task."""
 
     def __init__(self, server: PostgresServer, number: int, peer: str) -> None:
         super().__init__(server.backend, number, peer)
@@ -70,7 +72,9 @@ class Connection(Stream):
         if len(data) > ROOM_BYTES:
             self.count_buffers()
         if self._task is None:
+            self.is_eager = True
             self._task = begin(self._answer_all())
+            self.is_eager = False
         elif self._is_waiting:
             self._arrived.set()
         elif len(data) > (AHEAD_BYTES if self._dialogue else wire.STRANGER_BYTES):

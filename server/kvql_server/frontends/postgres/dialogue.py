@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final
 
-from kvql import errors
+from kvql import errors, parser
+from kvql.v1 import kvql_pb2 as pb
 from kvql_server.frontends.postgres import commands, wire
 from kvql_server.frontends.postgres.portals import ALL, Portal
 from kvql_server.frontends.postgres.prepared import Prepared, parsed, types_of
 from kvql_server.frontends.postgres.session import Session
+from kvql_server.frontends.postgres.similar import Similar, split
 from kvql_server.frontends.shared.backend import public
-from kvql_server.frontends.shared.text import INLINE_MAX
+from kvql_server.frontends.shared.text import INLINE_MAX, TextStatement, located
 
 _INLINE_BYTES: Final = 4_096
 """The size of the largest Bind that is read without a thread."""
@@ -25,6 +27,7 @@ class Dialogue:
 
     def __init__(self, session: Session) -> None:
         self.session, self._connection = session, session.connection
+        self._similar = Similar(session)
         self._skips = False
         self._fresh: Prepared | None = None
         """The statement that was described last, if nothing has run since."""
@@ -66,8 +69,15 @@ class Dialogue:
         session, text = self.session, wire.read_text(body)
         if (known := session.recent.get((text, ()))) is not None:
             await self._simple(self._remembered(await known.renewed(session)))
+            return
+        shape, literals = split(text)
+        if literals and (general := await self._similar.find(shape)) is not None:
+            await self._in_place_of(text, general, literals)
         elif len(nodes := await parsed(session, text)) <= 1:
-            await self._simple(self._remembered(await Prepared(text, next(iter(nodes), None)).described(session)))
+            statement = await Prepared(text, next(iter(nodes), None)).described(session)
+            await self._simple(self._remembered(statement))
+            if literals:
+                self._similar.note(shape, literals, statement)
         else:
             nodes.reverse()
             try:
@@ -81,8 +91,20 @@ class Dialogue:
                     del nodes[-100:]
                     await session.backend.scheduler.pause()
 
-    async def _simple(self, statement: Prepared) -> None:
-        portal = Portal(self.session, statement)
+    async def _in_place_of(self, text: str, general: Prepared, literals: list[Any]) -> None:
+        try:
+            await self._simple(general, literals)
+        except errors.Error as e:
+            if e.span is None:
+                raise
+            e.span = e.source = None  # they belong to the text with parameters
+            [node] = parser.statements(text, postgres=True)
+            raise located(e, TextStatement(node, pb.Request(), text)) from None
+
+    async def _simple(self, statement: Prepared, arguments: Sequence[Any] = ()) -> None:
+        if self._is_plain_write(statement) and await self._write(statement, arguments, b""):
+            return
+        portal = Portal(self.session, statement, arguments)
         portal.must_describe = portal.is_simple = True
         try:
             await commands.execute(portal, ALL)
@@ -113,13 +135,21 @@ class Dialogue:
         )
         if statement is not self._fresh:
             await statement.check_columns(session)
-        if work or bind.portal or session.block or not await self._at_once(statement, arguments, bind.result_formats):
+        if work or bind.portal or not await self._at_once(statement, arguments, bind.result_formats):
             session.open(bind.portal, Portal(session, statement, arguments, bind.result_formats, len(body)))
             self._connection.out += wire.BOUND
 
     async def _at_once(self, statement: Prepared, arguments: list[Any], formats: tuple[int, ...]) -> bool:
         """If a repeated statement is executed alone and its result is short, answer without a portal."""
         session, following = self.session, self._connection.messages.data
+        if session.block:
+            if not (following.startswith(_ALONE) and self._is_plain_write(statement)):
+                return False
+            describes = following[:1] == b"D"
+            head = wire.BOUND + statement.shape((), formats, session.zone).description * describes
+            if is_done := await self._write(statement, arguments, head):
+                del following[: len(_ALONE[describes]) - 1]
+            return is_done
         if not following.startswith(_ALONE) or (repeated := statement.repeated(session, arguments)) is None:
             return False
         if session.backend.stopping or (values := repeated.template.values(arguments)) is None:
@@ -140,6 +170,24 @@ class Dialogue:
             session.tell(notice)
         tag = wire.complete(statement.tag.format(len(rows) if shape.columns else result.row_count))
         self._connection.out += wire.BOUND + shape.description * describes + shape.messages(rows) + tag
+        return True
+
+    def _is_plain_write(self, statement: Prepared) -> bool:
+        return bool(self.session.block) and statement.is_planned and getattr(statement.node, "returning", None) == ()
+
+    async def _write(self, statement: Prepared, arguments: Sequence[Any], head: bytes) -> bool:
+        """Carry out a repeated write of a block without a portal, or return False. ``head`` begins the answer."""
+        session = self.session
+        repeated = statement.repeated(session, arguments)
+        if repeated is None or session.backend.stopping or (values := repeated.template.values(arguments)) is None:
+            return False
+        session.last = statement
+        self._fresh = None
+        self._connection.out += head
+        result = await session.run(repeated.first, await session.short_work(), repeated.steps(values))
+        for notice in result.notices:
+            session.tell(notice)
+        self._connection.out += wire.complete(statement.tag.format(result.row_count))
         return True
 
     async def describe(self, body: bytes) -> None:

@@ -75,7 +75,7 @@ class Portal:
         repeated = statement.repeated(session, self.arguments) if self._bytes <= _SHORT_BYTES else None
         values = None if repeated is None else repeated.template.values(self.arguments)
         if repeated is None or values is None or is_cursor or (result := repeated.read(session, values)) is None:
-            self.work = work = await session.new_work()
+            self.work = work = await (session.new_work() if repeated is None else session.short_work())
             if is_cursor:
                 work.on_result = self._remember_rights
             if repeated is not None and values is not None:

@@ -168,7 +168,7 @@ class Prepared:
         if self._relied is None or self._place != _place(session):
             return False
         if self._relied and ((epoch := _epoch(session)) is None or epoch is not self._epoch):
-            async with looking(session, await session.new_work()) as transaction:
+            async with looking(session, await session.short_work()) as transaction:
                 for key, state in self._relied.items():
                     if state_of(await transaction.get(SYSTEM_NAMESPACE, key)) != state:
                         return False
@@ -231,6 +231,16 @@ class Prepared:
             node = self._with_public = self._with_public or with_public(node)
         request = compile_statement(node, parameters)
         return TextStatement(self.node, session.flagged(request), self.text)
+
+    def with_parameters(self, text: str, node: ast.Statement) -> Prepared | None:
+        """Return a twin that has parameters in place of literals, unless these may choose fields of documents."""
+        if self._seen or self._relied is None:
+            return None
+        made = Prepared(text, node)
+        made.columns = self.columns
+        made._relied = self._relied
+        made._place = self._place
+        return made
 
     def promising(self, columns: Columns) -> Prepared:
         """Return a copy whose result must have these columns, because the client was told so."""

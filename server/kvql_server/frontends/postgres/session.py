@@ -119,7 +119,7 @@ class Session(LaneSession):
 
     @property
     def busy(self) -> bool:
-        return not self.connection.is_idle
+        return self.connection.is_eager or not self.connection.is_idle
 
     @property
     def activity(self) -> Activity:
@@ -212,6 +212,13 @@ class Session(LaneSession):
 
     async def new_work(self) -> Work:
         await self.connection.enter_task()
+        return self._new_work()
+
+    async def short_work(self) -> Work:
+        """Do the same for a statement that probably never waits, and then needs no task. MongoDB's driver needs one."""
+        return self._new_work() if self.executor.peers is None else await self.new_work()
+
+    def _new_work(self) -> Work:
         work = _Work(self.limit_s)
         work.share(self.backend.scheduler, self.account)
         self.use(work)
@@ -404,7 +411,7 @@ class Session(LaneSession):
                 if self.channels.pending:
                     await self.channels.admit()
                 if self.lane.transaction is not None:
-                    await self._act(await self.new_work(), _ACTIONS.COMMIT)
+                    await self._act(await self.short_work(), _ACTIONS.COMMIT)
                 is_committed = True
         finally:
             self.block = ""

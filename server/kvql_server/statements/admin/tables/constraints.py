@@ -141,7 +141,8 @@ async def _add(schema: Schema, table: str, new: Constraint) -> None:
         await link(schema, table, new)
     if not is_empty:
         schema.transaction.constrain(table)  # errors may show its values
-        await validate(schema, table, new)
+        if new.kind in (CHECK, FOREIGN_KEY) or not _index_has_all_rows(schema, table):
+            await validate(schema, table, new)
     if new.kind == PRIMARY_KEY:
         for column in new.columns:
             await rows.require(schema, table, column)
@@ -149,6 +150,13 @@ async def _add(schema: Schema, table: str, new: Constraint) -> None:
             is_new = record.since >= schema.transaction.revision
             after = 0 if is_new else schema.transaction.revision
             await schema.change(table, keyed=True, keyed_after=after, options=record.options | {KEYS: TEXT})
+
+
+def _index_has_all_rows(schema: Schema, table: str) -> bool:
+    """Return whether a new unique index has found all duplicates while it was built."""
+    transaction = schema.transaction
+    is_written = transaction.storage(table) in transaction.writes.writes
+    return transaction.abilities.is_only_server and not (is_written or transaction.is_block)
 
 
 async def validate(schema: Schema, table: str, constraint: Constraint) -> None:

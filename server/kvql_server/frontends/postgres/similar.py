@@ -1,0 +1,79 @@
+"""Run a simple query as a prepared statement, if it differs from earlier ones only in its integers and texts.
+
+Many drivers insert the parameters themselves. To parse, describe and compile each such text takes longer than to run
+it. A statement with parameters stands in only if it compiles to exactly the same request.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from typing import Any, Final
+
+from kvql import parser
+from kvql.errors import Error
+from kvql.recent import Recent
+from kvql_server.frontends.postgres.prepared import Prepared
+from kvql_server.frontends.postgres.session import Session
+from kvql_server.frontends.shared.text import INLINE_MAX
+
+_SIGHTS: Final = 3
+_SHAPES_MAX: Final = 64
+# nine digits always have the type integer; quoted names are skipped
+_LITERAL: Final = re.compile(r"""("[^"]*"|'(?:[^']|'')*'|(?<![\w.)])-?[0-9]{1,9}(?![\w.]))""")
+_UNUSUAL: Final = re.compile(r"[$?\\{\[]|--|/\*")
+"""Finds what may change how the parser reads quotes and digits."""
+
+Shape = tuple[str | int, ...]
+"""The text between the literals. In their place stands 1 or -1 for the sign of an integer, and 0 for a text."""
+
+
+def split(text: str) -> tuple[Shape, list[Any]]:
+    """Return the shape of a text and its literals. Both are empty for a long or unusual text."""
+    if len(text) > INLINE_MAX or _UNUSUAL.search(text):
+        return (), []
+    parts: list[Any] = _LITERAL.split(text)
+    literals: list[Any] = []
+    for at in range(1, len(parts), 2):
+        token = parts[at]
+        if token[0] == "'":
+            literals.append(token[1:-1].replace("''", "'"))
+            parts[at] = 0
+        elif token[0] != '"':
+            literals.append(int(token))
+            parts[at] = -1 if token[0] == "-" else 1
+    return tuple(parts), literals
+
+
+class Similar:
+    """The shapes of one session: each with its statement, the number of its sights, or None if it can have none."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._known: Recent[Shape, Prepared | int | None] = Recent(_SHAPES_MAX)
+
+    async def find(self, shape: Shape) -> Prepared | None:
+        known = self._known.get(shape)
+        if not isinstance(known, Prepared):
+            return None
+        if await known.is_current(self._session):
+            return known
+        self._known[shape] = 0
+        return None
+
+    def note(self, shape: Shape, literals: list[Any], statement: Prepared) -> None:
+        """Count a statement that has succeeded."""
+        sights = self._known.get(shape, 0)
+        if isinstance(sights, int) and statement.is_planned:
+            self._known[shape] = sights + 1 if sights < _SIGHTS else self._general(shape, literals, statement)
+
+    def _general(self, shape: Shape, literals: list[Any], statement: Prepared) -> Prepared | None:
+        numbers = iter(range(1, len(literals) + 1))
+        text = "".join([part if isinstance(part, str) else f" ${next(numbers)} " for part in shape])
+        with suppress(Error, ValueError):
+            [node] = parser.statements(text, postgres=True)
+            general = statement.with_parameters(text, node)
+            session = self._session
+            if general and general.compiled(session, literals).request == statement.compiled(session, ()).request:
+                return general
+        return None
