@@ -98,7 +98,7 @@ class _OnlyProgram(Lock):
 
     def __init__(self, folder: str, lock: Lock) -> None:
         self.folder = folder
-        self.words = [0] * (write_turn.LAST + 1)
+        self.words = [0] * (write_turn.POSTPONED + 1)
         self.release = lock.release
 
     def admit(self) -> None: ...

@@ -44,6 +44,7 @@ class Sharing(Protocol):
     holds: bool
     catalog: Sequence[tuple[str, str | None]]
     on_catalog: Callable[[], None] | None
+    on_late_hold: Callable[[], None] | None
 
     @property
     def read_only(self) -> bool: ...

@@ -19,7 +19,7 @@ from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog.records import NAMESPACE
 from kvql_server.engines.base import SYSTEM_NAMESPACE, IndexUnchanged, NoDuplicates, RangeUnchanged, Unchanged
 from kvql_server.executor import renewing
-from kvql_server.executor.locking import MANY_ROWS, Locking, Written, grant_time_again
+from kvql_server.executor.locking import MANY_ROWS, Locking, Written
 from kvql_server.request import lock_modes
 from kvql_server.request.context import Call, Lane, Statement, Work
 from kvql_server.request.locks import AskedRows, Locker
@@ -69,7 +69,7 @@ class _Attempts:
         transaction = self._transaction
         if None in transaction.writes.keys_since(self.mark).values() and not self._is_renewed:
             self._is_renewed = True
-            grant_time_again(work)
+            work.begin_again()
         for _ in transaction.writes.back_to(self.mark):
             await work.pause()
         if transaction.has_checks:
@@ -101,6 +101,8 @@ class Block(ABC):
     """An open transaction with its locks. In process there is no ``locker``, because writers go one at a time."""
 
     reads_committed = False
+    reads_comments = False
+    """Whether a statement has shown the comments of a table, so that COMMENT ON is a conflict."""
     is_alone = False
     """In process: whether the transaction has the write turn and the newest snapshot, so that nothing can be stale."""
     should_move = False
@@ -258,7 +260,8 @@ class Serializable(Block):
         if (newer := transaction.newer()) is None:
             return None
         try:
-            await renewing.renew(transaction, newer.snapshot, work)
+            if not self.reads_comments:
+                await renewing.renew(transaction, newer.snapshot, work)
             self._is_doomed = not await transaction.holds(work.turn)
             if self._is_doomed:
                 return None
@@ -365,7 +368,7 @@ class Serializable(Block):
     async def before_commit(self, call: Call) -> None:
         if self.locker is not None and self.locker.is_overtaken:
             await self.locker.give_way(call.work)
-        if not self.is_alone:
+        if not (self.is_alone or self.reads_comments):
             await renewing.renew_now(self.transaction, call.work)
 
 

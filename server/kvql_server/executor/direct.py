@@ -94,10 +94,11 @@ class InProcess(Newest):
     changed nothing. If neither ``run_at_once`` nor ``run`` returns a result, the statement needs a request.
     """
 
-    def __init__(self, executor: Executor, lane: Lane, sharing: Sharing | None) -> None:
+    def __init__(self, executor: Executor, lane: Lane, sharing: Sharing | None, counters: Callable[[], Any]) -> None:
         super().__init__(executor)
         self._lane = lane
         self._sharing = sharing
+        self._counters = counters
         self._count = executor.meter.repeated
         self._transaction: Transaction | None = None
         self._inner: TransactionReader | None = None

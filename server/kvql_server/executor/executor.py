@@ -31,8 +31,7 @@ from kvql_server.executor.write_block import LOOK_S, Hold
 from kvql_server.model import rules
 from kvql_server.model.key_ranges import prefix_end
 from kvql_server.request.context import Call, Lane, Pages, Statement, Work
-from kvql_server.request.errors import engine_error, memory_error
-from kvql_server.request.locks import Restart
+from kvql_server.request.errors import Restart, engine_error, memory_error
 from kvql_server.request.sessions import Sessions
 from kvql_server.sql.costing import uses_only
 from kvql_server.sql.history import retention
@@ -47,6 +46,7 @@ from kvql_server.transaction.statement_writes import StatementWrites
 if TYPE_CHECKING:
     from kvql_server.executor.blocks import Block
     from kvql_server.request.idempotency import Remembered
+    from kvql_server.request.locks import LockTable
     from kvql_server.statements.prepared.kept import Kept
 
 STATEMENTS: Final[dict[str | None, tuple[str, str]]] = {
@@ -204,10 +204,13 @@ class Executor:
         self.access = Access(self.catalog, self.settings, start_namespace)
         self.watches = Watches(self.settings)
         self.sessions = Sessions(self.settings.user_bytes_max, self.settings.lock_idle_s)
-        self.locks = self.sessions.locks
         self.space = Space(engine, self.catalog, self.settings.max_bytes)
         self.hold = Hold(engine)
         self.meter = Meter(self.sessions.figures, self.settings.slow_statement_s)
+
+    @cached
+    def locks(self) -> LockTable:
+        return self.sessions.locks
 
     @cached
     def kept(self) -> Kept:
@@ -479,6 +482,7 @@ class Executor:
                 await resolving.resolve(transaction, call)
             if writes:
                 transaction.statement_writes = StatementWrites()
+            block.reads_comments |= command in ("describe", "show_create")
             takes_locks = writes or call.request.locks_rows or command == "set_constraints"
             if takes_locks and call.request.mode not in _WRITE_NOTHING and not block.is_alone:
                 result = await block.write(call, statement, _finish)
@@ -562,6 +566,7 @@ class Executor:
         return await lock_alone(transaction, call, before_wait)
 
     async def _repeated(self, call: Call, statement: Statement, key: Remembered | None, tried: int = 0) -> Result:
+        is_served = call.lane.account is not None
         while True:
             if self.hold.call is not None:
                 await self.hold.passed(call)
@@ -591,10 +596,11 @@ class Executor:
                     from kvql_server.executor import naming
 
                     await naming.before_commit(transaction, call)
-                takes_locks = call.lane.account is not None and bool(self.locks.lockers or transaction.is_large)
-                if not takes_locks:
+                takes_locks = is_served and bool(self.locks.lockers or transaction.is_large)
+                is_huge = takes_locks and transaction.writes.is_spilled
+                if is_served and not takes_locks:
                     self.locks.unlocked.add(call)
-                elif not await self._lock(transaction, call, tried):
+                elif takes_locks and not await self._lock(transaction, call, tried):
                     continue
                 has_writes = bool(transaction.writes)
                 if key is not None:
@@ -610,7 +616,8 @@ class Executor:
                 raise
             finally:
                 transaction.close()
-                self.locks.unlocked.discard(call)
+                if is_served:
+                    self.locks.unlocked.discard(call)
             if not isinstance(outcome, Conflict):
                 if key is not None:
                     key.committed()
@@ -623,6 +630,8 @@ class Executor:
                 if has_writes:
                     result.committed = outcome
                 return result
+            if is_huge and not tried:
+                call.work.begin_again()
             tried += 1
             self.sessions.figures.conflicts += 1
             if tried > self.settings.conflict_retries_max:

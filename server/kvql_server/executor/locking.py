@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from time import monotonic
 from typing import Final
 
 from kvql.v1 import kvql_pb2 as pb
@@ -15,7 +14,7 @@ from kvql_server.catalog.records import NAMESPACE, Namespace, decode
 from kvql_server.engines.base import SYSTEM_NAMESPACE, Guard, IndexUnchanged, Put
 from kvql_server.engines.index_entries import Index, entries_of, is_null
 from kvql_server.request import lock_modes as modes
-from kvql_server.request.context import Call, Work
+from kvql_server.request.context import Call
 from kvql_server.request.lock_modes import ROW, TABLE, TERM, Name
 from kvql_server.request.locks import AskedRows, Locker
 from kvql_server.transaction import Transaction
@@ -171,12 +170,6 @@ class Locking:
 
 def term_lock(storage: str, index: Index, term: str) -> Name:
     return TERM, storage, (index.name, entries_of(term)[0])
-
-
-def grant_time_again(work: Work) -> None:
-    """Restart the time limit of a very large statement, which must run again now that it has the lock on its table."""
-    if work.left_s is not None:
-        work.renew(work.left_s + monotonic() - work.begun_s)
 
 
 async def lock_alone(transaction: Transaction, call: Call, before_wait: Callable[[], None]) -> bool:

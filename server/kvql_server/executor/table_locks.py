@@ -12,8 +12,9 @@ from kvql_server.catalog.records import Namespace
 from kvql_server.executor.blocks import ONE_SERVER
 from kvql_server.request import lock_modes
 from kvql_server.request.context import Call
+from kvql_server.request.errors import Restart
 from kvql_server.request.lock_modes import TABLE, Name
-from kvql_server.request.locks import Locker, Restart
+from kvql_server.request.locks import Locker
 from kvql_server.sql.resolving import Resolver, with_public
 from kvql_server.transaction import Transaction
 

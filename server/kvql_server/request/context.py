@@ -209,6 +209,10 @@ class Work:
         """Give the request ``limit_s`` more seconds from now on, but not more than its client allows."""
         self._deadline_s = min(self._end_s, time.monotonic() + limit_s)
 
+    def begin_again(self) -> None:
+        """Restart the time limit of a huge statement, which runs again now that it has the lock on its table."""
+        self.renew(self._deadline_s - self.begun_s)
+
     def page_done(self) -> None:
         """Start the timeout of an export again. Call this when a page of pairs was read or sent."""
         if self.page_limit_s:

@@ -56,3 +56,7 @@ def about(item: int, part: int) -> Iterator[None]:
     except Error as e:
         e.item, e.part = item, part
         raise
+
+
+class Restart(Exception):
+    """Tells a statement outside a transaction to release its locks and begin again."""

@@ -16,6 +16,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from kvql import errors
+from kvql_server.request.errors import Restart
 from kvql_server.request.lock_modes import CONFLICTS, COUNT, OUTCOME, ROW, ROW_EXCLUSIVE, TABLE, WRITE_KEY, Name
 from kvql_server.system.figures import Figures
 
@@ -30,10 +31,6 @@ LOCK_BYTES: Final = 450
 _COMMIT_S: Final = 0.001
 _LOOK_S: Final = 0.05
 """The interval at which a waiter looks for idle holders, for its time limits, and whether it was cancelled."""
-
-
-class Restart(Exception):
-    """Tells a statement outside a transaction to release its locks and begin again."""
 
 
 class AskedRows:
@@ -187,6 +184,10 @@ class Locker:
         self.timeout_s: Callable[[], float] = float
         """Returns the session's ``lock_timeout``, or 0."""
         self.before_wait: Callable[[], None] | None = None
+
+    @property
+    def bytes(self) -> int:
+        return (len(self.taken) + self.lasting) * LOCK_BYTES
 
     def is_idle(self, before_s: float) -> bool:
         return self.wait is None and self.idle_since_s <= before_s

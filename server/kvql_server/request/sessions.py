@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from kvql.errors import Error
 from kvql_server.catalog.auth import Principal, Subject
 from kvql_server.request.context import Lane, Work
-from kvql_server.request.locks import LOCK_BYTES, Locker, LockTable, Wait
 from kvql_server.request.search_path import SearchPath, TemporarySchemas
 from kvql_server.system.accounts import Account, Pace
 from kvql_server.system.figures import Figures
 
 if TYPE_CHECKING:
+    from kvql_server.request.locks import Locker, LockTable, Wait
     from kvql_server.system.gateway_reports import Gateways
 from kvql_server.system.cached import cached
 
@@ -65,9 +65,9 @@ class OpenSession(ABC):
     def memory(self) -> int:
         """The memory that the session's transactions, requests and watches hold, in bytes."""
         open_ones = [lane.transaction.writes.held for lane in self.lanes if lane.transaction is not None]
-        locks = sum(len(lane.locker.taken) + lane.locker.lasting for lane in self.lanes if lane.locker is not None)
+        locks = sum(lane.locker.bytes for lane in self.lanes if lane.locker is not None)
         counted = [held for held in (*open_ones, *(work.held for work in self.works)) if held is not None]
-        return sum(held.bytes for held in counted) + locks * LOCK_BYTES
+        return sum(held.bytes for held in counted) + locks
 
     @property
     def waits(self) -> list[Wait]:
@@ -119,7 +119,13 @@ class Sessions:
         self._last = 0
         self.figures = Figures()
         self.temporary = TemporarySchemas()
-        self.locks = LockTable(self.figures, lock_idle_s, self.number_of)
+        self._lock_idle_s = lock_idle_s
+
+    @cached
+    def locks(self) -> LockTable:
+        from kvql_server.request.locks import LockTable
+
+        return LockTable(self.figures, self._lock_idle_s, self.number_of)
 
     @cached
     def gateways(self) -> Gateways:

@@ -128,6 +128,7 @@ class Transaction(Moving):
         self.user = user
         self.idempotency_key = b""
         self.revision = self._first_revision = self._snapshot.revision
+        self._current_at = self.revision
         self.time = self._snapshot.time
         self.read_only = read_only
         self.failed = False
@@ -825,9 +826,12 @@ class Transaction(Moving):
     async def commit_apart(self, guard: Guard, write: Put) -> bool:
         """Commit a write at once, outside this transaction. Return False if its guard fails, or the disk is full."""
         try:
-            return type((await self._engine.commit_many([base.Transaction((guard,), (write,), self.user)]))[0]) is int
+            [outcome] = await self._engine.commit_many([base.Transaction((guard,), (write,), self.user)])
         except base.StoreFull:
             return False
+        if outcome == self._current_at + 1:
+            self._current_at += 1
+        return type(outcome) is int
 
     async def _commit_at_once(self, at_once: bool, space: Space | None) -> base.CommitOutcome:
         writes = list(chain.from_iterable(self.writes.pages()))

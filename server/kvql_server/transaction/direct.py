@@ -184,6 +184,9 @@ class Reader:
 class TransactionReader(Reader):
     """Reads the pairs that a transaction sees, and adds its guards. With ``weighs``, long values count as many."""
 
+    postponed: Any = None
+    """In a folder: the ``local.counters.Postponed`` that takes the place of the commits of counters."""
+
     def __init__(self, transaction: Transaction, direct: Direct, clock: Callable[[], int], *, weighs: bool) -> None:
         super().__init__(direct, transaction.user, clock)
         self._transaction, self._weighs, self.is_block = transaction, weighs, transaction.is_block
@@ -263,7 +266,7 @@ class TransactionReader(Reader):
             return super().advance(counter, following, writes)
         if self.counters or (entry := self.direct.newest().get(SYSTEM_NAMESPACE, counter)) is None:
             raise Unusual
-        number = following(cast(int, entry.value))
+        number = following(cast(int, entry.value) if self.postponed is None else self.postponed.last(counter, entry))
         self.counters.append(
             (Unchanged(SYSTEM_NAMESPACE, counter, entry.revision), Put(SYSTEM_NAMESPACE, counter, number))
         )
@@ -276,6 +279,11 @@ class TransactionReader(Reader):
             raise Unusual
         transaction.guard(name)
         return super().count(storage)
+
+    def _store_counter(self, guard: Unchanged, write: Put) -> bool:
+        if self.postponed is not None and self.postponed.add(guard, write):
+            return True
+        return step(self._transaction.commit_apart(guard, write))
 
     def _effect(self, write: Put | Delete, result: Result) -> int:
         if type(write) is Delete:
@@ -319,7 +327,7 @@ class TransactionReader(Reader):
                         step(check())
             except (Error, EngineError, Unusual):
                 return False
-            is_done = not self.counters or step(transaction.commit_apart(*self.counters[0]))
+            is_done = not self.counters or self._store_counter(*self.counters[0])
             if table:
                 result.changes = ()
             return is_done

@@ -49,8 +49,10 @@ class Reads(Struct):
 class Moving(IndexUse):
     """The part of a transaction that ``executor.blocks`` needs."""
 
-    __slots__ = ("_parents", "_ranges", "_reads", "_shared", "_snapshot", "_tracked", "revision")
+    __slots__ = ("_current_at", "_parents", "_ranges", "_reads", "_shared", "_snapshot", "_tracked", "revision")
 
+    _current_at: int
+    """The revision up to which only own counters follow the snapshot. A move past them would wait for their sync."""
     _reads: dict[tuple[str, str], int]
     _parents: dict[Parent, int]
     _shared: SharedSnapshot | None
@@ -94,7 +96,7 @@ class Moving(IndexUse):
     async def holds(self, turn: base.Pause, pages: Iterable[Sequence[Guard]] | None = None) -> bool:
         """Return whether guards hold for the newest commits. By default, these are the guards of the reads."""
         with closing(self._engine.snapshot()) as newest:
-            if newest.revision == self.revision:
+            if newest.revision == self._current_at:
                 return True
             direct = newest.direct(nullcontext())
         for page in self._guards() if pages is None else pages:
@@ -121,7 +123,7 @@ class Moving(IndexUse):
     def newer(self) -> SharedSnapshot | None:
         """Return a snapshot of the newest commits at the transaction's own time, or None if there are no new ones."""
         snapshot = self._engine.snapshot(None, self.time)
-        if snapshot.revision != self.revision:
+        if snapshot.revision != self._current_at:
             return SharedSnapshot(snapshot)
         snapshot.close()
         return None
@@ -137,7 +139,7 @@ class Moving(IndexUse):
         old = self._shared or SharedSnapshot(self._snapshot)
         snapshot = self._snapshot = self.with_columns(to.snapshot)
         self._shared = to
-        self.revision = snapshot.revision
+        self.revision = self._current_at = snapshot.revision
         self.uses.scanned = {}
         return old
 

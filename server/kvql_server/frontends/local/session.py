@@ -112,8 +112,7 @@ class LocalSession:
             self._executor.settings = settings
         self._lane = Lane(START_NAMESPACE)
         self._lane.path = SearchPath()
-        self._prepared = InProcess(self._executor, self._lane, shared.sharing)
-        self._keep_turn = partial(shared.turn.renew, self._lane)
+        self._prepared = InProcess(self._executor, self._lane, shared.sharing, lambda: shared.counters)
         self._tick_at_s = 0.0
         self._principal = LOCAL
         self._work: Work | None = None
@@ -130,7 +129,7 @@ class LocalSession:
         if self._lane.transaction is None:
             return Work(limit_s, deadline_ms)
         work = _InTurn(limit_s, deadline_ms)
-        work.keep_turn = self._keep_turn
+        work.keep_turn = partial(self._shared.turn.renew, self._lane)
         return work
 
     def attempt(self, request: pb.Request, work: Work) -> list[Result] | float:
@@ -191,7 +190,7 @@ class LocalSession:
         ):
             return None
         else:
-            is_quick = (self._keep_turn() and self._lane.block.is_alone) or not template.writes
+            is_quick = (shared.turn.renew(self._lane) and self._lane.block.is_alone) or not template.writes
         if is_quick and not shared.lock.takers:
             with shared.lock.plain:
                 result = self._prepared.run_at_once(namespace, template, values, shield, begun_s)
@@ -214,7 +213,7 @@ class LocalSession:
             if work.begun_s >= self._tick_at_s and not template.writes:
                 self._tick_at_s = work.begun_s + TICK_S
                 shared.statements = 0  # this lets the maintenance run
-            self._enter(template.request, template.command, work, shield is not None)
+            self._enter(template.request, template.command, work, shield is not None, postpones=self.in_transaction)
             if template.writes and self.in_transaction and not self._lane.block.is_alone:
                 return None  # the executor finds out whether its rows have changed
             result = self._prepared.run(namespace, template, statement, values, shield, work)
@@ -271,7 +270,9 @@ class LocalSession:
             shared.remove_ended(only_purged=True)
         shared.erase()
 
-    def _enter(self, request: pb.Request, command: str | None, work: Work, waits: bool = True) -> None:
+    def _enter(
+        self, request: pb.Request, command: str | None, work: Work, waits: bool = True, *, postpones: bool = False
+    ) -> None:
         """Apply the commits of other programs. If the request may commit, keep them from writing until it has ended."""
         shared, sharing = self._shared, self._shared.sharing
         try:
@@ -282,11 +283,13 @@ class LocalSession:
                 self._prepare_vacuum(work, waits)
             if command == "create_namespace" and sharing is not None and self._is_skipped(request, sharing):
                 return
-            has_turn = self._lane is shared.turn.lane and self._keep_turn()
+            has_turn = shared.has_turn and shared.turn.renew(self._lane)
             if command in _WRITES or command == "transaction" or request.locks_rows:
                 self._get_ready(request, command, work, waits, has_turn)
             if sharing is not None and not sharing.holds:
                 sharing.follow()
+            if sharing is not None and shared.has_turn and not postpones and shared.turn.has_postponed:
+                self._commit_counters(request, sharing)
         except (base.EngineError, errors.Error) as e:
             is_cancelled = isinstance(e, errors.Error) and e.sqlstate == errors.CANCELLED
             # leave the transaction as the executor does after an error, because the client relies on this
@@ -297,6 +300,20 @@ class LocalSession:
             if isinstance(e, errors.Error):
                 raise
             raise _engine_error(e) from e
+
+    def _commit_counters(self, request: pb.Request, sharing: Sharing) -> None:
+        """Commit the postponed counters before a request that could miss them."""
+        shared = self._shared
+        had_lock = sharing.holds
+        if not (had_lock or (shared.turn.lane is self._lane and sharing.try_hold())):
+            return
+        try:
+            shared.commit_counters()
+        except base.StoreFull:  # other requests, such as a DELETE, may still succeed
+            if had_lock and request.transaction.action == pb.TransactionCommand.COMMIT:
+                raise
+        if not had_lock:
+            shared.release()
 
     def _get_ready(self, request: pb.Request, command: str | None, work: Work, waits: bool, has_turn: bool) -> None:
         """Wait for the write turn, and for the lock WRITE if the request commits or asks for a lock."""
@@ -314,7 +331,7 @@ class LocalSession:
         lane.has_waited = False
         if has_turn and (commits or is_firm) and shared.sharing is not None:
             self._hold(shared.sharing, work, waits)
-            has_turn = self._keep_turn()
+            has_turn = shared.turn.renew(lane)
         if not has_turn:
             if transaction is not None:
                 lane.block.is_alone = False
@@ -506,7 +523,7 @@ class LocalSession:
         """Close the session: roll back its open transaction. Further calls do nothing."""
         with self._shared.lock:
             self._lane.rollback()
-            if self._lane in (self._shared.repeating, self._shared.turn.lane):
+            if self._shared.has_turn and self._lane in (self._shared.repeating, self._shared.turn.lane):
                 self._shared.release()
             if self._lane.path.temporary and not self._shared.is_inherited:
                 self._executor.sessions.temporary.end(self._lane.path)

@@ -14,7 +14,6 @@ from kvql import errors
 from kvql.stepping import step
 from kvql_server.engines import base, opening
 from kvql_server.engines.management import ManagedEngine
-from kvql_server.frontends.local.write_turn import WriteTurn
 from kvql_server.request.errors import engine_error
 from kvql_server.system import budget
 from kvql_server.system.cached import cached
@@ -23,6 +22,8 @@ from kvql_server.system.settings import MEBIBYTE, Settings
 
 if TYPE_CHECKING:
     from kvql_server.executor import Executor, Lane, Work
+    from kvql_server.frontends.local.counters import Postponed
+    from kvql_server.frontends.local.write_turn import WriteTurn
 
 START_NAMESPACE: Final = "main"
 _QUERY_BYTES_MAX: Final = 1024 * MEBIBYTE
@@ -97,7 +98,8 @@ class Shared:
         """The same engine if other programs can use its folder, otherwise None."""
         self.repeating: Lane | None = None
         """The lane whose repeated transaction keeps other programs from writing until it ends, or None."""
-        self.turn = WriteTurn(self.sharing)
+        self.has_turn = self.has_counters = False
+        """Whether ``turn`` and ``counters`` exist. A program that only reads loads neither."""
         self.is_inherited = False
         """Whether this is a forked child's copy of its parent's store."""
         self._clock = clock
@@ -127,6 +129,26 @@ class Shared:
                 self.release()
         return executor
 
+    @cached
+    def turn(self) -> WriteTurn:
+        from kvql_server.frontends.local.write_turn import WriteTurn
+
+        self.has_turn = True
+        if self.sharing is not None:
+            self.sharing.on_late_hold = self.commit_counters
+        return WriteTurn(self.sharing)
+
+    @cached
+    def counters(self) -> Postponed:
+        from kvql_server.frontends.local.counters import Postponed
+
+        self.has_counters = True
+        return Postponed(self.engine)
+
+    def commit_counters(self) -> None:
+        if self.turn.has_postponed:
+            self.counters.commit()
+
     def is_replaced(self) -> bool:
         """Return whether the folder was removed or replaced since it was opened."""
         try:
@@ -137,19 +159,27 @@ class Shared:
 
     def release(self) -> None:
         """Show this program's commits to the others, and let them write. The caller must hold the lock."""
-        if self.turn.lane is not None:
+        if self.has_turn:
             self.turn.end_if_done()
         if self.sharing is None or not self.sharing.holds:
             return
         try:
-            is_repeating = self.repeating is not None and self.repeating.transaction is not None
-            if (is_repeating or self.turn.is_firm) and self.engine.failed is None:
-                self.sharing.publish()
-            else:
-                self.repeating = None
-                self.sharing.release()
+            try:
+                if self.has_counters:
+                    self.counters.forget()
+            finally:
+                if self._keeps_lock:
+                    self.sharing.publish()
+                else:
+                    self.repeating = None
+                    self.sharing.release()
         except base.EngineError as e:
             raise engine_error(e) from e
+
+    @property
+    def _keeps_lock(self) -> bool:
+        is_repeating = self.repeating is not None and self.repeating.transaction is not None
+        return (is_repeating or (self.has_turn and self.turn.is_firm)) and self.engine.failed is None
 
     def unlock(self) -> None:
         """End a statement: let other programs write, and other threads use the store."""

@@ -19,7 +19,7 @@ from kvql_server.engines.opening import Sharing
 if TYPE_CHECKING:
     from kvql_server.request.context import Lane, Work
 
-HOLDER, HELD_UNTIL, NEXT, NEXT_UNTIL, LAST = range(16, 21)
+HOLDER, HELD_UNTIL, NEXT, NEXT_UNTIL, LAST, POSTPONED = range(16, 22)
 """The words of the page that ``docs/format/folder.md`` describes. Times are those of ``monotonic_ns``."""
 IDLE_NS = 1_000_000_000
 WAIT_S = 20.0
@@ -42,7 +42,7 @@ def _is_alive(process: int) -> bool:
 class WriteTurn:
     def __init__(self, sharing: Sharing | None) -> None:
         self._sharing = sharing
-        self._own_words = [0] * (LAST + 1)
+        self._own_words = [0] * (POSTPONED + 1)
         self._process = os.getpid()
         self._program = int.from_bytes(os.urandom(3)) << 32 | self._process  # containers can have the same process id
         self.lane: Lane | None = None
@@ -53,6 +53,11 @@ class WriteTurn:
     def _words(self) -> list[int]:
         words: list[int] = self._own_words if self._sharing is None else cast("Any", self._sharing).lock.words
         return words
+
+    @property
+    def has_postponed(self) -> bool:
+        """Whether the page has counters that are not committed: see ``counters``."""
+        return self._words[POSTPONED] > 0
 
     def renew(self, lane: Lane) -> bool:
         """Return whether a lane has the turn. If so, it does not count as idle."""

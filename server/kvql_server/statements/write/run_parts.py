@@ -73,8 +73,7 @@ async def _write_part(call: Call, key: Key | None, run: Run, done: Progress) -> 
     batch = await checked(call, part)
     if (files := file_reading(call.engine)) is not None and len(batch.failures) < part.count:
         await files.fetch_run(batch.storage, part.keys, part.values)
-    locks = call.sessions.locks
-    if locks.lockers and len(batch.failures) < part.count:
+    if call.lane.account is not None and (locks := call.sessions.locks).lockers and len(batch.failures) < part.count:
         has_unique = call.engine.indexes.has_unique(batch.storage)
         if locks.stops(call.lane, batch.storage, part.keys, has_unique=has_unique):
             raise Locked(done)

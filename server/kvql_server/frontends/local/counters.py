@@ -1,0 +1,76 @@
+"""Postpone the commits of counters, so that a generated id needs no sync of its own.
+
+The holder of the write turn notes its new counters in the page that all programs map. They are committed before anybody
+else can take a number: with the holder's next request, such as COMMIT, or by the program that takes over the turn.
+A power loss forgets only numbers of a transaction that was not committed. Each method needs the lock WRITE.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any, Final
+
+from msgspec import DecodeError, msgpack
+
+from kvql.stepping import step
+from kvql_server.catalog.auth import LOCAL
+from kvql_server.engines import base
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Put, Unchanged
+from kvql_server.frontends.local.write_turn import POSTPONED
+
+_START: Final = 1024
+_BYTES_MAX: Final = 2048
+_FORMAT: Final = 11
+"""The first format whose programs all look for postponed counters."""
+_decode: Final = msgpack.Decoder(dict[str, tuple[int, int]]).decode
+
+
+class Postponed:
+    """The counters in the page of a shared engine. Each has the revision of its stored pair, and its new number."""
+
+    def __init__(self, engine: Any) -> None:
+        self._engine = engine
+        self._is_committed = False
+
+    def _read(self) -> dict[str, tuple[int, int]]:
+        words = self._engine.lock.words
+        if size := words[POSTPONED]:
+            with suppress(DecodeError):  # their program was killed while it wrote them
+                return _decode(words.cast("B")[_START : _START + size])
+        return {}
+
+    def last(self, counter: str, stored: base.Entry) -> Any:
+        revision, number = self._read().get(counter, (0, 0))
+        return number if revision == stored.revision else stored.value
+
+    def add(self, guard: Unchanged, write: Put) -> bool:
+        """Note a counter, or return False if the caller must commit it."""
+        self.forget()
+        words = self._engine.lock.words
+        if not isinstance(words, memoryview) or self._engine.folder_format < _FORMAT:
+            return False
+        data = msgpack.encode(self._read() | {write.key: (guard.revision, write.value)})
+        if len(data) > _BYTES_MAX:
+            return False
+        words.cast("B")[_START : _START + len(data)] = data
+        words[POSTPONED] = len(data)
+        return True
+
+    def commit(self) -> None:
+        """Commit the counters. They stay in the page until ``forget``; their guards make a repeat harmless."""
+        commits = [
+            base.Transaction(
+                [Unchanged(SYSTEM_NAMESPACE, key, revision)], [Put(SYSTEM_NAMESPACE, key, number)], LOCAL.name
+            )
+            for key, (revision, number) in self._read().items()
+        ]
+        step(self._engine.commit_many(commits))
+        self._is_committed = True
+
+    def forget(self) -> None:
+        """Remove the committed counters from the page, once they are durable."""
+        if self._is_committed:
+            self._is_committed = False
+            self._engine.publish()
+            if self._engine.failed is None:
+                self._engine.lock.words[POSTPONED] = 0
