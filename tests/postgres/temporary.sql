@@ -10,9 +10,12 @@ SELECT t.* FROM t
 SELECT * FROM pg_temp.t
 INSERT INTO public.t SELECT * FROM t
 SELECT * FROM public.t ORDER BY 1
+SELECT pg_temp.t.id FROM pg_temp.t
 CREATE INDEX ON t (id)
 ALTER TABLE t ADD COLUMN n int DEFAULT 5
 UPDATE t SET n = t.n + 1 RETURNING *
+SELECT * FROM json_populate_record(NULL::t, '{"n": 1}')
+SELECT * FROM json_populate_record(NULL::public.t, '{"id": 1}')
 CREATE VIEW v AS SELECT id FROM t
 CREATE VIEW public.w AS SELECT id FROM t
 CREATE TEMP SEQUENCE s

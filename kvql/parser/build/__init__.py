@@ -85,7 +85,7 @@ ABSENT: Final[dict[str, Any]] = {
     **dict.fromkeys(("opt_resolution", "opt_overriding"), ""),
     "opt_locked": (),
     "opt_wait": "",
-    **dict.fromkeys(("opt_if_absent", "opt_if_known"), False),
+    **dict.fromkeys(("opt_if_absent", "opt_if_known", "opt_if_new"), False),
     "opt_into": (None, None),
     "opt_filling": (None, False),
     "opt_arguments": ((), False, ()),

@@ -7,6 +7,7 @@ from functools import partial
 from typing import Any, Final
 
 from kvql import ast, errors
+from kvql.full_names import TEMPORARY
 from kvql.parser import build
 from kvql.parser.build import Builder, expressions, literals, queries, sessions
 from kvql.span import Span
@@ -49,7 +50,7 @@ def namespace_star(qualifier: Any, excluded: tuple[ast.Name, ...], *, span: Span
 
 
 def _is_schema(node: ast.Expression, parts: int) -> bool:
-    return type(node) is ast.Column and len(node.parts) == parts and node.parts[0] in expressions.SCHEMAS
+    return type(node) is ast.Column and len(node.parts) == parts and node.parts[0] in (*expressions.SCHEMAS, TEMPORARY)
 
 
 def other_chain(first: ast.Expression, rest: list[Any], *, span: Span) -> ast.Expression:

@@ -68,7 +68,9 @@ def rename_value(label: ast.Operand, other: ast.Operand, *, span: Span) -> Alter
 def _temporary(name: Name) -> Name:
     """Read ``TEMPORARY TABLE t`` as ``TABLE pg_temp.t``, which means the same."""
     if isinstance(name.text, InPublic) or schema_of(name.text) not in (PUBLIC, TEMPORARY):
-        raise errors.error("42P16", "cannot create temporary relation in non-temporary schema", span=name.span)
+        raise errors.error(
+            errors.INVALID_DEFINITION, "cannot create temporary relation in non-temporary schema", span=name.span
+        )
     return Name(full_name(TEMPORARY, own_name(name.text)), span=name.span)
 
 

@@ -6,7 +6,6 @@ compiler has set ``Request.resolves``.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from copy import copy
 from typing import Any, Final
 
@@ -22,6 +21,7 @@ from kvql_server.catalog.auth import Subject, is_of_catalog, rights_on
 from kvql_server.request.context import Call
 from kvql_server.request.search_path import NO_SESSION, OWN_SCHEMA, USUAL
 from kvql_server.sql.expressions.decoding import nodes_of, nodes_with
+from kvql_server.sql.expressions.encoding import messages_in
 from kvql_server.transaction import Transaction
 
 _CREATED: Final[dict[type, str]] = {
@@ -43,18 +43,6 @@ _NAMING: Final[dict[type, tuple[str, ...]]] = {
 }
 """The fields that name existing objects. In all other messages, this is ``namespace``."""
 _OF_SEQUENCES: Final = frozenset({"nextval", "currval", "setval"})
-_INVALID_DEFINITION: Final = "42P16"
-
-
-def messages_in(root: Any) -> Iterator[Any]:
-    """Yield a message and all messages in it, without the parts of expressions."""
-    waiting = [root]
-    for message in waiting:
-        yield message
-        if type(message) is not pb.Expression:
-            for field, value in message.ListFields():
-                if field.message_type is not None:
-                    waiting += [value] if hasattr(value, "ListFields") else value
 
 
 def with_public(node: Any) -> Any:
@@ -238,12 +226,14 @@ class Resolver:
         return len(expression.names) - 1
 
     async def _functions_in(self, expression: pb.Expression) -> None:
-        """Resolve the constants that name sequences, and let ``current_schema`` follow the path."""
+        """Resolve the arguments that name sequences or tables, and let ``current_schema`` follow the path."""
         if "current_schema" in expression.names and self._path.settings is not None:
             for node in nodes_with(expression, (pb.OP_COLUMN,)):
                 if list(node.parts) == ["current_schema"]:
                     node.step.op = pb.OP_CALL
                     node.step.arity = 0
+        if any("_populate_record" in name for name in expression.names):
+            await self._row_type(expression)
         if _OF_SEQUENCES.isdisjoint(map(str.lower, expression.names)):
             return
         constants = list(decode_values(expression.constants, intervals=True))
@@ -258,6 +248,13 @@ class Resolver:
         expression.ClearField("constants")
         encode_values(constants, expression.constants)
 
+    async def _row_type(self, expression: pb.Expression) -> None:
+        """Resolve the table in ``json_populate_record(NULL::t, …)``."""
+        for node in list(nodes_of(expression, with_values=False)):
+            if "_populate_record" in node.name and node.children and (cast := node.children[0]).op == pb.OP_CAST:
+                table = await self.name(".".join(parts_in(cast.name)))
+                cast.step.argument = self._add_name(expression, cast.step.argument, spelt(table))
+
     async def _view(self, command: pb.CreateViewCommand, reads_temporary: bool) -> None:
         """Give the text of a view the full names, and make the view temporary if one of its tables is."""
         from kvql.parser import parse
@@ -266,7 +263,7 @@ class Resolver:
         if reads_temporary and "." not in command.name:
             command.name = full_name(TEMPORARY, command.name)
         if reads_temporary and not is_temporary(self._new_name(command.name)):
-            raise errors.error(_INVALID_DEFINITION, "cannot create temporary relation in non-temporary schema")
+            raise errors.error(errors.INVALID_DEFINITION, "cannot create temporary relation in non-temporary schema")
         for select in (await self._call.work.aside(parse, command.text))[:1]:
             command.text = unparse(await self._in_tree(select, frozenset()))
 

@@ -11,7 +11,6 @@ from kvql.functions import Volatility
 from kvql.values import Json
 from kvql_server.request.context import Call
 from kvql_server.request.search_path import USUAL, schemas_in
-from kvql_server.sql.describing import oid_of
 from kvql_server.sql.expressions.library.functions import Help, define
 from kvql_server.sql.expressions.library.signatures import BIGINT, BOOLEAN, TEXT, Signature, or_null
 from kvql_server.sql.session_settings import DATABASE, VERSION, settings_of
@@ -36,11 +35,6 @@ def current_schemas(call: Call, with_implicit: bool) -> Json:
     return Json.dump([*implicit, *path.current] if with_implicit else list(path.current))
 
 
-def temporary_schema(call: Call) -> int:
-    name = call.lane.path.temporary
-    return oid_of(f"schema/{name}") if name else 0
-
-
 _define(
     "current_schemas",
     [Signature([BOOLEAN], "name[]", current_schemas)],
@@ -57,11 +51,6 @@ _define(
     _help("pg_client_encoding()", "The encoding of the session.", ["pg_client_encoding()"]),
 )
 _define("pg_is_in_recovery", [Signature([], "boolean", lambda _: False)], _help("pg_is_in_recovery()", "Always FALSE."))
-_define(
-    "pg_my_temp_schema",
-    [Signature([], "oid", temporary_schema)],
-    _help("pg_my_temp_schema()", "The OID of the session's temporary schema, or 0."),
-)
 
 
 def unlock_all(call: Call) -> str:

@@ -66,8 +66,7 @@ class Flow:
         if new:
             self.last = compute = Compute(self.last, list(new.values()))
             self.known.update(zip(new, compute.added, strict=True))
-            if self.context.dialect.infers_literal_types:
-                self.context.quoted.update([self.known[at] for at, node in new.items() if type(node.value) is str])
+            self.context.quoted.update([self.known[at] for at, node in new.items() if type(node.value) is str])
             if self.context.describes:
                 self.context.made_of |= {self.known[identity]: [node] for identity, node in new.items()}
         return [one.plain or self.known[node.identity] for node, one in zip(nodes, lowered, strict=True)]
@@ -155,7 +154,7 @@ class Flow:
             arguments[:1] = self.slots([nodes.operator(pb.OP_CAST, [nodes.of_slot(arguments[0])], "jsonb")])
         types = [slot.type for slot in arguments]
         rows = function.rows(types)
-        if is_typed and function.postgres is not None:
+        if (is_typed or any(one.has_labels for one in types)) and function.postgres is not None:
             rows = function.postgres(rows, types, self.context.builder.rules)
         if is_typed and is_value and len(function.columns) > 1:
             rows = _of_records(rows, [*function.columns])

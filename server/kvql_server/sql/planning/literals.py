@@ -1,4 +1,7 @@
-"""Under PostgreSQL's rules, give quoted constants and local times the type of the other values in their column."""
+"""Give quoted constants and local times the type of the other values in their column.
+
+KVQL's own rules do this only for enums.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ def _wanted(context: Context, column: Sequence[Slot]) -> list[SqlType | None]:
     rules = context.builder.rules
     typed = [slot for slot in column if slot not in context.quoted]
     sql = common([slot.type for slot in typed]) if rules.zone or len(typed) < len(column) else None
-    if sql is None or sql.category == "S":
+    if sql is None or sql.category == "S" or not (sql.has_labels or context.dialect.unifies_columns):
         return [None] * len(column)
 
     def needs_cast(slot: Slot) -> bool:
@@ -42,6 +45,7 @@ def casts_in_sides(context: Context, sides: Sequence[Side], *, is_recursive: boo
         columns.append(_wanted(context, [first, second]))
         if (
             is_recursive
+            and context.dialect.unifies_columns
             and Type.JSON not in first.type.stored
             and len(first.type.stored) == 1
             and (sql := first.type.sql) is not None

@@ -379,7 +379,10 @@ class Names:
         if not found:
             found = [one for one in self.members if own_name(one.name) == exact(name)]
             if len(found) > 1:
-                raise errors.error("42P09", f'table reference "{name}" is ambiguous', hint="add its schema")
+                message = f'table reference "{name}" is ambiguous'
+                raise errors.error(errors.AMBIGUOUS_COLUMN, message, hint="add its schema").about(
+                    specific_sqlstate="42P09"
+                )
         # with one source of documents, a name in another case is its field
         if not found and (self.outer is not None or sum([one.has_documents for one in self.members]) != 1):
             found = [one for one in self.members if own_name(one.name).lower() == name.lower()]

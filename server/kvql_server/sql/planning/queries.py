@@ -207,7 +207,7 @@ class Planner:
 
     def _in_later_rounds(self, first: OperandType) -> OperandType:
         """Return the type of a recursive query's column that has this type in the first round."""
-        if not self.context.dialect.unifies_columns:
+        if not (self.context.dialect.unifies_columns or first.has_labels):
             return ANY_TYPE
         if first.is_json:
             return MEMBER_TYPE.with_sql(first.sql)
@@ -218,7 +218,7 @@ class Planner:
             word = pb.Source.Kind.Name(source.kind)
             raise errors.error(errors.SYNTAX, f"each {word} query must have the same number of columns")
         sides: list[Side] = [(first.last, first.slots), (second.last, second.slots)]
-        if self.context.dialect.unifies_columns:
+        if self.context.dialect.unifies_columns or any(slot.type.has_labels for slot in (*first.slots, *second.slots)):
             from kvql_server.sql.planning.literals import casts_in_sides
 
             casts = casts_in_sides(self.context, sides, is_recursive=last is not None)

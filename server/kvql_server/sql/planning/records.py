@@ -7,6 +7,7 @@ from copy import copy
 from typing import Any, Final
 
 from kvql import errors
+from kvql.full_names import written_name
 from kvql.v1 import kvql_pb2 as pb
 from kvql.values import Json, Type
 from kvql.values.json_text import is_object
@@ -37,7 +38,7 @@ async def with_definitions(transaction: Transaction, call: Call, source: pb.Sour
             hint=f"write {name}(NULL::table_name, …) AS item",
         )
     null, value = root.children
-    record = await call.access.existing(transaction, call.principal, null.name)
+    record = await call.access.existing(transaction, call.principal, written_name(null.name))
     argument = encoding.part_of(source.expressions[0], value)
     made = copy(source)
     made.expressions[0].CopyFrom(encoding.applied(pb.OP_CALL, [argument], name.replace("populate", "to")))

@@ -277,7 +277,7 @@ class From:
 
         def producers(flow: Flow) -> list[Producer]:
             cells = flow.slots(nodes)
-            if self._context.dialect.unifies_columns:
+            if self._context.dialect.unifies_columns or any(cell.type.has_labels for cell in cells):
                 from kvql_server.sql.planning.literals import casts_in_rows
 
                 cells = flow.cast(cells, casts_in_rows(self._context, cells, width))

@@ -22,6 +22,7 @@ from kvql.values.texts import shorten
 from kvql_server.catalog.auth import ADMIN, READ, WRITE
 from kvql_server.catalog.schemas import no_schema
 from kvql_server.request.context import Call
+from kvql_server.sql import describing
 from kvql_server.sql.definitions.spelling import QUALIFIED
 from kvql_server.sql.expressions.library import casts
 from kvql_server.sql.expressions.library.functions import Help, define
@@ -193,6 +194,19 @@ _define(
     "pg_table_is_visible",
     [Signature([_OID], "boolean", is_visible)],
     _help("pg_table_is_visible(oid)", "True if the name of a table needs no schema."),
+)
+
+
+def temporary_schema(call: Call) -> int:
+    name = call.lane.path.temporary
+    return describing.oid_of(f"schema/{name}") if name else 0
+
+
+_define(
+    "pg_my_temp_schema",
+    [Signature([], "oid", temporary_schema)],
+    _help("pg_my_temp_schema()", "The OID of the session's temporary schema, or 0."),
+    reads_catalog=False,
 )
 
 

@@ -69,6 +69,11 @@ class OperandType:
     """For a column of a file whose texts are times: the fields of its ``date_texts.TimeForm``."""
 
     @property
+    def has_labels(self) -> bool:
+        """Whether this is an enum, or an array of one."""
+        return self.declared is not None and self.declared.has_labels
+
+    @property
     def has_written_times(self) -> bool:
         """Whether the texts are a file's times that must be converted before they are compared or sorted."""
         return self.times is not None and self.times[2] == TIMES_AS_WRITTEN

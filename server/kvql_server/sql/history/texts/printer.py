@@ -67,7 +67,7 @@ class Printer:
         """Print a namespace; an empty name means the one in use."""
         namespace = given[: 2 * NAMESPACE_LENGTH_MAX + 1] or self._in_use
         self.names[namespace] = None
-        return f"{full_name(namespace)} AS {name(alias)}" if alias else name(namespace)
+        return f"{full_name(namespace)} AS {name(alias)}" if alias else full_name(namespace)
 
     def each(self, show: Callable[[T], str], items: Iterable[T], separator: str = ", ") -> str:
         texts = []

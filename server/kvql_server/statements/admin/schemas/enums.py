@@ -78,7 +78,9 @@ def _checked(own: Sequence[str]) -> tuple[str, ...]:
     for label in own:
         if len(label.encode()) > LABEL_BYTES_MAX or "\0" in label:
             hint = f"a label has at most {LABEL_BYTES_MAX} bytes, and none of them is 0"
-            raise errors.error("42602", f'invalid enum label "{short(label)}"', hint=hint)
+            raise errors.error(errors.INVALID, f'invalid enum label "{short(label)}"', hint=hint).about(
+                specific_sqlstate="42602"
+            )
         if label in seen:
             raise _label_exists(label)
         seen.add(label)

@@ -48,7 +48,9 @@ async def add(changes: Schema, name: str, record: SchemaRecord) -> None:
     if not name.startswith("pg_") and await schemas.may_use(changes.transaction, subject, name):
         raise _taken(name)
     if name.lower().startswith("pg_") or name.lower() in (PUBLIC, *schemas.OF_CATALOG):
-        raise errors.error("42939", f'unacceptable schema name "{name}"', hint="it is reserved for built-in schemas")
+        raise errors.error(
+            errors.RESERVED_NAME, f'unacceptable schema name "{name}"', hint="it is reserved for built-in schemas"
+        )
     if not call.access.may_create(subject):
         raise errors.error(
             errors.PERMISSION_DENIED, "permission denied to create a schema", hint="ask an administrator"

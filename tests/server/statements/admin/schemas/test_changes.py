@@ -96,6 +96,22 @@ def test_no_row_comes_back_with_a_renamed_label(con, accident):
         con.execute(undo)
 
 
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT state FROM jobs UNION SELECT 'done'",
+        "VALUES ('done'::state), ('new')",
+        "SELECT unnest(enum_range(NULL::state))",
+        "SELECT unnest(array_agg(state)) FROM jobs",
+        "SELECT CASE id WHEN 1 THEN state ELSE 'done' END FROM jobs",
+        "SELECT first_value(state) OVER (PARTITION BY id) FROM jobs",
+        "SELECT past[0]::state FROM (SELECT ARRAY[state]::state[] AS past FROM jobs)",
+    ],
+)
+def test_kvqls_own_rules_keep_the_order(con, query):
+    assert con.execute(f"{query} ORDER BY 1").fetchall() == [("new",), ("done",)]
+
+
 def test_as_of_shows_the_earlier_label_in_its_order(con):
     revision = con.execute("SHOW HISTORY").fetchone()[0]
     con.execute("ALTER TYPE state RENAME VALUE 'new' TO 'fresh'")

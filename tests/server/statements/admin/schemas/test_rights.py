@@ -1,4 +1,4 @@
-"""Who may see and change schemas and enums."""
+"""Users see and change schemas and enums only within their rights."""
 
 import psycopg
 import pytest
