@@ -101,7 +101,8 @@ class Settings(Struct, frozen=True):
     """The memory, in bytes, above which a sort, grouping or join uses a temporary file. It does so earlier if it would
     take more than half of what the query or its user has left."""
     temp_bytes_max: int = 8192 * MEBIBYTE
-    """The maximum size, in bytes, of the temporary files of all statements of one user."""
+    """The maximum size, in bytes, of the temporary files of all statements of one user. The user's temporary tables
+    can have this size again."""
     statement_bytes_max: int = 512 * MEBIBYTE
     """The maximum size, in bytes, of all pairs that one statement outside a transaction may write. Each pair counts 100
     bytes extra."""
