@@ -25,6 +25,7 @@ from bench import (
     layers,
     load,
     local,
+    long_history,
     network,
     peers,
     postgres,
@@ -82,6 +83,7 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
         "from process start to PING.",
     ),
     "memory": (local.memory, "resident memory after reopening and loading the namespace; redis after loading."),
+    "long_history": (long_history.measure, long_history.METHOD),
     "history": (
         history.measure,
         "resident memory of the store in process; keys and values of the present not counted.",

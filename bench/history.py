@@ -1,4 +1,4 @@
-"""ROW=history: measure the memory that an hour of history needs, and the effect of ``history_bytes``.
+"""ROW=history: the memory that an hour of history needs in etcd and ``:memory:``.
 
 The test sets the clock forward, so that an hour of updates does not take an hour.
 """
@@ -8,7 +8,6 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-import tempfile
 
 from bench.measure import Figure
 
@@ -24,9 +23,9 @@ UPDATE = """
 import asyncio, json, sys
 from kvql_server.system.clock import ManualClock
 from kvql_server.engines.base import Put, Transaction
-from kvql_server.engines.opening import in_folder
+from kvql_server.engines.opening import in_memory
 
-folder, rate, updates, bound = sys.argv[1], *map(int, sys.argv[2:])
+rate, updates, bound = map(int, sys.argv[1:])
 KEYS, BATCH = 100_000, rate // 10
 
 def rss():
@@ -34,7 +33,7 @@ def rss():
 
 async def main():
     clock = ManualClock()
-    engine = in_folder(folder, clock, sync="checkpoint", checkpoint_interval_s=1e9)
+    engine = in_memory(clock)
     engine.keep_history("a", 0, 0)
     async def write(n):
         clock.advance(BATCH / rate)
@@ -61,9 +60,8 @@ asyncio.run(main())
 def _update(rate: int, updates: int, bound: int) -> tuple[int, int, int, float]:
     """Update pairs in a separate process. Return the memory that they used in bytes, the number of changes that were
     kept, the size of these changes as the engine reports it, and how many seconds the history reaches back."""
-    with tempfile.TemporaryDirectory() as folder:
-        command = [sys.executable, "-c", UPDATE, folder, str(rate), str(updates), str(bound)]
-        done = subprocess.run(command, check=True, capture_output=True, text=True)
+    command = [sys.executable, "-c", UPDATE, str(rate), str(updates), str(bound)]
+    done = subprocess.run(command, check=True, capture_output=True, text=True)
     grown, changes, said, reach = json.loads(done.stdout)
     return grown, changes, said, reach
 

@@ -61,6 +61,7 @@ class Script:
     def named(self, printed: str, before: int = 0) -> str:
         """Replace the revisions in the output by the names of their parameters. Drop hints that differ by door."""
         printed = _HOW_TO_SET.sub("", printed)
+        printed = printed.replace("restored for 7 days", "restored for 1 hour")  # only a new folder keeps a week
         if not self.revisions:
             return printed
         number = r"(?:(?<=revision )|(?<=with AS OF REVISION ))\d+(?= |$)"

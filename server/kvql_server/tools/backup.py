@@ -159,6 +159,7 @@ def _manifest(reader: Reader, folder: str) -> Manifest:
 def _write(files: Files, folder: str, source: _Source, half: str, progress: _Progress) -> int:
     """Write all files of the copy. Return the number of damaged bytes at the end of the log that were not copied."""
     found = msgspec.structs.replace(source.manifest, store=os.urandom(8).hex())
+    found = msgspec.structs.replace(found, copied_at=found.copied_at or time.time_ns() // 1000)
     left_out = 0
     for listed in reversed(found.segments):
         path = os.path.join(folder, listed.file)

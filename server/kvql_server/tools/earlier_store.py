@@ -74,8 +74,8 @@ async def copy(
                 "time, or pass --partial to leave these namespaces empty"
             )
         show(f"reading revision {earlier.revision}")
-        folder = os.path.join(work, "then")
-        await new_folder.write(folder, earlier.revision, earlier.time, earlier.storages, earlier.pages())
+        folder, period = os.path.join(work, "then"), engine.history_defaults[0]
+        await new_folder.write(folder, earlier.revision, earlier.time, earlier.storages, earlier.pages(), period)
         return copy_store(OsReader(), folder, target, show), list(earlier.lacking.values())
 
 

@@ -1,11 +1,12 @@
-"""Write pairs as a new store in a folder. It has one layer, and its history begins with it."""
+"""Write pairs as a new store in a folder. Its history begins with them."""
 
 from __future__ import annotations
 
 import os
 import secrets
 from collections.abc import AsyncIterator, Sequence
-from contextlib import closing
+
+from msgspec.structs import replace
 
 from kvql_server.engines import base
 from kvql_server.engines.definitions import journal_name
@@ -13,32 +14,39 @@ from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.os_files import OsFiles
 from kvql_server.engines.entries import ChangedEntry, Entry, Meta
 from kvql_server.engines.hashtable.layers.file import NO_PAIRS, Directory, Section
-from kvql_server.engines.hashtable.layers.stack import BEFORE_ALL
-from kvql_server.engines.hashtable.layers.writer import Writer
+from kvql_server.engines.hashtable.layers.output import Output
+from kvql_server.engines.hashtable.layers.stack import BEFORE_ALL, Stack
 
 
 async def write(
-    folder: str, revision: int, time: int, storages: Sequence[str], pages: AsyncIterator[tuple[str, base.Page]]
+    folder: str,
+    revision: int,
+    time: int,
+    storages: Sequence[str],
+    pages: AsyncIterator[tuple[str, base.Page]],
+    history_us: int = base.HISTORY_US,
 ) -> None:
     """Create the folder. ``pages`` has the pairs of one storage after the other, in the order of their keys."""
-    files, store = OsFiles(), secrets.token_hex(8)
+    files, new = OsFiles(), manifest.Manifest(store=secrets.token_hex(8), history_us=history_us)
     os.mkdir(folder, 0o700)
-    writer = Writer.create(files, folder, 0, store, revision)
+    output = Output(files, folder, new, Stack(), revision, time)
     sections = {name: Section(name, NO_PAIRS, True) for name in storages}
     section = sections[base.SYSTEM_NAMESPACE]
-    with closing(writer.file):
+    try:
         async for storage, page in pages:
             if storage != section.namespace:
-                writer.end_part(section)
+                output.end_part(section)
                 section = sections[storage]
-            writer.add_pairs(section, page.keys, list(map(_entry, page.entries)))
+            output.add_pairs(section, page.keys, list(map(_entry, page.entries)))
             values, ends = [one.value for one in page.entries], [one.expires_at for one in page.entries]
             section.totals = section.totals.plus(page.keys, values, ends)
-        writer.end_part(section)
-        writer.finish(Directory(0, revision, time, BEFORE_ALL, list(sections.values())))
-    layers = (manifest.Layer(writer.name, revision),)
+        output.end_part(section)
+        layers = output.finish(Directory(0, revision, time, BEFORE_ALL, list(sections.values())), ())
+    except BaseException:
+        output.abandon()
+        raise
     history = tuple(manifest.History(journal_name(name), revision, time) for name in storages)
-    manifest.write(files, folder, manifest.Manifest(store=store, layers=layers, history=history))
+    manifest.write(files, folder, replace(new, layers=layers, history=history))
 
 
 def _entry(one: base.Entry) -> Entry:

@@ -78,6 +78,8 @@ def _with_history(files: Reader, folder: str, found: Manifest) -> Manifest:
     layers, all histories begin after these."""
     with suppress(base.Corrupted, OSError):
         spare = manifest.read(files, folder, manifest.SPARE)
+        if spare.store == found.store:
+            found = replace(found, history_us=spare.history_us)
         if (spare.store, spare.revision) == (found.store, found.revision) and found.layers:
             found = replace(found, history=spare.history)
             return without_files(found, [finding.file for finding in HistoryCheck(files, folder, found).findings])

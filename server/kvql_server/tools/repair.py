@@ -88,6 +88,8 @@ def plan(files: Reader, done: Examination) -> Plan:
         if found is not None and (not fits or found.revision > done.revision):
             chosen = found
             said.append(_describe_manifest(chosen))
+            if manifest.SPARE not in done.names:
+                said.append("history is kept for an hour, unless the setting history was given")
             if any(name.endswith(".kvh") for name in chosen.leftovers):
                 said.append("some files of history cannot be listed again, so the history may begin later")
         elif not fits:

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any
 
 import pytest
-from kvql_server.engines.hashtable.archive import draft, encoding, reading
+from kvql_server.engines.hashtable.archive import draft, encoding, searching
 from kvql_server.engines.hashtable.layers import draft as map_draft
 from kvql_server.engines.hashtable.layers import merging, output, writer
 from kvql_server.engines.hashtable.layers.served import ServedEngine
@@ -26,7 +26,7 @@ def tiny_layers(patch: pytest.MonkeyPatch, pairs: int = 8, budget: int = 0) -> N
     patch.setattr(encoding, "BLOCK_BYTES", 30 * pairs)
     patch.setattr(encoding, "PAGE_STEPS", pairs // 2)
     patch.setattr(draft, "VOLUME_BYTES", 200 * pairs)
-    patch.setattr(reading, "SCAN_BYTES", 30 * pairs)
+    patch.setattr(searching, "SCAN_BYTES", 30 * pairs)
     patch.setattr(merging, "PAGE_PAIRS", pairs // 2)
     patch.setattr(merging, "STEP_KEYS", 6 * pairs)
     patch.setattr(output, "FILE_BYTES", 500 * pairs)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -9,7 +10,9 @@ from typing import Any
 import pytest
 
 import kvql
-from tests.server.tools.test_store_tools import run
+from tests.hash_tables import back_up
+from tests.server.timed import TimedStore
+from tests.server.tools.test_store_tools import run, touched
 
 SHOP = """
     CREATE TABLE people (id serial PRIMARY KEY, name text UNIQUE, city text);
@@ -100,3 +103,23 @@ def test_a_purged_table_does_not_come_back(shop: kvql.Connection, tmp_path: Path
 def test_a_wrong_point_is_refused(point: str, code: int, message: str, shop: kvql.Connection, tmp_path: Path) -> None:
     done = run("backup", tmp_path / "shop", tmp_path / "copy", "--as-of", point)
     assert done.exit_code == code and message in done.output
+
+
+def test_an_old_backup_is_read_with_its_history_and_does_not_change(tmp_path: Path) -> None:
+    store = TimedStore("hashtable", tmp_path)  # its clock is months behind
+    store("PUT k 1")
+    first = store.revision
+    store("UPDATE k 2")
+    store.engine.checkpoint()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(time, "time_ns", lambda: store.clock.now() * 1000)
+        back_up(tmp_path / "store", backup := tmp_path / "backup")
+    store.close()
+    before, asked = touched(backup), f"SELECT value FROM main AS OF REVISION {first}"
+    with kvql.connect(str(backup), read_only=True) as connection:
+        assert rows(connection, asked) == [(1,)]
+    for command in (("verify", backup), ("status", backup), ("backup", backup, tmp_path / "copy", "--as-of", first)):
+        assert run(*command).exit_code == 0
+    assert touched(backup) == before
+    with kvql.connect(str(backup), autocommit=True) as restored, pytest.raises(kvql.Error, match="has been compacted"):
+        restored.execute(asked)

@@ -153,6 +153,10 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     """A store has either layers or a checkpoint. The oldest layer comes first."""
     history: tuple[History, ...] | None = None
     """The history up to the newest layer. It is None if the checkpoint or older layers contain the history."""
+    history_us: _Count = base.HISTORY_US
+    """The period of history with which a folder was created. The setting ``history`` takes its place."""
+    copied_at: _Count = 0
+    """The time of a backup, until it is first opened for writing. Its history does not age meanwhile."""
 
     def __post_init__(self) -> None:
         if self.checkpoint is not None and self.layers:
@@ -234,7 +238,7 @@ def refuse_nested(folder: str) -> None:
 
 def opened_again(manifest: Manifest) -> Manifest:
     """Return the new MANIFEST (the list of files) for an opening of the store. It counts this opening."""
-    return msgspec.structs.replace(manifest, format=FORMAT, epoch=manifest.epoch + 1)
+    return msgspec.structs.replace(manifest, format=FORMAT, epoch=manifest.epoch + 1, copied_at=0)
 
 
 def write(files: Files, folder: str, manifest: Manifest) -> None:

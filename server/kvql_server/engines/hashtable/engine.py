@@ -57,7 +57,11 @@ class HashTableEngine:
         self.lock = folder.lock
         self._store = store
         self.indexes = store.indexes
-        self.history_defaults = base.HISTORY_US, base.HISTORY_BYTES if store.archive is None else base.BY_DISK
+        self.history_defaults = base.HISTORY_US, base.HISTORY_BYTES
+        if store.archive is not None:
+            self.history_defaults = folder.manifest.history_us, base.BY_DISK
+        if folder.manifest.copied_at:
+            store.stopped_us = max(0, clock.now() - folder.manifest.copied_at)
         self._log = log
         self._clock = clock
         self._mode = log.mode

@@ -83,7 +83,7 @@ def recover(files: Files, folder: str, store: Store) -> Recovered:
     The files are synced when this returns, so that a power loss cannot take back data that was read. Raises
     :class:`base.EngineError` if the store cannot be opened.
     """
-    state = load(files, folder, _read_manifest(files, folder), store)
+    state = load(files, folder, _read_manifest(files, folder, store), store)
     _cut_tails(files, folder, state)
     _sync_all(files, folder, state.scans)
     return state
@@ -143,14 +143,16 @@ def finish(files: Reader, folder: str, names: list[str], state: Recovered) -> Re
     return state
 
 
-def _read_manifest(files: Files, folder: str) -> Manifest:
+def _read_manifest(files: Files, folder: str, store: Store) -> Manifest:
     names = files.names(folder)
     path = os.path.join(folder, manifest.NAME)
     if manifest.NAME not in names:
         orphan = next((name for name in names if OURS.fullmatch(name) and not name.endswith(".tmp")), None)
         if orphan is not None:
             raise base.Corrupted(f"{path} is missing, though {orphan} is there; {SEE}")
-        new = Manifest(store=os.urandom(8).hex())
+        new = Manifest(
+            store=os.urandom(8).hex(), history_us=base.HISTORY_US if store.resident is None else base.FOLDER_HISTORY_US
+        )
         manifest.write(files, folder, new)
         return new
     return manifest.read(files, folder)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvql_server.engines import base
 from kvql_server.engines.base import Change, Commit, Summary
 from kvql_server.engines.hashtable import history
-from kvql_server.engines.hashtable.archive.reading import Volumes
+from kvql_server.engines.hashtable.archive.searching import Volumes
 from kvql_server.engines.hashtable.checkpoint_history import linked
 from kvql_server.engines.hashtable.past import PastSnapshot
 from kvql_server.engines.hashtable.table import ALWAYS

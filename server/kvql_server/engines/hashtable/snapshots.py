@@ -16,10 +16,8 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from kvql_server.engines import base
 from kvql_server.engines.base import Order, Page
 from kvql_server.engines.entries import Entry, Tombstone, part, visible
-from kvql_server.engines.hashtable import history
 from kvql_server.engines.hashtable.direct import Direct
 from kvql_server.engines.hashtable.layers.stored_index import StoredEntries
-from kvql_server.engines.hashtable.past import PastSnapshot
 from kvql_server.engines.hashtable.table import ALWAYS, REVISION_MAX, Table, seen
 from kvql_server.engines.index_entries import Found, Search
 
@@ -215,6 +213,8 @@ class Snapshot(base.Snapshot):
     async def history(
         self, namespace: str, start: str = "", end: str | None = None, after: int = 0
     ) -> AsyncIterator[Page]:
+        from kvql_server.engines.hashtable import history
+
         store = self._store
         after = max(after, await store.reach(namespace, self.time))
         # an expired pair belongs to the history, also if no program has removed it yet
@@ -223,11 +223,16 @@ class Snapshot(base.Snapshot):
             yield page
 
     async def commits(self, namespace: str, after: int, until: int) -> AsyncIterator[list[base.Summary]]:
+        from kvql_server.engines.hashtable import history
+
         after = max(after, await self._store.reach(namespace, self.time))
         async for page in history.commits(self._store, namespace, after, min(until, self.revision)):
             yield page
 
     async def changes(self, namespace: str, after: int, until: int) -> AsyncIterator[list[base.Change]]:
+        from kvql_server.engines.hashtable import history
+        from kvql_server.engines.hashtable.past import PastSnapshot
+
         store = self._store
         store.history_of(namespace).check_kept(after, await store.reach(namespace, self.time))
         until = min(until, self.revision)

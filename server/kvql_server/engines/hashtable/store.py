@@ -17,7 +17,7 @@ from kvql_server.engines.base import Put
 from kvql_server.engines.commit_feed import Watchers
 from kvql_server.engines.definitions import DEFINITIONS, SystemJournal, journal_name
 from kvql_server.engines.entries import ChangedEntry, Entry, Meta, Tombstone, part
-from kvql_server.engines.hashtable.archive.reading import Archive, Volumes
+from kvql_server.engines.hashtable.archive.reading import Archive
 from kvql_server.engines.hashtable.backlog import ALL, Backlog
 from kvql_server.engines.hashtable.expiry import ExpiryWheel
 from kvql_server.engines.hashtable.frame_cache import Frames
@@ -26,7 +26,6 @@ from kvql_server.engines.hashtable.indexed_pairs import IndexedPairs
 from kvql_server.engines.hashtable.layers.file import Damaged, Expiry
 from kvql_server.engines.hashtable.layers.resident import Resident
 from kvql_server.engines.hashtable.layers.stack import LOOK_UP_PAIRS
-from kvql_server.engines.hashtable.past import PastSnapshot
 from kvql_server.engines.hashtable.snapshots import Readers, Snapshot
 from kvql_server.engines.hashtable.table import ALWAYS, Table
 from kvql_server.engines.indexes import Indexes
@@ -36,6 +35,8 @@ from kvql_server.engines.sizes import pair_bytes, run_bytes
 from kvql_server.engines.threads import Threads
 
 if TYPE_CHECKING:
+    from kvql_server.engines.hashtable.archive.searching import Volumes
+    from kvql_server.engines.hashtable.past import PastSnapshot
     from kvql_server.engines.row_layouts import Scrub
 
 T = TypeVar("T")
@@ -91,6 +92,8 @@ class Store:
         """The files with the older history, if the store has layers."""
         self.scrubs: dict[str, list[Scrub]] = {}
         """For each namespace, the dropped columns whose values must leave the files."""
+        self.stopped_us = 0
+        """In a backup, the time since it was made. Each history is so much longer."""
         self.watchers = Watchers(0)
         self.backlog: Backlog | None = None
         """The large commit that is being applied, or None. Some of its writes are not in the tables yet."""
@@ -269,7 +272,7 @@ class Store:
         if journal.keep_us and self.archive is not None:
             history, ended = self.archive.of(journal.namespace), now - journal.keep_us
             floor = history.floor, history.floor_time
-            if self.archive.old is not None or (history.volumes and history.volumes[0].first_time <= ended):
+            if not self.archive.has_floor(journal.namespace, ended):
                 floor = await self.read_archive(journal, lambda volumes: volumes.last_until(ended))
             journal.raise_floor(min(floor[0], self.revision), floor[1])
         await self.settled(namespace)
@@ -279,8 +282,8 @@ class Store:
     def _end_scrubbed(self, journal: Journal, now: int) -> None:
         """End the history before each DROP COLUMN whose values are due. Such a commit has no step."""
         for scrub in self.scrubs.get(journal.namespace, ()):
-            if scrub.due_us <= now:
-                journal.raise_floor(scrub.revision, scrub.due_us - journal.keep_us)
+            if (due_us := scrub.due_us + self.stopped_us) <= now:
+                journal.raise_floor(scrub.revision, due_us - journal.keep_us)
 
     async def read_archive(self, journal: Journal, function: Callable[[Volumes], T]) -> T:
         """Call a function with the volumes of a journal, while other requests run."""
@@ -294,6 +297,7 @@ class Store:
         """Set how long changes of the namespace are kept, in microseconds, and about how many bytes of them."""
         with self.mutex:
             self.abandoned.discard(namespace)
+            keep_us += keep_us and self.stopped_us
             self.journal(namespace).keep(keep_us, bytes_max)
             if (definitions := self.journals.get(DEFINITIONS)) is not None:
                 definitions.keep_us = max(definitions.keep_us, keep_us)
@@ -306,7 +310,9 @@ class Store:
                 journal.settle()
         if (definitions := self.journals.get(DEFINITIONS)) is not None:
             periods = [journal.keep_us for journal in self.journals.values() if journal is not definitions]
-            definitions.keep(max([base.HISTORY_US, *periods]), base.HISTORY_BYTES)
+            definitions.keep(
+                max([base.HISTORY_US, *periods]), base.HISTORY_BYTES if self.archive is None else base.BY_DISK
+            )
 
     def unsettle(self) -> None:
         """Remove no history until its limits are set again, because another program has changed them."""
@@ -660,6 +666,8 @@ class Store:
             return self.newest(now if time is None else time)
         if revision > newest:
             raise base.Compacted(f"revision {revision} is in the future; the newest one is {newest}", newest)
+        from kvql_server.engines.hashtable.past import PastSnapshot
+
         return PastSnapshot(self, self.newest(ALWAYS if time is None else time), revision, now, pause)
 
     def _discard_table(self, table: Table) -> None:

@@ -5,8 +5,8 @@ enough to be written from memory, so a large commit fills several. MANIFEST list
 after them.
 
 - ``volume`` reads one volume, and ``encoding`` makes one.
-- ``reading`` finds steps and commits in all volumes of a namespace.
+- ``reading`` has the list of the volumes, and ``searching`` finds steps and commits in those of a namespace.
 - ``draft`` writes new volumes to files, and ``space`` gives files up when the disk is full.
-- ``keeper`` saves the journals, and removes history that has ended.
+- ``keeper`` decides what is saved and what has ended, and ``editing`` changes the volumes.
 - ``conversion`` reads the history that layers had before format 11.
 """

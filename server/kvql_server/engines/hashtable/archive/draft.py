@@ -17,8 +17,8 @@ from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import Files, write_all
 from kvql_server.engines.disk.log import FULL
 from kvql_server.engines.hashtable.archive.encoding import encode, sizes_of
+from kvql_server.engines.hashtable.archive.reading import MAGIC
 from kvql_server.engines.hashtable.archive.space import Space
-from kvql_server.engines.hashtable.archive.volume import MAGIC
 from kvql_server.engines.hashtable.layers.file import Damaged
 from kvql_server.engines.journal_records import Step
 
@@ -128,7 +128,7 @@ class Draft:
 
     def _write_file(self, name: str, content: bytes) -> None:
         path = os.path.join(self._folder, name)
-        if len(content) > self._space.allowed():
+        if len(content) > self._space.room:
             raise OSError(errno.ENOSPC, "the history would leave too little disk space", path)
         self.names.append(name)
         try:

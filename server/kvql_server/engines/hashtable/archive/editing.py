@@ -45,6 +45,8 @@ class Edit:
         self._keeper = keeper
         self._archive = keeper.archive
         self._now = now
+        for name in list(keeper.archive.histories):
+            keeper.archive.probe(name)
         self._histories = dict(keeper.archive.follow(keeper.folder.manifest))
         """The volumes that stay as they are. The draft has the new ones."""
         self._draft = Draft(keeper.folder.files, keeper.folder.path, keeper.space, may_lose=keeper.archive.old is None)

@@ -21,6 +21,7 @@ from kvql_server.engines import base
 from kvql_server.engines.disk import manifest
 from kvql_server.engines.disk.files import Reader
 from kvql_server.engines.entries import Meta
+from kvql_server.engines.hashtable.archive.reading import MAGIC
 from kvql_server.engines.hashtable.checkpoint_columns import UNREADABLE, decode_state, decode_states, numbers_of
 from kvql_server.engines.hashtable.checkpoint_history import StateColumns
 from kvql_server.engines.hashtable.layers.file import Damaged, span
@@ -29,7 +30,6 @@ from kvql_server.engines.threads import pace
 
 T = TypeVar("T")
 
-MAGIC: Final = b"KVQLhis\n"
 INSERTED, UPDATED, DELETED, EXPIRED = range(4)
 """The kinds of steps."""
 NO_STATE: Final = 2**63 - 1

@@ -73,6 +73,8 @@ class LayeredEngine(HashTableEngine):
     on_growth: Callable[[], None] | None = None
     """A function that is called if the log has grown so much that upkeep should run before the next statement."""
     keeps_spare_log = False
+    opens_cramped = False
+    """Whether the store can be opened for reading on a full disk. History then gives way only for the first write."""
     erases_catalog = False
     """Whether replaced records of the catalog have a deadline. PURGE and VACUUM remove them in any case."""
 
@@ -100,14 +102,15 @@ class LayeredEngine(HashTableEngine):
     @classmethod
     def _recover(cls, source: Follower, lock: Lock, clock: Clock, sync: SyncMode, interval_s: float) -> Self:
         files, path = source.files, source.folder
-        try:
-            return super()._recover(source, lock, clock, sync, interval_s)
-        except (OSError, base.StoreFull) as e:
-            # recovery writes only after it has found that the unlisted files have no newer commits
-            can_remove = room.is_full(e) and manifest.NAME in files.names(path)
-            if not (can_remove and (room.remove_unneeded(files, path) or space.give_way_to_opening(files, path))):
-                raise
-        return super()._recover(source, lock, clock, sync, interval_s)
+        remedies = [room.remove_unneeded, *([] if cls.opens_cramped else [space.give_way_to_opening])]
+        while True:
+            try:
+                return super()._recover(source, lock, clock, sync, interval_s)
+            except (OSError, base.StoreFull) as e:
+                # recovery writes only after it has found that the unlisted files have no newer commits
+                if not (remedies and room.is_full(e) and manifest.NAME in files.names(path)):
+                    raise
+                remedies.pop(0)(files, path)
 
     @staticmethod
     def new_store() -> Store:
