@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from kvql_server.catalog.auth import LOCAL, Principal
+from kvql_server.engines.base import HISTORY_US
 from kvql_server.executor import Executor, Lane, Pages, step
 from kvql_server.frontends.shared import text
 from kvql_server.system.clock import ManualClock
@@ -35,7 +36,9 @@ class TickingClock(ManualClock):
 class TimedStore:
     """A store with an administrator's session. ``session`` opens others."""
 
-    def __init__(self, engine: str, folder: Path) -> None:
+    def __init__(self, engine: str, folder: Path, *, keeps_week: bool = False) -> None:
+        """Unless it ``keeps_week``, a folder has the hour of history that all other stores have."""
+        self.keeps_week = keeps_week
         self.kind = engine
         self.folder = folder
         self.clock = TickingClock()
@@ -47,6 +50,8 @@ class TimedStore:
         self.engine = (
             Oracle(clock=self.clock) if self.kind == "memory" else as_server(self.folder / "store", clock=self.clock)
         )
+        if not self.keeps_week:
+            self.engine.history_defaults = HISTORY_US, self.engine.history_defaults[1]
         self.executor = Executor(self.engine, self.clock, start_namespace="main")
         step(self.executor.start())
         self.engine.tick()

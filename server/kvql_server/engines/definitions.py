@@ -51,7 +51,8 @@ class Purge(NamedTuple):
     """The permanent removal of a storage, and its records that have left the history in memory."""
 
     revision: int
-    storage: str
+    names: set[str]
+    """The storage, and the counters of the sequences that belonged to it."""
     states: States
 
 
@@ -97,26 +98,38 @@ class SystemJournal(Journal):
 
     def _purge(self, storage: str, revision: int) -> None:
         records = self.definitions.between(0, revision)
-        states = states_of(records, (storage,))
-        self.definitions.replace(without(records, states))
-        self.purges.append(Purge(revision, storage, states))
+        self.purges.append(purge := purge_of(records, storage, revision))
+        self.definitions.replace(without(records, purge.states))
 
 
 class _Record(msgspec.Struct):
-    """The record of a namespace, or of a dropped one."""
+    """The record of a namespace, of a dropped one, or of a sequence."""
 
     storage: str = ""
     namespace: _Record | None = None
+    sequences: dict[str, _Record] = {}
+    counter: str = ""
 
 
 _decode: Final = msgspec.json.Decoder(_Record).decode
 
 
 def _storage_of(key: str, value: object) -> str:
-    if type(value) is Json and key.startswith(("namespace/", "dropped/")):
+    """Return the storage to which a record belongs, or the name of its counter."""
+    if type(value) is Json and key.startswith(("namespace/", "dropped/", "sequences/")):
         record = _decode(value.text)
-        return (record.namespace or record).storage or key.partition("/")[2]
+        return record.counter.removeprefix(_COUNTER) or (record.namespace or record).storage or key.partition("/")[2]
     return key.removeprefix(_COUNTER).removeprefix("layout/added/")
+
+
+def purge_of(records: Sequence[Record], storage: str, revision: int) -> Purge:
+    """Find the states of a storage in changes that end with its permanent removal."""
+    names = {storage}
+    for step in records:
+        if type(step) is Step and step.revision == revision and step.key.startswith("dropped/") and step.previous:
+            sequences = _decode(step.previous.value.text).sequences
+            names.update(sequence.counter.removeprefix(_COUNTER) for sequence in sequences.values())
+    return Purge(revision, names, states_of(records, names))
 
 
 def states_of(records: Iterable[Record], storages: Collection[str]) -> States:
@@ -129,8 +142,10 @@ def states_of(records: Iterable[Record], storages: Collection[str]) -> States:
 
 
 def without(records: Iterable[Record], states: States) -> list[Any]:
-    """Return the changes as they would be if these states had never existed."""
+    """Return the changes as they would be if these states had never existed. The commits that wrote them lose their
+    statements, except for the first line, which lists storages."""
     kept: list[Record] = []
+    writers = {revision for _, revision in states}
     for step in records:
         if type(step) is not Step:
             kept.append(step)
@@ -138,5 +153,8 @@ def without(records: Iterable[Record], states: States) -> list[Any]:
         entry = None if (step.key, step.revision) in states else step.entry
         previous = None if step.previous is None or (step.key, step.previous.revision) in states else step.previous
         if entry is not None or previous is not None:
-            kept.append(Step(step.revision, step.meta, step.key, entry, previous))
+            meta = step.meta
+            if step.revision in writers:
+                meta = msgspec.structs.replace(meta, statements=meta.statements.partition("\n")[0])
+            kept.append(Step(step.revision, meta, step.key, entry, previous))
     return kept

@@ -21,7 +21,7 @@ OLD_STORE = Path(__file__).parents[3] / "stores" / "format-10" / "store"
 
 @pytest.fixture
 def folder(tmp_path: Path) -> Iterator[TimedStore]:
-    store = TimedStore("hashtable", tmp_path)
+    store = TimedStore("hashtable", tmp_path, keeps_week=True)
     yield store
     store.close()
 
@@ -123,7 +123,7 @@ def test_a_shortened_history_is_reported(folder: TimedStore, caplog: pytest.LogC
 
 def test_definitions_have_a_history_until_they_are_purged(folder: TimedStore) -> None:
     for name in ("kept", "purged"):
-        folder(f"CREATE TABLE {name} (id serial PRIMARY KEY, secret_of_{name} text)")
+        folder(f"CREATE TABLE {name} (id serial PRIMARY KEY REFERENCES kept, secret_of_{name} text)")
         add_layer(folder.engine)
         folder(f"ALTER TABLE {name} DROP COLUMN secret_of_{name}")
     folder.clock.advance(6 * DAY_S)
@@ -131,14 +131,15 @@ def test_definitions_have_a_history_until_they_are_purged(folder: TimedStore) ->
     folder.reopen()
     folder("DROP NAMESPACE purged PURGE")
     assert in_files(folder, "secret_of_kept") and not in_files(folder, "secret_of_purged")
-    assert len(folder("SHOW HISTORY OF kept")) == 2
+    assert not in_files(folder, "purged_id_seq")
+    assert "CREATE TABLE kept" in str(folder("SHOW HISTORY OF kept")[-1])
 
 
 @pytest.mark.long
 def test_a_server_streams_large_commits_from_its_files(tmp_path: Path) -> None:
     keys, server = sorted(f"k{n}" for n in range(5000)), Server(tmp_path).start()
     try:
-        with server.connect(autocommit=True) as connection:
+        with server.connect() as connection:
             connection.execute("CREATE NAMESPACE big")
             asked = f"WATCH big FROM REVISION {connection.last_revision}"
             connection.executescript("""
@@ -147,7 +148,7 @@ def test_a_server_streams_large_commits_from_its_files(tmp_path: Path) -> None:
         server.stop()
         server.start()
         events, position = [], None
-        with server.connect(autocommit=True) as connection:
+        with server.connect() as connection:
             for count in (7000, 8001):  # the second watch begins inside a commit
                 with connection.watch(asked, after=position, timeout=30) as watch:
                     events += [(event.key, event.value) for event in islice(watch, count)]

@@ -148,7 +148,7 @@ class Edit:
 
     def _purge(self, purges: list[Purge]) -> None:
         """Remove the definitions of namespaces that were removed permanently."""
-        storages = {purge.storage for purge in purges}
+        storages = {name for purge in purges for name in purge.names}
         states = {state for purge in purges for state in purge.states}
         for listed in reversed(self._of(DEFINITIONS).volumes):  # a later step shows what an earlier one has written
             try:
@@ -164,10 +164,10 @@ class Edit:
     def add_system(self, steps: list[Step]) -> None:
         """Add the definitions among the changes that a bulk commit has made in the system namespace."""
         kept = [step for step in steps if definitions.is_kept(step.key, step.entry)]
-        if storages := set(filter(None, map(definitions.purged_by, steps))):
-            states = definitions.states_of(kept, storages)
-            self._purge([Purge(steps[0].revision, storage, states) for storage in storages])
-            kept = definitions.without(kept, states)
+        storages = filter(None, map(definitions.purged_by, steps))
+        if purges := [definitions.purge_of(kept, storage, steps[0].revision) for storage in storages]:
+            self._purge(purges)
+            kept = definitions.without(kept, {state for purge in purges for state in purge.states})
         self._write(DEFINITIONS, kept, 0)
 
     def add_bulk(self, name: str, volumes: Iterable[manifest.Volume], revision: int, meta: Meta) -> None:

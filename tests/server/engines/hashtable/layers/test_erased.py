@@ -13,6 +13,7 @@ from kvql_server.system.clock import SystemClock
 import kvql
 
 SECRET = "4111-1111-1111-1111"
+WEEK_MINUTES = 7 * 24 * 60
 MINUTE = 60_000_000
 
 
@@ -80,9 +81,9 @@ def test_a_program_that_is_killed_before_its_checkpoint(folder: Path) -> None:
 @pytest.mark.parametrize(
     ("statements", "minutes"),
     [
-        (("DROP NAMESPACE {}",), 61),
-        (("DELETE FROM {}",), 61),
-        (("UPDATE {} SET value = 0",), 61),
+        (("DROP NAMESPACE {}",), WEEK_MINUTES + 1),
+        (("DELETE FROM {}",), WEEK_MINUTES + 1),
+        (("UPDATE {} SET value = 0",), WEEK_MINUTES + 1),
         (("ALTER NAMESPACE {} SET (history = '0s')", "DELETE FROM {}"), 6),
         (("ALTER NAMESPACE {} SET (history = '0s')", "DROP NAMESPACE {}"), 0),
     ],
