@@ -11,6 +11,7 @@ from pathlib import Path
 from bench import (
     cluster,
     columns,
+    contention,
     edge,
     etcd,
     families,
@@ -126,6 +127,7 @@ ROWS: dict[str, tuple[Callable[[], list[Figure]], str]] = {
     "tables": (tables.measure, tables.METHOD),
     "undo": (undo.measure, undo.METHOD),
     "postgres": (postgres.measure, postgres.METHOD),
+    "contention": (contention.measure, contention.METHOD),
 }
 
 

@@ -37,7 +37,7 @@ def measure() -> list[Figure]:
         ("pgbench, SELECT by primary key, 8 clients", "/s", partial(_rate, programs, SELECT, 8)),
         ("pgbench, UPDATE by primary key, 8 clients", "/s", partial(_rate, programs, UPDATE, 8)),
     ]
-    with port.started() as server, _postgres(programs, port.options(server)) as peer:
+    with port.started() as server, started(programs, port.options(server)) as peer:
         both, figures = {"kvql": port.options(server), "PostgreSQL": peer}, []
         for options in both.values():
             with psycopg.connect(**options) as connection:
@@ -49,7 +49,7 @@ def measure() -> list[Figure]:
 
 
 @contextlib.contextmanager
-def _postgres(programs: Path, ours: Options) -> Iterator[Options]:
+def started(programs: Path, ours: Options) -> Iterator[Options]:
     """Run a PostgreSQL with its default settings, and the certificate and password of our server."""
     with tempfile.TemporaryDirectory() as name:
         peer, data = cluster.Cluster(programs, Path(name)), Path(name, "data")
