@@ -173,6 +173,7 @@ class InProcess(Newest):
             self._transaction = transaction
             if statement.counts and self._sharing is not None:
                 self._sharing.try_hold()
+                io.postponed = self._counters()
             result = self._run_inside(transaction, io, template, statement, values, shield)
         else:
             return None

@@ -17,10 +17,12 @@ from kvql_server.request import context
 from kvql_server.request.context import Call
 from kvql_server.statements.prepared.kept import BYTES_MAX, SLOW_S, Kept, Prepared, Statement, essence, shape_of
 from kvql_server.transaction import Transaction
+from kvql_server.transaction.converted import as_stored
 from kvql_server.transaction.direct import Reader, TransactionReader, reader_of
 from kvql_server.transaction.fetching import Fetched
 
 T = TypeVar("T")
+_FETCHES_MAX: Final = 4
 _NO_SHIELD: Final = nullcontext()
 
 
@@ -95,6 +97,9 @@ async def _call(
         if statement.prepare(asked, range(len(values)), is_shared=is_shared):
             kept.trim(call.principal.name)
             result = await _result_of(io, run)
+    while result is None and is_shared and await _fetch_wanted(transaction, io):
+        transaction.forget_reads(reads)
+        result = run()
     if is_shared and took_s > SLOW_S:
         statement.wasted()
     if result is not None and not notes and (last := statement.last) and await _has_rights(transaction, call, last):
@@ -120,6 +125,20 @@ def _reader(transaction: Transaction, call: Call, *, weighs: bool) -> Transactio
 async def _result_of(io: Reader, function: Callable[[], T]) -> T:
     direct: object = io.direct
     return await direct.result_of(function) if isinstance(direct, Fetched) else function()
+
+
+async def _fetch_wanted(transaction: Transaction, io: Reader) -> bool:
+    """Let a thread read what a function has missed in the files. To run it again is faster than to plan anew."""
+    direct = io.direct
+    wanted = getattr(direct, "wanted", None)
+    if wanted is None or len(direct.fetched) >= _FETCHES_MAX:
+        return False
+    direct.wanted = None
+    storage, what = wanted
+    snapshot = as_stored(transaction.snapshot)
+    found = await snapshot.get(storage, what) if isinstance(what, str) else await snapshot.find(storage, what)
+    direct.fetched[wanted] = found
+    return True
 
 
 async def _has_rights(transaction: Transaction, call: Call, prepared: Prepared) -> bool:

@@ -63,12 +63,16 @@ def conversions_of(snapshot: object) -> Mapping[str, Conversion]:
     return snapshot.conversions if isinstance(snapshot, _Converted) else {}
 
 
+def as_stored(snapshot: Snapshot) -> Snapshot:
+    return cast(_Converted, snapshot).stored if conversions_of(snapshot) else snapshot
+
+
 def converted(snapshot: Snapshot, storage: str, conversion: Conversion | None) -> Snapshot:
     """Return the same snapshot with another conversion for one storage. Close only one of the two."""
     known = conversions_of(snapshot)
     if known.get(storage) == conversion:
         return snapshot
-    stored = cast(_Converted, snapshot).stored if known else snapshot
+    stored = as_stored(snapshot)
     conversions = {name: one for name, one in {**known, storage: conversion}.items() if one is not None}
     return cast(Snapshot, _Converted(stored, conversions)) if conversions else stored
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvql_server.engines.base import Guard, Order
 from kvql_server.engines.entries import Entry, visible
@@ -31,10 +31,13 @@ class Direct:
     methods raise ``Unusual`` while a large commit is being applied, after a later TRUNCATE, and if a server would
     have to read a file."""
 
-    __slots__ = ("_shield", "revision", "store", "time")
+    __slots__ = ("_shield", "fetched", "revision", "store", "time", "wanted")
 
     def __init__(self, store: Store, revision: int, time: int, shield: AbstractContextManager[Any]) -> None:
         self.store, self.revision, self.time, self._shield = store, revision, time, shield
+        self.wanted: tuple[str, str | Search] | None = None
+        """The last look-up for which a server would have to read a file. The caller can add it to ``fetched``."""
+        self.fetched: dict[tuple[str, str | Search], Any] = {}
 
     def _table(self, namespace: str) -> Table | None:
         table = self.store.tables.get(namespace)
@@ -47,6 +50,12 @@ class Direct:
             raise Unusual
         return self._shield
 
+    def _from_file(self, namespace: str, what: str | Search) -> Any:
+        if (namespace, what) not in self.fetched:
+            self.wanted = namespace, what
+            raise Unusual
+        return self.fetched[namespace, what]
+
     def get(self, namespace: str, key: str) -> Entry | None:
         table = self.store.tables.get(namespace)
         if table is None:
@@ -57,8 +66,10 @@ class Direct:
         if entry is None:
             if table.in_layers is None or (entry := table.in_layers.cache.get(key)) is GONE:
                 return None
+            if entry is None and self.store.threads.may_wait:
+                return cast(Entry | None, self._from_file(namespace, key))
             if entry is None:
-                with self._reading():
+                with self._shield:
                     entry = table.in_layers.get(key)
                     table.in_layers.read += _LOOK_UP_PAIRS
                     if table.live <= min(table.in_layers.read, _LOADED_MAX):
@@ -91,7 +102,9 @@ class Direct:
         index = (self.store.indexes.of(namespace) if table is None else table.indexes).get(search.name)
         if index is None or not index.is_stored:
             return None if index is None else index.find(search, self.revision)
-        with self._reading():
+        if self.store.threads.may_wait:
+            return cast(Found | None, self._from_file(namespace, search))
+        with self._shield:
             return index.find(search, self.revision)
 
     def holds(self, guards: Sequence[Guard]) -> bool:

@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
+from kvql_server.engines.disk.os_files import OsFile
 from kvql_server.frontends.local import write_turn
 
 import kvql
@@ -147,3 +148,24 @@ def test_a_killed_or_idle_program_holds_nothing(path, two, monkeypatch, statemen
             assert two[1].execute(f"{ADD} RETURNING n").fetchone() == (1,)
         finally:
             holder.kill()
+
+
+def test_a_generated_id_needs_no_sync_and_is_never_given_twice(path, two, monkeypatch):
+    one, other = two
+    other.execute("CREATE TABLE ids (id serial PRIMARY KEY, n integer)")
+
+    def take(con) -> int:
+        return con.execute("INSERT INTO ids (n) VALUES (?) RETURNING id", [1]).fetchall()[0][0]
+
+    assert [take(one) for _ in range(10)] == list(range(1, 11))
+    one.commit()
+    syncs = []
+    sync = OsFile.sync
+    monkeypatch.setattr(OsFile, "sync", lambda file: (syncs.append(file), sync(file)))
+    assert [take(one) for _ in range(3)] == [11, 12, 13]
+    one.commit()
+    assert len(syncs) == 1
+    assert [take(con) for _ in range(8) for con in (one, other)] == list(range(14, 30))
+    assert take(one) == 30
+    one.rollback()
+    assert other.execute("SELECT last_value FROM ids_id_seq").fetchone() == (30,)

@@ -14,6 +14,7 @@ from tests.server.frontends.postgres.test_statements import ENDLESS, fails, firs
 from tests.servers import TwoServers, wait_until
 
 pytestmark = pytest.mark.long
+LOCKING = "SELECT n FROM t FOR UPDATE NOWAIT"
 
 
 def count_together(one, other):
@@ -44,7 +45,7 @@ def keep_json(one, other):
 def test_a_server_that_stands_by_forwards_and_takes_over(tmp_path):
     def answers():
         with contextlib.suppress(psycopg.OperationalError), connect(pair.other) as con:
-            return firsts(con, "SELECT n FROM t") == [30]
+            return firsts(con, LOCKING) == [30]
 
     with contextlib.ExitStack() as stack:
         stack.callback((etcd := EtcdCluster(tmp_path)).stop)
@@ -52,17 +53,35 @@ def test_a_server_that_stands_by_forwards_and_takes_over(tmp_path):
         with connect(pair.other) as one, connect(pair.other, sslmode="disable") as other:
             count_together(one, other)
             keep_json(one, other)
-        pair.leader.kill()
+        with contextlib.closing(connect(pair.other)) as holder, contextlib.closing(connect(pair.other)) as rival:
+            holder.execute(f"BEGIN; {LOCKING}; UPDATE t SET n = 0")
+            with fails("55P03"):
+                rival.execute(LOCKING)
+            pair.leader.kill()
+            with pytest.raises(psycopg.OperationalError):
+                holder.execute("COMMIT")
         wait_until(answers)
 
 
 def test_two_servers_on_mongodb(mongodb, tmp_path):
-    both = TwoServers(tmp_path, arguments=("--engine", mongodb.url("postgres"), *POSTGRES)).start()
+    both = TwoServers(
+        tmp_path, arguments=("--engine", mongodb.url("postgres"), "--isolation", "postgres", *POSTGRES)
+    ).start()
     try:
         with connect(both) as one, connect(both) as other:
             count_together(one, other)
             keep_json(one, other)
             with fails("0A000"):
                 one.execute("LISTEN news")
+            with fails("0A000"):
+                one.execute("SELECT pg_advisory_lock(1)")
+            warnings = []
+            one.add_notice_handler(lambda notice: warnings.append(notice.message_primary))
+            one.execute(f"BEGIN; LOCK TABLE t IN ROW SHARE MODE; {LOCKING}")
+            assert firsts(one, "SHOW transaction_isolation") == ["serializable"]
+            assert len(warnings) == 2 and all("this server only" in text for text in warnings)
+            with connect(both, port=one.info.port) as neighbour, fails("55P03"):
+                neighbour.execute(LOCKING)
+            one.execute("ROLLBACK")
     finally:
         both.stop()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
@@ -101,6 +102,7 @@ SERIALIZABLE = {
     f" | b: {ADD} => 40001, a 1",
     "a duplicate that was absent": f"b: SELECT count(*) FROM p WHERE name = 'new' | a: {NEW} | b: {NEW} => waits"
     " | a: COMMIT | b: COMMIT => 40001",
+    "a comment that was read": f"a: DESCRIBE c | a: {ADD} | c: COMMENT ON TABLE c IS 'x' | a: COMMIT => 40001",
     "an outdated read": f"b: {ROW} | c: {ADD} | b: {ADD} => 1 | b: COMMIT => 40001",
     "an outdated row is not handed out": f"b: {ROW} | c: {ADD} | b: {ROW} FOR UPDATE => 40001",
     "LIMIT guards its rows": f"a: SELECT n FROM p LIMIT 1 | c: {ADD} | a: {ADD_2} | a: COMMIT => 40001",
@@ -180,6 +182,45 @@ def test_a_wait_has_a_limit_and_names_the_holder(players, setting, code):
     with pytest.raises(psycopg.Error, match=f"session {players.sessions['a'].info.backend_pid} holds") as caught:
         players.sessions["b"].execute(ADD)
     assert caught.value.sqlstate == code
+
+
+MIGRATIONS = [
+    "ALTER TABLE p ADD x integer DEFAULT 1",
+    "UPDATE p SET x = n",
+    "ALTER TABLE p ADD CHECK (n >= 0)",
+    "ALTER TABLE p ALTER x SET NOT NULL",
+    "CREATE INDEX ON p (x)",
+    "ALTER TABLE p ALTER x TYPE text",
+    "ALTER TABLE p RENAME x TO y",
+    "ALTER TABLE p DROP y",
+]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("level", ["READ COMMITTED", "SERIALIZABLE"])
+@pytest.mark.parametrize("form", ["{}", "BEGIN ISOLATION LEVEL {level}; {}; COMMIT"])
+def test_migrations_get_through_beside_traffic_that_never_fails(server, players, level, form):
+    done = threading.Event()
+
+    def write() -> int:
+        count = 0
+        with connect(server) as con:
+            while not done.is_set():
+                for statement in (f"BEGIN ISOLATION LEVEL {level}", ADD, "INSERT INTO p (n) VALUES (0)", "COMMIT"):
+                    con.execute(statement, prepare=False)
+                count += 1
+        return count
+
+    players.observer.execute("INSERT INTO p (n) SELECT 0 FROM generate_series(1, 1000)")
+    with ThreadPoolExecutor(2) as pool:
+        writers = [pool.submit(write) for _ in range(2)]
+        try:
+            wait_until(lambda: outcome(players.observer, ROW) > [(5,)])
+            for migration in MIGRATIONS:
+                players.sessions["a"].execute(form.format(migration, level=level))
+        finally:
+            done.set()
+        assert [(sum(writer.result() for writer in writers),)] == outcome(players.observer, ROW)
 
 
 def test_a_repeated_statement_notifies_once(players):
