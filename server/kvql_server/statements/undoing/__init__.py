@@ -7,7 +7,7 @@ commits changed goes back if it is still as they left it. The result of the merg
 
 1. ``commits`` and ``catalogs`` find what the commits changed, and ``rights`` checks that the user may change it.
 2. ``definitions`` merges the catalog, with ``tables`` and ``sequences``. ``installing`` writes the result.
-3. ``rows`` merges and writes the pairs, in the form that ``cells`` gives them.
+3. ``rows`` merges and writes the pairs, with ``values`` and ``cells``. ``moves`` keeps moved rows together.
 4. ``dependencies`` checks the restored rows against other rows, and ``validating`` the restored definitions.
 
 ``schemas`` surrounds the last three, for schemas and enums.

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, MutableMapping, Sequence
 from operator import attrgetter, itemgetter
 from typing import Any, Final, NamedTuple, TypeAlias
 
+from kvql import errors
 from kvql.errors import Error
 from kvql_server.catalog import layouts
 from kvql_server.engines.base import Change, Entry, Removed
@@ -218,6 +219,10 @@ class PairUndo:
             outcome = await self._outcome(key, before, after, now)
             if outcome is not None and outcome.value is not _GONE:
                 self._admit(key, outcome.value, is_new=now is None)
+                if outcome.expires_at is not None and self.target.children:
+                    raise errors.error(
+                        errors.NOT_SUPPORTED, "it cannot expire, because a foreign key references its table"
+                    )
         except Error as e:
             if not is_of_data(e):
                 raise

@@ -140,6 +140,13 @@ def test_a_column_comes_back_without_the_rule_that_later_rows_break(store: Store
     assert store.first.refusal("UPDATE customers SET email = 'b@x' WHERE id = 1").sqlstate == "23505"
 
 
+def test_a_referenced_row_gets_no_time_to_live_back(store: Store) -> None:
+    store("UPDATE tickets SET key.ttl = 1h")
+    undo = store.happen("UPDATE tickets SET key.ttl = NULL")
+    store("CREATE TABLE replies (ticket int REFERENCES tickets)")
+    assert "tickets (id)=(1): it cannot expire" in refused(store, undo)
+
+
 def test_old_values_do_not_follow_a_later_using(store: Store) -> None:
     undo = store.happen("DELETE FROM orders WHERE id = 1")
     store("ALTER TABLE orders ALTER total TYPE int USING total * 100")
