@@ -36,7 +36,7 @@ class Store(TimedStore):
     """A store in a folder, or without one in memory."""
 
     def __init__(self, folder: Path | None = None, script: str = SHOP) -> None:
-        super().__init__("hashtable" if folder else "memory", folder or Path())
+        super().__init__("hashtable" if folder else "memory", folder or Path(), keeps_week=True)
         self(script)
 
     def open(self) -> None:
