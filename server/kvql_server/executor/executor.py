@@ -476,6 +476,7 @@ class Executor:
             call.work.saw(transaction.revision)
             call.work.check()
             transaction.opened.clear()
+            transaction.writes.on_spill = call.work.prolong
             if call.request.resolves or call.lane.path.is_active:
                 from kvql_server.sql import resolving
 

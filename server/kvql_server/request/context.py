@@ -39,6 +39,7 @@ T = TypeVar("T")
 
 _DEFAULTS: Final = Settings()
 PIECE_ROWS: Final = 256
+SPILLING_S: Final = 600.0
 CHECK_S: Final = 0.5
 """The time, in seconds, after which the rights of a user are checked again while rows are sent."""
 SUBQUERIES_MAX: Final = 1_000
@@ -65,6 +66,7 @@ class Work:
         "_deadline_s",
         "_end_s",
         "_is_new",
+        "_limit_s",
         "begun_s",
         "cancelled",
         "computed_s",
@@ -91,6 +93,7 @@ class Work:
         self._end_s = end_s = now_s + deadline_ms / 1000 if deadline_ms else math.inf
         self._deadline_s = min(end_s, now_s + limit_s) if deadline_ms else now_s + limit_s
         self._is_new = True
+        self._limit_s = limit_s
         self.cancelled = False
         self.discarded = False
         """Whether the client does not need the remaining rows of the result."""
@@ -212,6 +215,11 @@ class Work:
     def begin_again(self) -> None:
         """Restart the time limit of a huge statement, which runs again now that it has the lock on its table."""
         self.renew(self._deadline_s - self.begun_s)
+
+    def prolong(self) -> None:
+        """Give a statement whose writes spill more time, unless somebody has chosen its limit."""
+        if self._limit_s == _DEFAULTS.statement_timeout_s:
+            self._deadline_s = max(self._deadline_s, min(self._end_s, self.begun_s + SPILLING_S))
 
     def page_done(self) -> None:
         """Start the timeout of an export again. Call this when a page of pairs was read or sent."""
@@ -394,6 +402,7 @@ class Call(Struct, eq=False):
             return
         writes, usual = transaction.writes, _DEFAULTS
         writes.new_file = self.temporary_file
+        writes.on_spill = self.work.prolong
         if transaction.is_block:
             has_fewer = writes.writes_max < usual.transaction_writes_max
             writes.limits_spilled = has_fewer or writes.bytes_max < usual.transaction_bytes_max

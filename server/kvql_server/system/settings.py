@@ -68,7 +68,8 @@ class Settings(Struct, frozen=True):
     """The users who may make a namespace public, so that everybody can read it by HTTP: ``administrators``, or
     ``owners`` (each for their own namespaces)."""
     statement_timeout_s: float = 60.0
-    """The time limit, in seconds, of one statement."""
+    """The time limit, in seconds, of one statement. With the default, one whose writes go to a temporary file gets
+    ten minutes."""
     script_timeout_s: float = 5.0
     """The time limit, in seconds, of one Lua script of a Redis client."""
     script_bytes_max: int = 64 * MEBIBYTE
@@ -82,7 +83,8 @@ class Settings(Struct, frozen=True):
     """The time, in seconds, for which a serializable transaction may be idle before others stop waiting for its
     writes."""
     transaction_writes_max: int = 200_000
-    """The maximum number of writes in one transaction."""
+    """The maximum number of writes in one transaction. In a folder, this limit and the two on bytes leave out the
+    writes in a temporary file, unless you set them below their defaults."""
     transaction_bytes_max: int = 64 * MEBIBYTE
     """The maximum size, in bytes, of all writes of one transaction."""
     savepoints_max: int = 1_000
@@ -101,7 +103,7 @@ class Settings(Struct, frozen=True):
     """The memory, in bytes, above which a sort, grouping or join uses a temporary file. It does so earlier if it would
     take more than half of what the query or its user has left."""
     temp_bytes_max: int = 8192 * MEBIBYTE
-    """The maximum size, in bytes, of the temporary files of all statements of one user. The user's temporary tables
+    """The maximum size, in bytes, of all temporary files of one user. The user's temporary tables
     can have this size again."""
     statement_bytes_max: int = 512 * MEBIBYTE
     """The maximum size, in bytes, of all pairs that one statement outside a transaction may write. Each pair counts 100

@@ -165,6 +165,7 @@ class WriteSet:
         "limits_spilled",
         "modes",
         "new_file",
+        "on_spill",
         "savepoints_max",
         "seen",
         "statements",
@@ -185,6 +186,7 @@ class WriteSet:
         self.new_file: Callable[[], TemporaryFile] | None = None
         """Makes the temporary file. Without it, the writes do not spill."""
         self.file: TemporaryFile | None = None
+        self.on_spill: Callable[[], None] | None = None
         self.limits_spilled = False
         """Whether ``writes_max`` and ``bytes_max`` also count the writes in the file."""
         self._moved = _NONE_MOVED
@@ -377,6 +379,8 @@ class WriteSet:
                 raise
             self.new_file = None
             return
+        if self.on_spill is not None:
+            self.on_spill()
         cleared = frozenset(self.cleared)
         if self._marks:
             self._fold_log(self._marks[-1])

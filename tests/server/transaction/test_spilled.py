@@ -9,6 +9,7 @@ from decimal import Decimal
 import pytest
 from kvql_server import transaction
 from kvql_server.engines.disk.os_files import OsReader
+from kvql_server.request.context import Work
 from kvql_server.system.temporary import Quota, TemporaryFile
 from kvql_server.tools.examine import examine
 from kvql_server.transaction.spilled import spill
@@ -108,7 +109,7 @@ def play(stored, seed, rounds):
             assert all(map(run, QUERIES))
 
 
-@pytest.mark.quick(1)
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_random_transactions_in_a_program(tmp_path, monkeypatch, seed):
     commits = spill_early(monkeypatch, 5000)
@@ -248,6 +249,30 @@ def test_a_limit_fails_the_statement_and_keeps_the_savepoint(tmp_path, monkeypat
         con.execute("ROLLBACK TO s")
         con.commit()
         assert con.execute("SELECT count(*) FROM t").fetchall() == [(60,)]
+
+
+@pytest.mark.parametrize("autocommit", [False, True])
+@pytest.mark.parametrize(("limit_s", "is_prolonged"), [(60, True), (50, False)])
+def test_a_spill_prolongs_only_the_default_time_limit(tmp_path, monkeypatch, autocommit, limit_s, is_prolonged):
+    spill_early(monkeypatch, 2000)
+    prolong, left = Work.prolong, []
+    monkeypatch.setattr(Work, "prolong", lambda work: prolong(work) or left.append((work.request, work.left_s)))
+    with kvql.connect(tmp_path, autocommit=autocommit, limits={"statement_timeout_s": limit_s}) as con:
+        con.execute(LOAD, [1, 100])
+    assert {(request.HasField("insert"), left_s > limit_s) for request, left_s in left} == {(True, is_prolonged)}
+
+
+def test_a_restore_of_many_rows_checks_the_keys_that_it_changes(tmp_path, monkeypatch):
+    spill_early(monkeypatch, 5000)
+    with kvql.connect(tmp_path, autocommit=True) as con:
+        con.executescript(SCHEMA)
+        restore = f"RESTORE FROM orders AS OF REVISION {con.execute('SELECT 1').revision}"
+        rows = outcome(con, "SELECT * FROM orders")
+        con.executescript("UPDATE orders SET shop = 1, total = 0; DELETE FROM shops WHERE id = 2")
+        assert outcome(con, restore) == "23503"
+        con.execute("INSERT INTO shops VALUES (2)")
+        assert con.execute(restore).rowcount == 200
+        assert outcome(con, "SELECT * FROM orders") == rows
 
 
 def test_without_a_temporary_folder_the_writes_stay_in_memory(tmp_path, monkeypatch):

@@ -22,6 +22,15 @@ def keeps_keys(record: Namespace, kept: Container[str]) -> bool:
     return all(column in kept and column not in generated for column in columns)
 
 
+def same_keys(record: Namespace, olds: Sequence[Any], values: Sequence[Any]) -> bool:
+    """Return whether new values of rows have the primary, unique and foreign keys of the old ones."""
+    names = tuple(sorted({path[0] for index in record.indexes for path in index.paths if len(path) == 1}))
+    before, after = member_columns(names, olds, raw=True), member_columns(names, values, raw=True)
+    if before is None or after is None:
+        return False
+    return keeps_keys(record, {name for name, old, new in zip(names, before, after, strict=True) if old == new})
+
+
 async def new_rows_pass(transaction: Transaction, name: str, values: Sequence[Any], turn: Turn) -> bool:
     """Return whether new rows need no further check. They must have the right keys, and must not expire."""
     with transaction.unrestricted():

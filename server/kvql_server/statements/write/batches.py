@@ -181,6 +181,7 @@ class Batches:
     async def begin(self, transaction: Transaction, namespace: str, path: Path, builder: Builder, call: Call) -> Path:
         """Begin the next batch, and return the part of ``path`` that is left."""
         self._builder, self.last, self.is_last, self._reads = builder, self.after, False, 0
+        transaction.writes.new_file = None  # a batch is bounded, and a bulk commit would keep other writers out
         self.counting.clear()
         since = await call.access.catalog.since(transaction, namespace)
         if self._since not in (-1, since):

@@ -25,8 +25,8 @@ from kvql.result import Notice, Result
 from kvql.v1 import kvql_pb2 as pb
 from kvql_server.catalog import layouts
 from kvql_server.catalog.auth import WRITE
-from kvql_server.catalog.records import Namespace
-from kvql_server.engines.base import Entry, Page
+from kvql_server.catalog.records import NAMESPACE, Namespace
+from kvql_server.engines.base import SYSTEM_NAMESPACE, Entry, Page
 from kvql_server.engines.row_layouts import UNCOMMITTED, Conversion
 from kvql_server.request import time_slices
 from kvql_server.request.context import Call, Work
@@ -41,6 +41,7 @@ from kvql_server.sql.history import as_of
 from kvql_server.sql.history.deletions import Deletions, names_deletions
 from kvql_server.sql.reading import pairs
 from kvql_server.sql.reading.explain import Stage, described, explained, with_totals
+from kvql_server.statements.constraints.pages import same_keys
 from kvql_server.statements.key_rule import check_keys, padded
 from kvql_server.statements.keys import RESTORE_HINT, many, missing
 from kvql_server.statements.write import batches
@@ -50,6 +51,7 @@ from kvql_server.transaction import Transaction
 from kvql_server.transaction.statement_writes import INSERTED, UPDATED
 
 _GUARDED: Final = 250
+_PIECE: Final = 128
 
 
 class Difference(NamedTuple):
@@ -97,6 +99,8 @@ async def restore(transaction: Transaction, call: Call, some: batches.Batches | 
         if not _has_columns(known, before.revision, UNCOMMITTED if some is None else some.fixed[2]):
             message = f"cannot restore rows of table {namespace} from before a change of its columns"
             raise errors.error(errors.NOT_SUPPORTED, message, hint="copy them with INSERT … SELECT … AS OF")
+        defined = await transaction.get(SYSTEM_NAMESPACE, NAMESPACE + namespace)
+        restoring.is_conforming = defined is not None and 0 < defined.revision <= before.revision
         stages = restoring.stages(before) if call.request.mode else []
         if call.request.mode == pb.MODE_EXPLAIN:
             return explained(stages)
@@ -156,6 +160,8 @@ class _Restoring:
         self.count = 0
         self.figures = Counter[str]()
         self.last_deleted = ""
+        self.is_conforming = False
+        """Whether the definition is that of the earlier state, whose rows then need no conversion."""
         self.added: dict[str, int] = {}
         """The result of ``layouts.computed_columns``."""
 
@@ -247,6 +253,10 @@ class _Restoring:
             await self.call.work.turn()
             wanted = await self._matching(found)
             found = found if wanted is None else [one for one in found if one.key in wanted]
+            if some is None and self.record.fields:
+                async for piece in self.call.work.pieces(found, _PIECE):
+                    await self._write_rows(piece)
+                continue
             for at, difference in enumerate(found):
                 await self.call.work.turn()
                 if some is not None and not at % _GUARDED:  # a batch depends only on the pairs that it changes
@@ -278,6 +288,23 @@ class _Restoring:
 
     # ── writing them ──────────────────────────────────────────────────────────────────────────────────────────
 
+    async def _write_rows(self, found: list[Any]) -> None:
+        """Do the same as ``_write`` for some rows of a table. If they are only replaced, write them together."""
+        is_plain = all(then and now and then.expires_at is None for _, then, now in found)
+        values = []
+        for difference in found:
+            await self.call.work.turn()
+            if is_plain:
+                values.append(self._value(difference.key, difference.then, 0))
+            else:
+                self._write(difference, 0)
+        if is_plain:
+            is_checked = same_keys(self.record, [one.now.value for one in found], values)
+            self.transaction.put_many(
+                self.namespace, [one.key for one in found], values, [None] * len(found), is_checked
+            )
+            self.count += len(found)
+
     def _write(self, difference: Difference, item: int) -> None:
         """Write or delete one pair, so that it is as in the earlier state. ``item`` is the position of its key in the
         statement, counted from 1, or 0 if the statement does not name the key."""
@@ -292,16 +319,19 @@ class _Restoring:
             return
         if difference.now is None:
             self.admission.key(key)
+        value = self._value(key, then, item)
+        effect = INSERTED if difference.now is None else UPDATED
+        self.transaction.put(self.namespace, key, value, expires_at, effect=effect)
+        self.count += 1
+
+    def _value(self, key: str, then: Entry, item: int) -> Any:
         kept = {field.name for field in self.record.fields if then.revision > self.added.get(field.name, 0)}
         try:
-            value = self.admission.value(then.value, self.transaction.time, kept=kept)
+            return self.admission.value(then.value, self.transaction.time, is_built=self.is_conforming, kept=kept)
         except Error as e:
             e.message = f"key {key}: {e.message}"
             e.item, e.part = item, pb.PART_KEY if item else pb.PART_UNSPECIFIED
             raise
-        effect = INSERTED if difference.now is None else UPDATED
-        self.transaction.put(self.namespace, key, value, expires_at, effect=effect)
-        self.count += 1
 
     def _expires_at(self, then: Entry) -> int | None:
         """Return the new expiry time of a restored pair in microseconds since 1970, or None for never. Return 0 if the

@@ -137,6 +137,11 @@ def test_a_bulk_commit_can_be_undone(con, commits):
     assert len(commits) == 6
 
 
+def test_batches_are_ordinary_commits(con, commits):
+    assert con.execute("UPDATE t SET n = 0 BATCHES OF 200").rowcount == COUNT
+    assert not commits
+
+
 BULK_PROGRAM = """
 import sys, kvql
 from kvql_server.transaction import write_set
@@ -155,7 +160,7 @@ def test_another_program_sees_the_commit_and_goes_on(con, tmp_path, history):
         assert reader.execute("SELECT sum(g) FROM t").fetchall() == [(600,)]
         writer.execute("UPDATE other SET value = value + 1")
         subprocess.run([sys.executable, "-c", BULK_PROGRAM, tmp_path, "UPDATE t SET g = 1"], check=True)
-        assert sorted(path.name[:5] for path in tmp_path.glob("l*")) == ["layer", "layer", "log-0"]
+        assert len(list(tmp_path.glob("log-*"))) == 1  # no other program can follow the older ones
         assert con.execute("SELECT sum(g) FROM t").fetchall() == [(COUNT,)]
         assert reader.execute("SELECT sum(g) FROM t").fetchall() == [(600,)]
         writer.commit()
